@@ -79,7 +79,8 @@ def _own_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool
 
 
 def _remedy(problem: Problem, cluster: Cluster) -> str:
-    scope, is_second = shlex.quote(cluster.scope), problem.ordinal is Ordinal.SECOND
+    scope = shlex.quote(cluster.scope)
+    is_second = problem.ordinal is Ordinal.SECOND
     remedy = _CATCHES_UP if is_second and problem.kind == "archiving" else _REMEDIES.get(problem.kind, _TAKE_ONE)
     state = cluster.backup.of(problem.ordinal)
     if state.displaced_by:
@@ -142,7 +143,8 @@ def _plain_restore(state: RepositoryState, ordinal: Ordinal) -> Finding:
 
 def _base_backup(cluster: Cluster, reading: Reading) -> str:
     """Returns the command for a base backup: pg_basebackup if the archive is a directory, else the archive's own tool."""
-    postgres, leader = reading.host and reading.host.postgres, cluster.leader_member
+    postgres = reading.host and reading.host.postgres
+    leader = cluster.leader_member
     own = postgres.local if postgres else {}
     directory = own.get("backup_directory") or cluster.settings.postgresql.get("backup_directory")
     place = addresses.host_port(leader.conn_url or "") if leader else None

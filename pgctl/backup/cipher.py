@@ -9,7 +9,8 @@ from functools import lru_cache
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.offload import offloaded
 
-_SALT, _NONCE = 16, 12
+_SALT = 16
+_NONCE = 12
 
 
 @offloaded
@@ -17,7 +18,8 @@ def encrypt(plain: bytes, passphrase: str) -> bytes:
     """Returns salt, nonce, and the ciphertext with its tag."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    salt, nonce = secrets.token_bytes(_SALT), secrets.token_bytes(_NONCE)
+    salt = secrets.token_bytes(_SALT)
+    nonce = secrets.token_bytes(_NONCE)
     return salt + nonce + AESGCM(_derive_key(passphrase, salt)).encrypt(nonce, plain, None)
 
 
@@ -28,7 +30,8 @@ def decrypt(sealed: bytes, passphrase: str) -> bytes:
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    salt, nonce = sealed[:_SALT], sealed[_SALT : _SALT + _NONCE]
+    salt = sealed[:_SALT]
+    nonce = sealed[_SALT : _SALT + _NONCE]
     try:
         return AESGCM(_derive_key(passphrase, salt)).decrypt(nonce, sealed[_SALT + _NONCE :], None)
     except (InvalidTag, ValueError) as error:

@@ -138,14 +138,18 @@ def foreign(evidence: str) -> ServerError:
 
 
 def _archive(db: Mapping[str, object], backups: Sequence[Mapping[str, object]]) -> Archive:
-    identifier, stored, size = str(db.get("system-id")), [], continuity.SEGMENT_SIZE
+    identifier = str(db.get("system-id"))
+    stored = []
+    size = continuity.SEGMENT_SIZE
     for row in backups:
         wal, of, info, lsn, time = (
             json_values.fields(row.get(key)) for key in ("archive", "database", "info", "lsn", "timestamp")
         )
         if of.get("id") != db.get("id") or not wal.get("stop"):
             continue
-        label, segment, bytes_ = str(row.get("label")), str(wal["stop"]), json_values.number(info.get("size"))
+        label = str(row.get("label"))
+        segment = str(wal["stop"])
+        bytes_ = json_values.number(info.get("size"))
         start, end = (lsns.parse(str(lsn.get(key))) for key in ("start", "stop"))
         began, ended = (json_values.number(time.get(key)) for key in ("start", "stop"))
         backup = Backup(label, ended + 1, int(segment[:8], 16), end, bytes_, identifier, start)  # whole seconds

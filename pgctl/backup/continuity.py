@@ -123,39 +123,51 @@ def history_name(timeline: int) -> str:
 
 
 def check(
-    backups: Iterable[Backup], line: TimelineHistory, files: WalFiles, size: int = SEGMENT_SIZE, archived: str = ""
+    backups: Iterable[Backup],
+    timeline_history: TimelineHistory,
+    files: WalFiles,
+    size: int = SEGMENT_SIZE,
+    archived: str = "",
 ) -> Continuity:
-    """What can be restored on the way to the timeline of `line`. Backups of abandoned timelines are left out.
+    """What can be restored on the way to the timeline of `timeline_history`. Backups of abandoned timelines are left out.
 
     `archived` is a segment that the server had archived before the files were listed; without it, missing segments at the
     very end cannot be told from those yet to come.
     """
-    line = timelines.with_ordered_switches(line)
-    wal = Wal(line, size)
-    own = sorted((each for each in backups if timelines.can_follow(line, each.timeline, each.end_lsn)), key=_age)
-    if not own:
+    timeline_history = timelines.with_ordered_switches(timeline_history)
+    wal = Wal(timeline_history, size)
+    on_history = sorted(
+        (each for each in backups if timelines.can_follow(timeline_history, each.timeline, each.end_lsn)), key=_age
+    )
+    if not on_history:
         return Continuity()
     present = list(wal.runs(files))
-    end = max([*(run[-1] for run in present), *wal.numbers([archived]), *(wal.needed_by(backup)[-1] for backup in own)])
-    gaps = list(_gaps(present, min(wal.needed_by(backup)[0] for backup in own), end))
+    end = max(
+        [*(run[-1] for run in present), *wal.numbers([archived]), *(wal.needed_by(backup)[-1] for backup in on_history)]
+    )
+    gaps = list(_gaps(present, min(wal.needed_by(backup)[0] for backup in on_history), end))
     # Where recovery stops, and why. Without its history file it does not find the way into the last timeline.
     stops = [(gap[0], wal.hole(gap)) for gap in gaps]
-    history = history_name(line.timeline)
-    unknown = line.switches and history not in files.histories
-    switch = [(line.switches[-1].lsn // size, Hole(history, history))] if unknown else []
+    history_file = history_name(timeline_history.timeline)
+    lacks_history_file = timeline_history.switches and history_file not in files.histories
+    stop_at_switch = (
+        [(timeline_history.switches[-1].lsn // size, Hole(history_file, history_file))] if lacks_history_file else []
+    )
 
     def stop_of(backup: Backup) -> tuple[int, Hole | None]:
         start = wal.needed_by(backup)[0]
         ahead = [stop for stop, gap in zip(stops, gaps, strict=True) if gap[-1] >= start]
-        return min(ahead + (switch if backup.timeline < line.timeline else []), default=(end + 1, None))
+        return min(ahead + (stop_at_switch if backup.timeline < timeline_history.timeline else []), default=(end + 1, None))
 
-    usable = [backup for backup in own if stop_of(backup)[0] > wal.needed_by(backup)[-1]]
+    usable = [backup for backup in on_history if stop_of(backup)[0] > wal.needed_by(backup)[-1]]
     ranges = (
         Range(tuple(within), wal.name(stop - 1), hole)
         for (stop, hole), within in groupby(sorted(usable, key=lambda backup: stop_of(backup)[0]), stop_of)
     )
-    holes = sorted(stops + (switch if own[0].timeline < line.timeline else []))
-    return Continuity(tuple(ranges), tuple(hole for _, hole in holes), tuple(each for each in own if each not in usable))
+    holes = sorted(stops + (stop_at_switch if on_history[0].timeline < timeline_history.timeline else []))
+    return Continuity(
+        tuple(ranges), tuple(hole for _, hole in holes), tuple(each for each in on_history if each not in usable)
+    )
 
 
 def _age(backup: Backup) -> tuple[int, float]:

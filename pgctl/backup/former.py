@@ -65,7 +65,8 @@ def restored(former: Document, target: Target) -> dict[str, object]:
 def missing(former: Document, new: Document) -> tuple[str, ...]:
     """The names of the settings that `restored` has left out or replaced."""
     former = access.with_proxy(former, proxy_of(former), Proxy())
-    before, after = _section(former), _section(new)
+    before = _section(former)
+    after = _section(new)
     names = [key for key, value in former.items() if value and key not in new]
     for key, value in before.items():
         if key.startswith("parameters"):

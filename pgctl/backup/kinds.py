@@ -199,7 +199,8 @@ def _gcs(inputs: Inputs, _known: Mapping[str, str]) -> Access:
 
 
 def _sftp(inputs: Inputs, known: Mapping[str, str]) -> Access:
-    host, port = known["repo1-sftp-host"], known.get("repo1-sftp-host-port", "22")
+    host = known["repo1-sftp-host"]
+    port = known.get("repo1-sftp-host-port", "22")
     path = inputs.given.secret_file or inputs.ask("The file with the private key", "--secret-file")
     key = "".join(f"{line.strip()}\n" for line in inputs.read_file(path).strip().splitlines())
     if not _is_plain_private_key(key):

@@ -52,7 +52,8 @@ class Origin(NamedTuple):
 
 def choose(ask: Ask, to: datetime | None, label: str | None, timeline: int | None = None) -> Origin:
     """The newest backup from before `to`, or that with `label`; by default of the service's timeline. Raises PgctlError."""
-    archives, periods = contents.read_archives(ask), []
+    archives = contents.read_archives(ask)
+    periods = []
     for archive in (each for each in reversed(archives) if each.stored):
         inventory = contents.read_inventory(ask, archive)
         known = Histories(ask, archive, inventory)
@@ -102,7 +103,8 @@ def bootstrap_method(origin: Origin, directory: PurePath, data_dir: PurePath, *,
     The new timeline must come after all in the archive, or a later promotion would collide with one. PostgreSQL takes the
     first number without a history file, so the numbers that the archive skips get an empty one.
     """
-    line, wal = origin.found.line, origin.found.names
+    line = origin.found.line
+    wal = origin.found.names
     highest = max(int(name[:8], 16) for name in wal)
     skipped = [name for name in map(continuity.history_name, range(line.timeline + 1, highest + 1)) if name not in wal]
     options = [repository.THIS_ONE, f"--set={origin.stored.backup.label}", *repository.AS_BACKED_UP]

@@ -144,7 +144,8 @@ def files(
     repository: Repository, directory: PurePath, server: Mapping[str, object], *, read_only: bool = False
 ) -> dict[str, str]:
     """Name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza."""
-    parts, cores = repository.parts, os.cpu_count() or 1
+    parts = repository.parts
+    cores = os.cpu_count() or 1
     general = {
         **({} if repository.is_directory else {"repo1-type": parts.kind.type}),
         **parts.options,

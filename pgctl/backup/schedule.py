@@ -88,7 +88,9 @@ def testers(cluster: Cluster) -> tuple[str, ...]:
 
 def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float) -> RepositoryState:
     """Begins the test on this member if it is due, given that this member runs none. Backups go first."""
-    names, settings, last = testers(cluster), cluster.settings, state.last_test
+    names = testers(cluster)
+    settings = cluster.settings
+    last = state.last_test
     if state.last_backup is None or member not in names or (member in state.declined and not _all_declined(state, names)):
         return state
     claimed = state.testing is not None and state.testing.member != member and state.testing.member in names
@@ -165,7 +167,8 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
 
     Of old WAL that this primary has yet to list, the state keeps what an earlier reading has found.
     """
-    archive, found = contents.archive, contents.restorable
+    archive = contents.archive
+    found = contents.restorable
     usable = [backup for period in found.ranges for backup in period.backups]
     runs = sorted((archive.of(backup).run for backup in (*usable, *found.incomplete)), key=lambda run: run.started)
     latest = found.ranges[-1] if found.ranges else None

@@ -18,7 +18,7 @@ from pgctl.primitives.units import Backoff
 
 log = logging.getLogger(__name__)
 
-_EVERY = 3.0
+_INTERVAL = 3.0
 _LONGEST_PAUSE = 60.0
 
 
@@ -28,31 +28,38 @@ class Watch:
     def __init__(self) -> None:
         self._timeline = 0
         self._failures = 0
-        self._due = 0.0
-        self._history_due = 0.0
+        self._next_attempt_at = 0.0
+        self._next_history_check_at = 0.0
         self._history_archived = (0, "")
 
     def primary(self, instance: Instance) -> bool:
         """Archives what the promotion has left to do, and returns whether there was any. Raises ServerError."""
         backlog = archive_backlog.read(instance.data_dir)
         if backlog.timeline != self._timeline:
-            self._timeline, self._failures, self._due = backlog.timeline, 0, 0.0
+            self._timeline = backlog.timeline
+            self._failures = 0
+            self._next_attempt_at = 0.0
         archive_holes.unblock(instance, backlog)
-        if backlog.timeline and self._attempt(instance):
-            left = archive_holes.fill(instance, backlog, first=self._failures == 1 and not backlog.missing)
-            if left.missing and not backlog.missing:
-                log.error("the WAL archive has a hole that cannot be filled: take a base backup  segment=%s", left.missing)
+        if backlog.timeline and self._begin_attempt_if_due(instance):
+            remaining = archive_holes.fill(instance, backlog, first=self._failures == 1 and not backlog.missing)
+            if remaining.missing and not backlog.missing:
+                log.error(
+                    "the WAL archive has a hole that cannot be filled: take a base backup  segment=%s", remaining.missing
+                )
             if archive_backlog.read(instance.data_dir) == backlog:  # no other promotion meanwhile
-                archive_backlog.write(instance.data_dir, left)
-        if instance.clock.now() >= self._history_due:
-            self._history_due = instance.after(_LONGEST_PAUSE)
-            self._history(instance)
+                archive_backlog.write(instance.data_dir, remaining)
+        if instance.clock.now() >= self._next_history_check_at:
+            self._next_history_check_at = instance.after(_LONGEST_PAUSE)
+            self._archive_history_file(instance)
         return bool(backlog.timeline)
 
-    def _history(self, instance: Instance) -> None:
-        timeline, command = wanted = segments.newest_timeline(instance) or 1, archive_holes.archive_command(instance)
-        due = command and wanted != self._history_archived and timeline_history.local(instance, timeline) is not None
-        if due and archive_holes.archive_history(instance, timeline):
+    def _archive_history_file(self, instance: Instance) -> None:
+        """Archives the history file of the current timeline, once for each archive_command."""
+        timeline = segments.newest_timeline(instance) or 1
+        command = archive_holes.archive_command(instance)
+        wanted = (timeline, command)
+        is_due = command and wanted != self._history_archived and timeline_history.local(instance, timeline) is not None
+        if is_due and archive_holes.archive_history(instance, timeline):
             self._history_archived = wanted
 
     def standby(self, instance: Instance) -> bool:
@@ -60,19 +67,22 @@ class Watch:
 
         With `archive_mode = always` the server's own archiver does this.
         """
-        self._history_due = 0.0
+        self._next_history_check_at = 0.0
         names = archive_holes.left_behind(instance)
-        due = names and not archive.archives_as_standby(instance.options.parameters) and self._attempt(instance)
-        if due and archive_holes.archive_left_behind(instance, names):
-            self._failures, self._due = 0, 0.0
+        is_due = (
+            names and not archive.archives_as_standby(instance.options.parameters) and self._begin_attempt_if_due(instance)
+        )
+        if is_due and archive_holes.archive_left_behind(instance, names):
+            self._failures = 0
+            self._next_attempt_at = 0.0
         return bool(names)
 
-    def _attempt(self, instance: Instance) -> bool:
-        """Whether the next attempt is due. The pause after each is twice the one before."""
-        if instance.clock.now() < self._due:
+    def _begin_attempt_if_due(self, instance: Instance) -> bool:
+        """Returns whether the next attempt is due, and then counts it. The pause after each is twice the one before."""
+        if instance.clock.now() < self._next_attempt_at:
             return False
         self._failures += 1
-        self._due = instance.after(Backoff(1.0, _LONGEST_PAUSE).after(self._failures))
+        self._next_attempt_at = instance.after(Backoff(1.0, _LONGEST_PAUSE).after(self._failures))
         return True
 
 
@@ -80,9 +90,9 @@ def task(services: SharedServices) -> Task:
     return Task(
         "WAL archive",
         partial(_complete_archive, services, Watch()),
-        _EVERY,
+        _INTERVAL,
         _circumstances,
-        delay=_EVERY,
+        delay=_INTERVAL,
         covered_by=("backup", "archive"),
     )
 

@@ -19,7 +19,8 @@ _MOST = 3
 
 class _Check:
     def __init__(self, services: SharedServices, goal: Goal) -> None:
-        self._services, self._goal = services, goal
+        self._services = services
+        self._goal = goal
         self._polled = services.clock.now()
         self._ended = threading.Event()
         self._progress = "beginning"

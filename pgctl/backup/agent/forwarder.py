@@ -91,7 +91,8 @@ class Forwarder:
 
     def _forward(self, view: View, now: float) -> None:
         """Raises ServerError."""
-        handle, served = self._handle, self._subject_in(view)
+        handle = self._handle
+        served = self._subject_in(view)
         assert view.server.history is not None
 
         def cancelled() -> bool:

@@ -52,8 +52,8 @@ def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
 def in_place(steps: Steps, job: Recover) -> str:
     """Without `job.line` the backup is restored already, and an interrupted replay continues."""
     used = None
-    if (line := job.line) is not None:
-        used = _from_any_archive(steps, job, line, lambda wanted: _restore(steps, job, wanted))
+    if (history := job.line) is not None:
+        used = _from_any_archive(steps, job, history, lambda wanted: _restore(steps, job, wanted))
     conf = replace(job.conf, standby=False)
     instance = steps.server.configured(conf)
     postmasters.stop(instance)
@@ -61,7 +61,7 @@ def in_place(steps: Steps, job: Recover) -> str:
     steps.tell("starting the server")
     started = steps.start_standby(job.conf)
     recover.require_valid(invalid, job.to)  # after the start: the other databases may be what is wanted
-    return _naming(used, started)
+    return _result_with_source(used, started)
 
 
 def beside(steps: Steps, job: RecoverBeside) -> str:
@@ -81,16 +81,16 @@ def beside(steps: Steps, job: RecoverBeside) -> str:
         steps.shut_down(60.0)
     kept = _change_over(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
-    return _naming(used, f"the data from before the recovery is in {kept}")
+    return _result_with_source(used, f"the data from before the recovery is in {kept}")
 
 
-def _from_any_archive(steps: Steps, job: Recover, line: TimelineHistory, restore: Callable[[Restore], None]) -> Source:
+def _from_any_archive(steps: Steps, job: Recover, history: TimelineHistory, restore: Callable[[Restore], None]) -> Source:
     """Checks the backup and the WAL of one archive after the other, and restores from the first one that can serve.
 
-    `line` is today's history. Raises ServerError, and NotBegun if nothing was changed.
+    `history` is today's history. Raises ServerError, and NotBegun if nothing was changed.
     """
     instance = steps.server.configured()
-    goal = Goal(job.to, line, job.served, job.leader)
+    goal = Goal(job.to, history, job.served, job.leader)
 
     def attempt(source: Source) -> Source:
         wanted = base_backup.prepare(instance, goal, source)
@@ -106,7 +106,7 @@ def _from_any_archive(steps: Steps, job: Recover, line: TimelineHistory, restore
     return sources.first_that_serves(instance, archives, attempt)
 
 
-def _naming(used: Source | None, result: str) -> str:
+def _result_with_source(used: Source | None, result: str) -> str:
     """The result of the job, which says which repository has served if there was a choice."""
     had_choice = isinstance(used, sources.OwnRepository) and used.spare is not None
     return "; ".join(filter(None, (f"restored from {used}", result))) if had_choice else result

@@ -22,9 +22,9 @@ from pgctl.postgresql.run import Cancelled
 from pgctl.postgresql.server import Server
 from pgctl.primitives.errors import ServerError
 
-_EVERY = 600.0
+_INTERVAL = 600.0
 """Seconds between two checks for the last backup, while this member is the leader."""
-_FIRST = 10.0
+_FIRST_DELAY = 10.0
 
 
 def _goal(services: SharedServices, to: datetime) -> Goal:
@@ -47,10 +47,10 @@ def for_target(services: SharedServices, command: Command[Target]) -> BackupList
     def listed(source: Source) -> BackupList:
         """An archive without a backup for the goal is passed over. Of a single one the command explains that itself."""
         backups = read(services.server, services.tasks.stopped, source).backups
-        line = base_backup.find_history(instance, goal, backups, source)
+        history = base_backup.find_history(instance, goal, backups, source)
         if len(archives) > 1:
-            base_backup.choose(instance, goal, source, backups, line)
-        return BackupList(str(source), backups, line)
+            base_backup.choose(instance, goal, source, backups, history)
+        return BackupList(str(source), backups, history)
 
     return sources.first_that_serves(instance, archives, listed)
 
@@ -70,7 +70,7 @@ def task(services: SharedServices) -> Task:
             if base_backup.has_archive(services.server.configured().options):
                 raise
 
-    return Task("last backup", read_last_backup, _EVERY, is_needed, delay=_FIRST, covered_by=("backup",))
+    return Task("last backup", read_last_backup, _INTERVAL, is_needed, delay=_FIRST_DELAY, covered_by=("backup",))
 
 
 def read(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:
@@ -83,10 +83,10 @@ def read(server: Server, cancelled: Cancelled, source: Source | None = None) -> 
     if source is not None and source.lags:  # the server's state tells of the first repository
         return BackupList(str(source), base_backup.read_backups(instance, source)[1])
     try:
-        source, found = base_backup.read_backups(instance, source)
+        source, backups = base_backup.read_backups(instance, source)
     except ServerError as error:
         server.note_last_backup(LastBackup(fault=str(error)) if base_backup.has_archive(instance.options) else None)
         raise
-    own = [backup.ended for backup in found if backup.identifier in ("", controldata.identifier(server.instance))]
-    server.note_last_backup(LastBackup(max(own, default=None)))
-    return BackupList(str(source), found)
+    end_times = [backup.ended for backup in backups if backup.identifier in ("", controldata.identifier(server.instance))]
+    server.note_last_backup(LastBackup(max(end_times, default=None)))
+    return BackupList(str(source), backups)

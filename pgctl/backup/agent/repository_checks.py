@@ -29,8 +29,10 @@ from pgctl.rest.client import ApiCall
 
 log = logging.getLogger(__name__)
 
-_CHECK_EVERY, CHECK_SOON = 300.0, 30.0
-"""Seconds between two checks of the repository: as a rule, and while something is wrong or the primary is new."""
+_CHECK_EVERY = 300.0
+"""Seconds between two checks of the repository, as a rule."""
+CHECK_SOON = 30.0
+"""Seconds between two checks while something is wrong, or the primary is new."""
 _CHECKS_APART = 2.0
 """The least seconds between two checks, however often the symptoms change."""
 _NEW_FOR = 120.0
@@ -45,11 +47,15 @@ BUSY_EVERY = 1.0
 
 def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Archive | None]:
     """On the primary: reads the repository, and publishes what it finds. Raises StoreUnreachable, OutcomeUnknown."""
-    services, instance, line = handle.services, handle.instance(), view.server.history
+    services = handle.services
+    instance = handle.instance()
+    line = view.server.history
     assert line is not None
     began = services.clock.wall()
     contents_read: Contents | None = None
-    digest = error = archived = ""
+    digest = ""
+    error = ""
+    archived = ""
     expiry = None
     archiver = None
     stalled = None  # of the second repository the forwarder reports that
@@ -148,7 +154,9 @@ class Checks:
         self._forwarder = forwarder
         self._subject: object = None
         """What the last check was of. A change calls for the next one at once."""
-        self._since = self._checked = self._asked = 0.0
+        self._since = 0.0
+        self._checked = 0.0
+        self._asked = 0.0
         self._has_news = False
         """Whether the slow pass has found something since the last check."""
         self._symptoms: tuple[object, ...] = ()
@@ -157,7 +165,8 @@ class Checks:
     def tick(self) -> float | None:
         """Does what is due. Returns the seconds until the next tick, if more work is waiting."""
         handle = self._handle
-        view, now = handle.view(), handle.services.clock.now()
+        view = handle.view()
+        now = handle.services.clock.now()
         if was_read(view) and not handle.location(view) and view.leads and handle.state(view).repository:  # turned off
             with suppress(StoreUnreachable, OutcomeUnknown):
                 handle.update(schedule.without_repository)
@@ -171,7 +180,9 @@ class Checks:
         recorded = (view.server.system_identifier, ownership.draft(view.cluster, view.server.timeline or 0, 0))
         subject = (own, state.configuration, primary and (recorded, state.take_over))
         if subject != self._subject:
-            self._subject, self._since, self._checked = subject, now, -_CHECK_EVERY
+            self._subject = subject
+            self._since = now
+            self._checked = -_CHECK_EVERY
             handle.survey.forget()
         if not own or state.configuration not in ("", own):
             if now - self._asked > min(CHECK_SOON, (now - self._since) / 10):

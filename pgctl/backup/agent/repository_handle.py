@@ -77,6 +77,7 @@ class RepositoryHandle:
 
 def is_primary(view: View) -> TypeGuard[ReadView]:
     """Whether this member leads with the cluster's data. A server in the midst of an upgrade does not."""
-    server, cluster = view.server, view.cluster
+    server = view.server
+    cluster = view.cluster
     known = cluster is not None and server.system_identifier == cluster.known_identifier
     return known and view.leads and server.phase is Phase.PRIMARY and server.history is not None

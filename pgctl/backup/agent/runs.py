@@ -35,7 +35,8 @@ class Runs:
         self._turn = turn
         self._forwarder = forwarder
         self.has_cleaned_up = False
-        self._not_before, self._refusals = 0.0, 0
+        self._not_before = 0.0
+        self._refusals = 0
         self._copy = ServiceCopy(handle.services.own.read, self._claimed_tool, handle.services.clock)
 
     def tick(self) -> float | None:
@@ -49,7 +50,8 @@ class Runs:
                 history_record.guard_standby(handle, view)
         if not was_read(view) or not handle.location(view):
             return None
-        state, now = handle.state(view), self._wall()
+        state = handle.state(view)
+        now = self._wall()
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
             if schedule.release_test(state, view.me) != state:
                 state = handle.update(lambda stored: schedule.release_test(stored, view.me))
@@ -152,7 +154,9 @@ class Runs:
         return True
 
     def _test(self, view: ReadView) -> None:
-        handle, cluster, line = self._handle, view.cluster, view.server.history
+        handle = self._handle
+        cluster = view.cluster
+        line = view.server.history
         if line is None:
             return
         run = handle.update(lambda state: schedule.begin_test(state, cluster, view.me, self._wall())).testing
@@ -166,7 +170,8 @@ class Runs:
             backup = replay.test(handle.tool(watch.instance), lambda: handle.view().server.history or line)
             run = run._replace(label=backup.label, size=backup.size)
         except (ServerError, OSError) as error:
-            failure, run = error, run._replace(error=watch.given_up or str(error))
+            failure = error
+            run = run._replace(error=watch.given_up or str(error))
         run = run._replace(ended=self._wall())
         cut_short = failure is not None and not watch.given_up and watch.instance.cancelled()
         self._clear()
@@ -219,12 +224,14 @@ class _Watch:
     def _publish(self, text: str) -> None:
         if text == self._shown:
             return
-        self._shown, self._shown_at = text, self._clock.now()
+        self._shown = text
+        self._shown_at = self._clock.now()
         with suppress(StoreUnreachable, OutcomeUnknown):
             self._handle.update(lambda state: schedule.with_progress(state, self._run, text, round(self._clock.wall())))
 
     def _cancelled(self) -> bool:
-        handle, view = self._handle, self._handle.view()
+        handle = self._handle
+        view = self._handle.view()
         if (silent := self._clock.now() - self._shown_at) > schedule.GIVEN_UP_AFTER:
             self.given_up = f"it made no progress for {show_duration(silent)}"
         elif was_read(view) and is_primary(view) and self._is_in_the_way(view):

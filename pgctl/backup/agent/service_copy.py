@@ -24,7 +24,9 @@ class ServiceCopy:
     """Used on the primary, by the thread that takes backups: pgBackRest has one lock for those and for annotations."""
 
     def __init__(self, own: Callable[[], Configuration], tool: Callable[[], PgBackRest], clock: Clock) -> None:
-        self._own, self._tool, self._clock = own, tool, clock
+        self._own = own
+        self._tool = tool
+        self._clock = clock
         self._stored: object = None
         self._failed_at: float | None = None
         self.error = ""
@@ -32,10 +34,13 @@ class ServiceCopy:
 
     def forget(self) -> None:
         """Has the next `keep` read the repository, which a backup or another primary has changed."""
-        self._stored, self._failed_at, self.error = None, None, ""
+        self._stored = None
+        self._failed_at = None
+        self.error = ""
 
     def keep(self, cluster: Cluster, ordinal: Ordinal) -> None:
-        own, state = self._own(), cluster.backup.of(ordinal)
+        own = self._own()
+        state = cluster.backup.of(ordinal)
         if cluster.config is None:
             return
         if self._failed_at is not None and self._clock.now() < self._failed_at + _AGAIN:
@@ -45,7 +50,9 @@ class ServiceCopy:
             subject = (current, state.configuration, state.last_backup)
             if subject != self._stored:
                 store(self._tool(), current, cluster.known_identifier or "")
-            self._stored, self._failed_at, self.error = subject, None, ""
+            self._stored = subject
+            self._failed_at = None
+            self.error = ""
         except PgctlError as failure:
             error = f"the repository lacks the last settings: {failure}"
             if self._failed_at is not None and error != self.error:
@@ -74,10 +81,12 @@ def _read(settings: Mapping[str, object], own: Configuration) -> Service:
 
 def store(tool: PgBackRest, current: Service, identifier: str) -> None:
     """Annotates the newest backup, if it is of the cluster with this identifier, and no other. Raises ServerError."""
-    archives, passphrase = contents.read_archives(tool.ask), tool.repository.passphrase
+    archives = contents.read_archives(tool.ask)
+    passphrase = tool.repository.passphrase
     if not archives or archives[-1].identifier != identifier or not archives[-1].stored:
         return  # the checks report it, or a backup is due
-    label, others = archives[-1].stored[-1].backup.label, service.annotations(archives)
+    label = archives[-1].stored[-1].backup.label
+    others = service.annotations(archives)
     if not _holds(others.pop(label, ""), current, passphrase):
         tool.annotate(label, service.ANNOTATION, service.seal(current, passphrase))
         log.info("stored the settings, with CA and passwords, in the repository  backup=%s", label)

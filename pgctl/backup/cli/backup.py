@@ -116,7 +116,8 @@ def _restorable(state: RepositoryState, *, was_read: bool) -> str:
 
 
 def _summary(state: RepositoryState, ordinal: Ordinal, *, was_read: bool) -> Iterator[tuple[str, str]]:
-    last, test = state.last_backup, state.last_test
+    last = state.last_backup
+    test = state.last_test
     yield "Repository" if ordinal is Ordinal.FIRST else "Second repository", state.repository
     yield "Restorable", _restorable(state, was_read=was_read)
     if state.restore_options:

@@ -47,7 +47,8 @@ def recover(
     """
     if only and name is None:
         raise UsageError("--only needs --member", hint="Name a member that the cluster can do without.")
-    to, found = plan.parse_target(context, target), context.read_cluster(cluster)
+    to = plan.parse_target(context, target)
+    found = context.read_cluster(cluster)
     statuses = member_operations.ask_status(context, found.members)
     member = plan.select_member(found, statuses, name, to, only=only)
     if dry_run:

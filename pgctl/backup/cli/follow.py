@@ -93,7 +93,8 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
 
     `before` is the time of its previous recovery, and `again` the command that retries. Raises PgctlError, OutcomeUnknown.
     """
-    heard = busy = context.clock.now()
+    heard = context.clock.now()
+    busy = heard
     deadline = context.deadline(LONGEST)
     while True:
         (explanation,) = member_operations.explain(context, member)

@@ -28,7 +28,9 @@ class FormerService:
     """Its methods are called in their order. `overrides` are settings that the command's options have chosen."""
 
     def __init__(self, context: CommandContext, sealed: str, passphrase: str, overrides: Document, *, copy: bool) -> None:
-        self._context, self._overrides, self._copy = context, overrides, copy
+        self._context = context
+        self._overrides = overrides
+        self._copy = copy
         self._stored: Service | None = None
         self._wanted = Wanted()
         try:
@@ -67,7 +69,8 @@ class FormerService:
 
     def steps(self, step: Step, *, shown: bool) -> tuple[Step, ...]:
         """What takes the place of a step of `setup`: the former CA that of a new one. What is `shown` holds no secret."""
-        stored, layout = self._stored, hosts.LAYOUT
+        stored = self._stored
+        layout = hosts.LAYOUT
         if shown and isinstance(step, File) and step.path == layout.configuration:
             return (step._replace(text=configuration.without_secrets(step.text)),)
         if isinstance(step, Generate) and layout.ca_key in step.paths and stored and stored.ca_key and not self._copy:
@@ -111,7 +114,8 @@ class FormerService:
 
     def _write(self, document: Document) -> None:
         """Not through the agent, which would refuse all for one value that the lost cluster has tolerated."""
-        context, deadline = self._context, self._context.deadline()
+        context = self._context
+        deadline = self._context.deadline()
         while context.clock.now() < deadline:
             cluster = context.read_cluster(event_history=False)
             store = context.store(cluster.scope)
@@ -120,7 +124,8 @@ class FormerService:
         raise OutcomeUnknown("the former settings could not be written", hint="Run the same command again.")
 
     def _report(self, new: Document, left_out: Sequence[str], text: str) -> Sequence[str]:
-        stored, layout = self._stored, hosts.LAYOUT
+        stored = self._stored
+        layout = hosts.LAYOUT
         same_ca = stored is not None and host.text_of(layout.ca_certificate) == stored.ca_certificate
         same_passwords = stored is not None and not self._copy and _has_roles(text, stored.accounts)
         got = (
@@ -146,7 +151,8 @@ class FormerService:
 def with_accounts(text: str, accounts: Mapping[str, object]) -> str:
     """The agent's file with these accounts. A database role keeps its name, by which pg_hba.conf knows it."""
     for place, value in accounts.items():
-        path, account = place.split("."), json_values.fields(value)
+        path = place.split(".")
+        account = json_values.fields(value)
         if path[0] == "restapi":
             text = yaml_edit.put(text, path, {name: account.get(name) for name in ("username", "password")})
         elif _role(text, path[-1]).get("username") == account.get("username"):

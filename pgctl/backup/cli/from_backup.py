@@ -221,7 +221,11 @@ class FromBackup(Origin):
         copy: bool,
         take_over: bool,
     ) -> None:
-        self._context, self._repository, self._to, self._label, self._copy = context, source, to, label, copy
+        self._context = context
+        self._repository = source
+        self._to = to
+        self._label = label
+        self._copy = copy
         self._timeline = timeline
         self._take_over = take_over
         self._continues = not copy and kinds.AS_OF not in source.options
@@ -238,10 +242,12 @@ class FromBackup(Origin):
         if text and (began := _began(text)) != (self._copy, self._continues):
             how = "as a copy" if began[0] else "without --copy and --as-of" if began[1] else "with --as-of, and no --copy"
             raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
-        self._chosen = chosen = find(context, self._repository, self._to, self._label, self._timeline)
+        self._chosen = find(context, self._repository, self._to, self._label, self._timeline)
+        chosen = self._chosen
         overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
         self._service = FormerService(context, chosen.sealed, self._repository.passphrase, overrides, copy=self._copy)
-        backup, major = chosen.stored.backup, chosen.found.archive.major
+        backup = chosen.stored.backup
+        major = chosen.found.archive.major
         if wanted["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
         if not text:
@@ -274,7 +280,8 @@ class FromBackup(Origin):
         self._member = member
         method = origin.bootstrap_method(self._chosen, self._directory, Path(member.data_dir), copy=self._copy)
         text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), _METHOD[1]), _METHOD, method)
-        text, section = self._service.configure(text), ("bootstrap", "dcs", "postgresql")
+        text = self._service.configure(text)
+        section = ("bootstrap", "dcs", "postgresql")
         patch = repository.enabling(self._repository.location, {}) if self._continues else {}
         for name, value in json_values.fields(patch.pop("parameters", {})).items():
             text = yaml_edit.put(text, (*section, "parameters", name), value)
@@ -293,7 +300,8 @@ class FromBackup(Origin):
 
     def finish(self) -> None:
         context = self._context
-        cluster, text = self._wait(), host.required_text(hosts.LAYOUT.configuration)
+        cluster = self._wait()
+        text = host.required_text(hosts.LAYOUT.configuration)
         receipt = host.text_of(str(self._directory / origin.RECEIPT))
         if why := origin.mismatch(self._chosen, cluster.known_identifier, receipt):
             hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
@@ -327,7 +335,9 @@ class FromBackup(Origin):
 
     def _wait(self) -> Cluster:
         """Waits for as long as the agent restores. Raises PgctlError when that fails."""
-        context, heard, size = self._context, self._context.clock.now(), self._chosen.stored.backup.size
+        context = self._context
+        heard = self._context.clock.now()
+        size = self._chosen.stored.backup.size
         while context.clock.now() - heard < _SILENT_FOR:
             with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
                 cluster = context.read_cluster(event_history=False)

@@ -100,7 +100,8 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     own = [backup for backup in found.backups if backup.identifier in ("", cluster.known_identifier)]
     present = backup_lists.current_history(cluster)
     line = found.line or present
-    backup, now = backup_lists.choose(own, to, line), context.clock.wall()
+    backup = backup_lists.choose(own, to, line)
+    now = context.clock.wall()
     if backup is None:
         first = backup_lists.oldest(own, line)
         raise PgctlError(
@@ -108,7 +109,8 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
             detail=f"{found.archive}, as {member.name} sees it, has {len(own) or 'no'} backups of {cluster.scope}",
             hint=f"The earliest possible recovery target is {_local(first.ended)}." if first else "",
         )
-    written, age = lsns.lag(cluster.status.optime, backup.end_lsn), max(1.0, now - backup.ended)
+    written = lsns.lag(cluster.status.optime, backup.end_lsn)
+    age = max(1.0, now - backup.ended)
     since = now - to.timestamp()
     lost = round(written * min(1.0, since / age))
     return RecoveryPlan(
@@ -159,7 +161,8 @@ def check(context: CommandContext, cluster: Cluster, member: Member, to: datetim
 
 def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Forecast:
     """Returns what the recovery would do. `plan` is None if the member has that data already."""
-    at, leader = times.to_exact_text(to), cluster.leader_name
+    at = times.to_exact_text(to)
+    leader = cluster.leader_name
     steps = [f"{member.name} has the data of {at}, or is on its way there."]
     if plan is not None:
         size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""

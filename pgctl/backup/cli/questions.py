@@ -55,7 +55,8 @@ def read(text: str, given: Given, salt: str, *, lasting: bool = True) -> Reposit
     kind = bare.parts.kind
     _require_applicable(bare.location, kind, given)
     inputs = Inputs(given, load.environment(), lasting, prompt.on_terminal(), _ask, ask_secret, _read_file)
-    passphrase, ca = _passphrase(inputs), _ca(given.ca_file)
+    passphrase = _passphrase(inputs)
+    ca = _ca(given.ca_file)
     access = kind.read_access(inputs, {**bare.parts.options, **extra})
     return bare._replace(passphrase=passphrase, options={**access.options, **extra}, ca=ca, key_files=access.files)
 

@@ -62,10 +62,12 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
 
 def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, after: int) -> Run:
     """Waits for the end of a run with a number after `after`, and returns it. Raises PgctlError if it has failed."""
-    deadline, active = context.deadline(member_operations.LONGEST), context.clock.now()
+    deadline = context.deadline(member_operations.LONGEST)
+    active = context.clock.now()
     while True:
         cluster = context.read_cluster(scope, event_history=False)
-        state, now = cluster.backup.of(ordinal), context.clock.now()
+        state = cluster.backup.of(ordinal)
+        now = context.clock.now()
         last, current = (state.last_test, state.testing) if kind == RESTORE_TEST else (state.last_attempt, state.running)
         if last is not None and last.number > after:
             if last.error:
@@ -109,7 +111,8 @@ def _show(context: CommandContext, run: Run) -> None:
 
 def describe(run: Run) -> str:
     """The line for a run that has succeeded."""
-    size, took = show_bytes(run.size), show_duration(run.duration)
+    size = show_bytes(run.size)
+    took = show_duration(run.duration)
     if run.kind == RESTORE_TEST:
         return f"The backup {run.label} ({size}) was restored, recovered and checked on {run.member} in {took}."
     return f"The {title(run)} {run.label} of {size} took {took}."

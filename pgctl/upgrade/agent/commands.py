@@ -40,16 +40,17 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
     plan = UpgradePlan(request.to, request.way, leader=view.me, old=identifier, by=command.requested_by, former=former)
     if plan.method == LIVE:
         wanted = request.first
-        first, copies = parts.assign(cluster, view.me, request.copies, [wanted] if wanted else None)
-        if first is None:
+        new_primary, copies = parts.assign(cluster, view.me, request.copies, [wanted] if wanted else None)
+        if new_primary is None:
             return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
         plan = plan._replace(
-            new_primary=first, copies=copies, rollback_member=view.me if request.way_back else "", format=FORMAT
+            new_primary=new_primary, copies=copies, rollback_member=view.me if request.way_back else "", format=FORMAT
         )
     return _POSSIBLE if request.dry_run else _write(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
 
 
 def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
+    """Gives up the upgrade, unless the leader has begun to switch to the other version."""
     view = with_reading(view, executor.read_cluster())
     plan = view.cluster.upgrade
     if not plan.open:
@@ -69,9 +70,8 @@ def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -
         return Reply(409, why)
     by = command.requested_by or "an operator"
     lost = view.cluster.upgrade
-    plan = lost.fallen_back(FORCED, f"{lost.new_primary} was lost with PostgreSQL {lost.to}, and {by} gave it up")._replace(
-        by=by
-    )
+    why = f"{lost.new_primary} was lost with PostgreSQL {lost.to}, and {by} gave it up"
+    plan = lost.fallen_back(FORCED, why)._replace(by=by)
     return _POSSIBLE if command.body.dry_run else _write(executor, view.cluster, plan, plan.fault)
 
 
@@ -115,17 +115,17 @@ def remove_former(services: SharedServices, _command: Command[None]) -> str:
     return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
 
 
-def _write(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, done: str) -> Reply:
+def _write(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, message: str) -> Reply:
     written = executor.store.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=executor.budget())
     if isinstance(written, Rejected):
         return Reply(409, f"another upgrade was requested meanwhile: {written.reason}")
-    return Reply(202, done)
+    return Reply(202, message)
 
 
 def _former_version(cluster: Cluster, view: View) -> Upstream:
     """Returns the server that the cluster can roll back to now. Raises Refused."""
     plan = cluster.upgrade
-    if (why := _not_now(cluster, view)) is not None:
+    if (why := _general_blocker(cluster, view)) is not None:
         raise Refused(409, why)
     if not plan.keeper:
         raise Refused(409, "no member keeps a former version that follows")
@@ -138,7 +138,7 @@ def _former_version(cluster: Cluster, view: View) -> Upstream:
 
 def _blocker(cluster: Cluster, view: View, to: int) -> str | None:
     running = (view.server.version or 0) // 10000
-    if (why := _not_now(cluster, view)) is not None:
+    if (why := _general_blocker(cluster, view)) is not None:
         return why
     if cluster.settings.pair is not None:
         return f"the standby cluster {cluster.settings.pair.partner} could not follow: `pgctl upgrade --check` says more"
@@ -147,7 +147,8 @@ def _blocker(cluster: Cluster, view: View, to: int) -> str | None:
     return f"the server runs PostgreSQL {running} already" if to <= running else None
 
 
-def _not_now(cluster: Cluster, view: View) -> str | None:
+def _general_blocker(cluster: Cluster, view: View) -> str | None:
+    """Returns what prevents both an upgrade and a rollback at the moment, or None."""
     if cluster.leader_name != view.me or view.server.phase is not Phase.PRIMARY:
         return "only a leader whose server runs as a primary can upgrade the cluster"
     if cluster.upgrade.open:

@@ -101,7 +101,8 @@ def fall_back(steps: Steps, job: FallBack) -> None:
 
 def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
     """Does the slow steps before clients have to wait. After a failure clients can connect again."""
-    server, until = steps.server, steps.after(_BUILD_WITHIN)
+    server = steps.server
+    until = steps.after(_BUILD_WITHIN)
     with live_upgrade(server, partial(_report, steps)).handover(job.first, until, returns=job.returns) as handover:
         handover.compare(until)
         if job.keep_former:

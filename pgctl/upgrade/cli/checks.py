@@ -47,7 +47,8 @@ def _standby_cluster(reading: Reading) -> Iterable[Finding]:
         yield Finding(f"the standby cluster {reading.partner} must be cloned again", "it replays this version's WAL", remedy)
 
 
-_ERROR, _WARNING = Severity.ERROR, Severity.WARNING
+_ERROR = Severity.ERROR
+_WARNING = Severity.WARNING
 
 CHECKS = (
     Check("host", _ERROR, Way.BOTH, "A member that cannot be upgraded is left behind.", hosts.unreachable),

@@ -96,7 +96,8 @@ def upgrade(
     if in_place and to is None and not (back or cancel or finish):
         raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
     login = session.login(context, username, prompt.ask_password() if ask_password else None, None)
-    found, read_only = context.read_cluster(cluster), check or dry_run
+    found = context.read_cluster(cluster)
+    read_only = check or dry_run
     context.require_dcs()
     if dry_run:
         is_minor = to is None and not (cancel or back or finish)
@@ -145,7 +146,8 @@ def _major(
     dry_run: bool,
     force: bool,
 ) -> ExitCode:
-    found, live = checks.obstacles(reading), way is Way.LIVE
+    found = checks.obstacles(reading)
+    live = way is Way.LIVE
     kept = live and rollback.wanted(cluster, keep)
     plan = major.forecast_live(cluster, reading, found, kept) if live else major.forecast(cluster, reading, found)
     if dry_run:
@@ -179,7 +181,8 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     plan = plan._replace(problems=plan.problems or major_run.blockers(context, cluster, operations.CHECK_ROLLBACK))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
-    question, hint = f"Roll {cluster.scope} back to its former major version?", "`pgctl list` shows the members."
+    question = f"Roll {cluster.scope} back to its former major version?"
+    hint = "`pgctl list` shows the members."
     _agree(context, plan, question, "nothing was changed", hint, force=force)
     major_run.request(context, cluster, operations.ROLL_BACK, RollBack(have_space))
     return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
@@ -207,7 +210,8 @@ def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: boo
     plan = major.forecast_cancel(cluster)._replace(problems=major_run.blockers(context, cluster, operations.CANCEL))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
-    hint, unasked = "`pgctl list` shows how it stands.", force or not prompt.on_terminal()
+    hint = "`pgctl list` shows how it stands."
+    unasked = force or not prompt.on_terminal()
     _agree(context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=unasked)
     major_run.request(context, cluster, operations.CANCEL, DryRun(False))
     return major_run.follow_cancellation(context, cluster)
@@ -230,7 +234,8 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
     plan = minor.make_plan(member_operations.read_picture(context, cluster), installed)
     for finding in host_checks.plugins(cluster.scope, installed.hosts):
         plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
-    etcd_hosts, done = etcd.read(context, cluster), minor.is_done(installed)
+    etcd_hosts = etcd.read(context, cluster)
+    done = minor.is_done(installed)
     plan = minor.Plan((), ()) if done else plan
     plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
     context.print_message(*minor.describe(cluster, installed), *etcd.describe(etcd_hosts))

@@ -16,13 +16,14 @@ _BRIEF_LOCKS = "SET lock_timeout = '1s';"
 """Clients queue behind an ALTER TABLE that waits for its lock."""
 
 
-def _has(found: Sized) -> str:
+def _has_or_have(found: Sized) -> str:
     return "has" if len(found) == 1 else "have"
 
 
-def _tables(reading: Reading, database: Database) -> tuple[dict[str, str], dict[str, str], dict[str, str]]:
-    """Groups the tables without a usable identity: they need a key, can use REPLICA IDENTITY FULL, or have generated
-    columns.
+def _tables_without_identity(reading: Reading, database: Database) -> tuple[dict[str, str], dict[str, str], dict[str, str]]:
+    """Returns the tables without a usable replica identity in three groups, each as a mapping of name to detail.
+
+    The first need a key, the second can use REPLICA IDENTITY FULL, and the third have generated columns.
     """
     keyless = dict(database.rows("incomparable"))
     generated = dict(database.rows("generated")) if reading.to >= _CHECKS_GENERATED else {}
@@ -30,34 +31,35 @@ def _tables(reading: Reading, database: Database) -> tuple[dict[str, str], dict[
     return keyless, plain, {name: detail for name, detail in generated.items() if name not in keyless}
 
 
-def _identities(reading: Reading, database: Database) -> Iterator[Fix]:
-    for name in _tables(reading, database)[1]:
+def _full_identity_fixes(reading: Reading, database: Database) -> Iterator[Fix]:
+    for name in _tables_without_identity(reading, database)[1]:
         yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY FULL")
 
 
-def _keys(reading: Reading, database: Database) -> Iterator[Fix]:
-    keyless, _, generated = _tables(reading, database)
+def _primary_key_fixes(reading: Reading, database: Database) -> Iterator[Fix]:
+    keyless, _, generated = _tables_without_identity(reading, database)
     origins = dict(database.rows("inheriting"))
     for name, detail in (keyless | generated).items():
         if detail == KEPT_KEY:
             yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT")
         elif name in origins:
             key = f"ALTER TABLE {name} ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT"
-            yield _with_column(origins[name], f"{_column(origins[name])}; {key}")
+            yield _fix_that_adds_column(origins[name], f"{_add_column_statement(origins[name])}; {key}")
         else:
-            yield _with_column(name, f"ALTER TABLE {name} {_NEW_KEY}, REPLICA IDENTITY DEFAULT")
+            yield _fix_that_adds_column(name, f"ALTER TABLE {name} {_NEW_KEY}, REPLICA IDENTITY DEFAULT")
 
 
-def _other_keys(_: Reading, database: Database) -> Iterator[Fix]:
+def _unique_key_fixes(_: Reading, database: Database) -> Iterator[Fix]:
     """Yields statements that add a unique key as the replica identity. The primary key stays."""
     origins = dict(database.rows("inheriting"))
     for name, _detail in database.rows("generated-keys"):
-        index, origin = quoted(f"{re.sub(r'[^a-zA-Z0-9]+', '_', name)[-50:]}_pgctl_key"), origins.get(name, name)
+        index = quoted(f"{re.sub(r'[^a-zA-Z0-9]+', '_', name)[-50:]}_pgctl_key")
+        origin = origins.get(name, name)
         key = f"ADD CONSTRAINT {index} UNIQUE (pgctl_key), REPLICA IDENTITY USING INDEX {index}"
-        yield _with_column(origin, f"{_column(origin)}; ALTER TABLE {name} {key}")
+        yield _fix_that_adds_column(origin, f"{_add_column_statement(origin)}; ALTER TABLE {name} {key}")
 
 
-def _with_column(table: str, statement: str) -> Fix:
+def _fix_that_adds_column(table: str, statement: str) -> Fix:
     consequence = "the table is locked and rewritten, and SELECT * and COPY have one more column"
     return Fix(statement, consequence, f"ALTER TABLE {table} DROP IF EXISTS pgctl_key")
 
@@ -66,7 +68,7 @@ def _command(reading: Reading, database: Database, fix: Fix) -> str:
     return reading.query(database.name, fix.statement) + fix.caveat()
 
 
-def _column(origin: str) -> str:
+def _add_column_statement(origin: str) -> str:
     return f"ALTER TABLE {origin} ADD IF NOT EXISTS pgctl_key bigserial"
 
 
@@ -88,7 +90,9 @@ def objects(kind: Kind, reading: Reading) -> Iterator[Finding]:
 def fixes(reading: Reading, database: Database) -> tuple[Fix, ...]:
     """The fixes for all obstacles that one statement per object removes without a loss."""
     found = [kind.fix(*row) for kind in KINDS if kind.undo for row in _rows(kind, reading, database)]
-    found += [fix for each in (_identities, _keys, _other_keys) for fix in each(reading, database)]
+    found += [
+        fix for each in (_full_identity_fixes, _primary_key_fixes, _unique_key_fixes) for fix in each(reading, database)
+    ]
     return tuple(dict.fromkeys(found))
 
 
@@ -107,19 +111,20 @@ def script(reading: Reading) -> Iterator[str]:
 
 def identity(reading: Reading) -> Iterator[Finding]:
     for database in reading.databases:
-        keyless, plain, generated = _tables(reading, database)
+        keyless, plain, generated = _tables_without_identity(reading, database)
         if plain:
+            command = _command(reading, database, next(_full_identity_fixes(reading, database)))
             yield Finding(
-                f"{show_count(len(plain), 'table')} of {database.name} {_has(plain)} no replica identity",
+                f"{show_count(len(plain), 'table')} of {database.name} {_has_or_have(plain)} no replica identity",
                 listed(list(plain)),
-                f"add a primary key, or, for each: {_command(reading, database, next(_identities(reading, database)))}",
+                f"add a primary key, or, for each: {command}",
             )
         if needing := keyless | generated:
             yield Finding(
-                f"{show_count(len(needing), 'table')} of {database.name} {_has(needing)} to be identified by a key",
+                f"{show_count(len(needing), 'table')} of {database.name} {_has_or_have(needing)} to be identified by a key",
                 listed([f"{name} ({detail or 'generated columns'})" for name, detail in needing.items()]),
                 "for each, with a key that is not deferrable: "
-                + _command(reading, database, next(_keys(reading, database))),
+                + _command(reading, database, next(_primary_key_fixes(reading, database))),
             )
 
 
@@ -129,26 +134,28 @@ def generated_keys(reading: Reading) -> Iterator[Finding]:
             yield Finding(
                 f"{database.name} has tables with generated columns in their keys",
                 listed([f"{name} ({columns})" for name, columns in tables]),
-                f"for each, another key: {_command(reading, database, next(_other_keys(reading, database)))}",
+                f"for each, another key: {_command(reading, database, next(_unique_key_fixes(reading, database)))}",
             )
 
 
 def limits(reading: Reading) -> Iterator[Finding]:
     """Reports limits that are too low. It checks one server, because the other has the same parameters."""
     needed = max(1, sum(bool(each.rows("followed")) for each in reading.databases))
-    short = {name: taken + needed for name, (value, taken) in reading.limits.items() if value < taken + needed}
-    if short:
-        words = [word for name, value in short.items() for word in ("-p", f"{name}={value}")]
+    too_low = {name: taken + needed for name, (value, taken) in reading.limits.items() if value < taken + needed}
+    if too_low:
+        words = [word for name, value in too_low.items() for word in ("-p", f"{name}={value}")]
         yield Finding(
             f"{show_count(needed, 'database')} cannot be followed at the same time",
-            ", ".join(f"{name} is {reading.limits[name][0]}, and {value} are needed" for name, value in short.items()),
+            ", ".join(f"{name} is {reading.limits[name][0]}, and {value} are needed" for name, value in too_low.items()),
             f"{reading.command('edit-config', *words)}, then {reading.command('restart', '--pending')}",
         )
 
 
 def collations(reading: Reading) -> Iterator[Finding]:
     for database in reading.databases:
-        own, others, name = database.rows("database-collation"), database.rows("collations"), quoted(database.name)
+        own = database.rows("database-collation")
+        others = database.rows("collations")
+        name = quoted(database.name)
         if not own and not others:
             continue
         refresh = [f"ALTER DATABASE {name} REFRESH COLLATION VERSION"] if own else []

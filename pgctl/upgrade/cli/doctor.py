@@ -22,7 +22,8 @@ def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 def under_way(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports an upgrade that has not ended, or whose new primary is lost."""
-    plan, note = cluster.upgrade, upgrade_status.note(cluster)
+    plan = cluster.upgrade
+    note = upgrade_status.note(cluster)
     if note is None:
         return
     if upgrade_status.lost_primary(cluster) is not None:

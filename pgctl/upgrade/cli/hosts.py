@@ -56,11 +56,13 @@ def pgbackrest(reading: Reading) -> Iterator[Finding]:
 
 
 def differing_minor_versions(reading: Reading) -> Iterator[Finding]:
-    found: dict[int, list[str]] = {}
+    members_by_version: dict[int, list[str]] = {}
     for name, host in reading.equipped.items():
-        found.setdefault(host.version, []).append(name)
-    if len(found) > 1:
-        evidence = "; ".join(f"{show_version(number)} on {', '.join(names)}" for number, names in sorted(found.items()))
+        members_by_version.setdefault(host.version, []).append(name)
+    if len(members_by_version) > 1:
+        evidence = "; ".join(
+            f"{show_version(number)} on {', '.join(names)}" for number, names in sorted(members_by_version.items())
+        )
         yield Finding(
             f"the binaries of PostgreSQL {reading.to} have different versions", evidence, "install the newest everywhere"
         )
@@ -102,13 +104,13 @@ def extension_versions(reading: Reading) -> Iterator[Finding]:
 
 
 def parameters(reading: Reading) -> Iterator[Finding]:
-    found: dict[tuple[str, str], list[str]] = {}
+    members_by_rejection: dict[tuple[str, str], list[str]] = {}
     for name, host in reading.equipped.items():
         for each in host.rejected:
             if each.name == PLUGINS:
                 continue
-            found.setdefault((each.name, each.reason), []).append(name)
-    for (parameter, reason), names in found.items():
+            members_by_rejection.setdefault((each.name, each.reason), []).append(name)
+    for (parameter, reason), names in members_by_rejection.items():
         yield Finding(
             f"PostgreSQL {reading.to} does not accept the parameter {parameter}",
             f"{reason} (on {', '.join(names)})",
@@ -179,22 +181,23 @@ def _lacks_space(reading: Reading, names: Iterable[str], needed: int, what: str)
             )
 
 
-def movable(reading: Reading) -> tuple[str, ...]:
+def with_replaceable_data(reading: Reading) -> tuple[str, ...]:
     """Returns the members whose data directory can be replaced by another version's. An older agent does not report this."""
     return tuple(name for name, host in reading.equipped.items() if not host.fixed)
 
 
 def fixed_leader(reading: Reading) -> Iterator[Finding]:
-    return _fixed(reading, [reading.leader])
+    """Reports a leader whose data directory cannot be replaced by the new version's."""
+    return _report_unreplaceable(reading, [reading.leader])
 
 
 def fixed_standbys(reading: Reading) -> Iterator[Finding]:
     """Reports standbys whose data directory cannot be replaced, unless at least one standby's can."""
     others = [name for name in reading.equipped if name != reading.leader]
-    return iter(()) if set(others) & set(movable(reading)) else _fixed(reading, others)
+    return iter(()) if set(others) & set(with_replaceable_data(reading)) else _report_unreplaceable(reading, others)
 
 
-def _fixed(reading: Reading, names: Iterable[str]) -> Iterator[Finding]:
+def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Finding]:
     for name in names:
         if name in reading.equipped and (why := reading.equipped[name].fixed):
             problem = f"the data directory of {name} cannot be replaced by that of PostgreSQL {reading.to}"
@@ -213,6 +216,7 @@ def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
 
 
 def refused(reading: Reading) -> Iterator[Finding]:
+    """Reports the DDL that the new version has rejected in the trial."""
     for name, host in reading.equipped.items():
         if host.refused:
             yield Finding(
@@ -224,6 +228,7 @@ def refused(reading: Reading) -> Iterator[Finding]:
 
 
 def marks(reading: Reading) -> Iterator[Finding]:
+    """Reports columns with the option pg_attver, if the new binaries do not know it."""
     for name, host in reading.equipped.items():
         if host.marked:
             yield Finding(

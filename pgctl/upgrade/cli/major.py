@@ -18,7 +18,7 @@ from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.objects import Way
 from pgctl.upgrade.rules import parts as live_upgrade
 
-_COPIED_A_SECOND = 100 * 1024**2
+_BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
 _WAIT = WritesWait(
     "Writes will pause for as long as pg_upgrade takes. That is about 5 to 30 s, or more with many thousands of tables, "
@@ -26,11 +26,11 @@ _WAIT = WritesWait(
 )
 
 
-def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> Forecast:
+def forecast(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Forecast:
     """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
     standbys = sorted(member.name for member in cluster.members if member.name != leader)
-    took = show_duration(max(1.0, reading.size / _COPIED_A_SECOND))
+    clone_duration = show_duration(max(1.0, reading.size / _BYTES_PER_SECOND))
     steps = [
         f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which keeps running.",
         f"{leader} is shut down, pg_upgrade links its data to the new version, and it starts again as the leader.",
@@ -38,20 +38,20 @@ def forecast(cluster: Cluster, reading: Reading, found: Iterable[Obstacle]) -> F
         "Until it accepts writes everything can be undone, and is undone if it fails. After that there is no rollback.",
     ]
     if standbys:
-        copied = f"{show_bytes(reading.size)}, about {took} each at 100 MB/s"
+        copied = f"{show_bytes(reading.size)}, about {clone_duration} each at 100 MB/s"
         steps.append(
             f"The new data are copied to {', '.join(standbys)}: {copied}. Until the first is done no member can take over."
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
-    return Forecast("upgrade", tuple(steps), _WAIT, LOSS_UNTIL_COPIED, _problems(cluster, found, Way.IN_PLACE))
+    return Forecast("upgrade", tuple(steps), _WAIT, LOSS_UNTIL_COPIED, _problems(cluster, obstacles, Way.IN_PLACE))
 
 
 def _problems(
-    cluster: Cluster, found: Iterable[Obstacle], way: Way, copies: Collection[str] = (), first: str | None = None
+    cluster: Cluster, obstacles: Iterable[Obstacle], way: Way, copies: Collection[str] = (), new_primary: str | None = None
 ) -> tuple[str, ...]:
-    errors = (f"{each.problem}: {each.remedy}" for each, _ in checks.blockers(found, way))
-    return tuple(filter(None, (live_upgrade.stops_writes(cluster, copies, first), *errors)))
+    errors = (f"{each.problem}: {each.remedy}" for each, _ in checks.blockers(obstacles, way))
+    return tuple(filter(None, (live_upgrade.stops_writes(cluster, copies, new_primary), *errors)))
 
 
 def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
@@ -98,23 +98,25 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
 
 
 def _describe_standbys(cluster: Cluster) -> list[str]:
-    return [f"{name} streams from {cluster.leader_name}." for name in sorted(follows(cluster))]
+    return [f"{name} streams from {cluster.leader_name}." for name in sorted(streaming_standbys(cluster))]
 
 
 def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Parts:
     """Chooses the member that gets the new version first, and the members that clone it before it is promoted."""
-    return live_upgrade.assign(cluster, reading.leader, hosts.with_space(reading), hosts.movable(reading))
+    return live_upgrade.assign(cluster, reading.leader, hosts.with_space(reading), hosts.with_replaceable_data(reading))
 
 
-def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle], keep: bool = False) -> Forecast:
+def forecast_live(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle], keep: bool = False) -> Forecast:
     """Returns the forecast of a live upgrade, for --dry-run and the confirmation. `keep` allows a rollback."""
-    leader, parts = reading.leader, assign(cluster, reading)
-    first, took = parts.new_primary or "A standby", show_duration(max(1.0, reading.size / _COPIED_A_SECOND))
-    size = f"{show_bytes(reading.size)}, about {took} each at 100 MB/s"
+    leader = reading.leader
+    parts = assign(cluster, reading)
+    new_primary = parts.new_primary or "A standby"
+    clone_duration = show_duration(max(1.0, reading.size / _BYTES_PER_SECOND))
+    size = f"{show_bytes(reading.size)}, about {clone_duration} each at 100 MB/s"
     others = [member for member in standbys(cluster) if member.name != parts.new_primary]
-    late = sorted({*(() if keep else (leader,)), *(member.name for member in others)} - set(parts.copies))
+    cloned_later = sorted({*(() if keep else (leader,)), *(member.name for member in others)} - set(parts.copies))
     steps = [
-        f"{first} gets PostgreSQL {reading.to} and catches up by logical replication, while {leader} serves.",
+        f"{new_primary} gets PostgreSQL {reading.to} and catches up by logical replication, while {leader} serves.",
         *(
             ()
             if _any_eligible(others)
@@ -131,15 +133,17 @@ def forecast_live(cluster: Cluster, reading: Reading, found: Iterable[Obstacle],
         steps.append(
             f"Some seconds later it has a standby, {' and '.join(parts.copies)}. Until then no member can take over."
         )
-        steps += [f"The new data are copied to {', '.join(late)} afterwards."] if late else []
+        steps += [f"The new data are copied to {', '.join(cloned_later)} afterwards."] if cloned_later else []
         loss = "No data will be lost, unless the new leader's host is lost in its first seconds."
     else:
-        copied = f"The new data are copied to {', '.join(late)}: {size}. Until the first is done no member can take over."
-        steps += [copied] if late else []
+        copied = (
+            f"The new data are copied to {', '.join(cloned_later)}: {size}. Until the first is done no member can take over."
+        )
+        steps += [copied] if cloned_later else []
         loss = LOSS_UNTIL_COPIED
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     wait = WAIT_AS_SWITCHOVER + (" Commits will also wait until that standby confirms them." if strict else "")
-    problems = _problems(cluster, found, Way.LIVE, parts.copies, parts.new_primary)
+    problems = _problems(cluster, obstacles, Way.LIVE, parts.copies, parts.new_primary)
     return Forecast("upgrade", tuple(steps), WritesWait(wait), loss, problems)
 
 
@@ -181,7 +185,8 @@ def describe_cancellation(cluster: Cluster) -> Iterator[str]:
 
 def conclusion(cluster: Cluster) -> tuple[str, ...]:
     """The last lines of an upgrade or a rollback: what the cluster runs, and what is left to do."""
-    plan, finish = cluster.upgrade, f"`pgctl upgrade {cluster.scope} --finish`"
+    plan = cluster.upgrade
+    finish = f"`pgctl upgrade {cluster.scope} --finish`"
     backup = "Wait for the automatic full backup" if cluster.backup.first.repository else "Take a full backup"
     todo = [f"{backup}: no earlier one can restore what PostgreSQL {plan.to} writes from now on."]
     if plan.fallback:
@@ -197,7 +202,8 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
 
 def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Forecast:
     """Returns the forecast of --finish: the remains of former versions that it would remove."""
-    plan, steps = cluster.upgrade, list[str]()
+    plan = cluster.upgrade
+    steps = list[str]()
     if plan.keeper and plan.step == Step.DONE:
         steps.append(f"{plan.keeper} gives up PostgreSQL {plan.former}, and becomes a standby. There is no rollback then.")
     for name, host in reports.items():
@@ -213,7 +219,7 @@ def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -
     )
 
 
-def follows(cluster: Cluster) -> set[str]:
+def streaming_standbys(cluster: Cluster) -> set[str]:
     """Returns the standbys that stream from the upgraded leader. A state from before the upgrade has another timeline."""
     leader = cluster.leader_member
     if leader is None or not is_leading(leader):
@@ -221,11 +227,12 @@ def follows(cluster: Cluster) -> set[str]:
     return {member.name for member in standbys(cluster) if is_streaming(member) and member.timeline == leader.timeline}
 
 
-def missing(cluster: Cluster) -> set[str]:
+def not_yet_following(cluster: Cluster) -> set[str]:
     """Returns the members that do not follow the new version yet, as a standby or as a subscriber with the former one."""
-    plan, late = cluster.upgrade, {str(member.name) for member in standbys(cluster)} - follows(cluster)
-    settled = plan.keeper and (plan.rollback_step == Step.FOLLOWING or plan.fault)
-    return late - {plan.keeper} if settled else late
+    plan = cluster.upgrade
+    not_streaming = {str(member.name) for member in standbys(cluster)} - streaming_standbys(cluster)
+    is_keeper_settled = plan.keeper and (plan.rollback_step == Step.FOLLOWING or plan.fault)
+    return not_streaming - {plan.keeper} if is_keeper_settled else not_streaming
 
 
 def standbys(cluster: Cluster) -> tuple[Member, ...]:

@@ -26,9 +26,13 @@ _STREAMS_WITHIN = 15.0
 
 def request(context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "") -> None:
     """Sends the request to the agent of `to`, by default the leader's. Raises PgctlError if it refuses."""
-    if isinstance(body, Upgrade) and (first := body.first):  # if it does not stream in time, the leader's agent refuses
+    if isinstance(body, Upgrade) and (
+        new_primary := body.first
+    ):  # if it does not stream in time, the leader's agent refuses
         deadline = context.deadline(_STREAMS_WITHIN)
-        context.read_until(cluster.scope, deadline, lambda now: membership.is_streaming(now.member(first)), _POLL_INTERVAL)
+        context.read_until(
+            cluster.scope, deadline, lambda now: membership.is_streaming(now.member(new_primary)), _POLL_INTERVAL
+        )
     result = _ask(context, cluster, operation, body, to)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
         verb = "cancel" if operation is operations.CANCEL else "begin"
@@ -56,15 +60,17 @@ def _ask(
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up."""
     requested = cluster.upgrade
-    context.sent_requests.append(f"the upgrade, which continues; `{_again(cluster.scope, requested)}` follows it")
+    context.sent_requests.append(f"the upgrade, which continues; `{_resume_command(cluster.scope, requested)}` follows it")
     context.withdrawal = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
-    started, deadline, post_upgrade_done = context.clock.now(), context.deadline(LONGEST), requested.returns
-    monitor = ClusterMonitor(context, cluster, started, lambda now: _phases(now, requested))
-    left_over: list[str] = []
+    started = context.clock.now()
+    deadline = context.deadline(LONGEST)
+    post_upgrade_done = requested.returns
+    monitor = ClusterMonitor(context, cluster, started, lambda current: _phases(current, requested))
+    warnings: list[str] = []
     while True:
-        now = monitor.read()
+        current = monitor.read()
         _show_progress(monitor)
-        plan = now.upgrade if now.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
+        plan = current.upgrade if current.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
         if plan.step == Step.GIVEN_UP or plan.to != requested.to:
             raise PgctlError(
                 f"{cluster.scope} {'was not rolled back' if requested.returns else 'was not upgraded'}, and runs as before",
@@ -73,26 +79,27 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
             )
         if plan.step == Step.DONE and not post_upgrade_done:
             post_upgrade_done = True
-            for line in post_upgrade.run(now, login, left_over.append, extensions=not plan.keeper):
+            for line in post_upgrade.run(current, login, warnings.append, extensions=not plan.keeper):
                 context.print_message(f"{context.clock.now() - started:6.1f}s  {line}")
             continue
-        missing = major.missing(now)
+        missing = major.not_yet_following(current)
         if plan.step == Step.DONE and not missing:
-            context.print_message(*major.conclusion(now))
-            for line in left_over:
+            context.print_message(*major.conclusion(current))
+            for line in warnings:
                 context.warn(line)
-            return outcome.confirm(context, now)
+            return outcome.confirm(context, current)
         if context.clock.now() >= deadline:
             context.warn(f"stopped waiting for: {', '.join(sorted(missing)) or plan.step}")
             return ExitCode.UNKNOWN
-        context.wait_for_change(now, context.time_left(deadline, _POLL_INTERVAL))
+        context.wait_for_change(current, context.time_left(deadline, _POLL_INTERVAL))
 
 
 def _show_progress(monitor: ClusterMonitor) -> None:
     """Prints a line when a member begins a phase, and then from time to time."""
-    now, context = monitor.cluster, monitor.context
-    if now.upgrade.open and not now.upgrade.fault and (line := upgrade_status.progress(now)) is not None:
-        phases = [(member.name, member.upgrade.phase) for member in now.members if member.upgrade]
+    current = monitor.cluster
+    context = monitor.context
+    if current.upgrade.open and not current.upgrade.fault and (line := upgrade_status.progress(current)) is not None:
+        phases = [(member.name, member.upgrade.phase) for member in current.members if member.upgrade]
         monitor.print(f"  {line}", f"{phases} {(context.clock.now() - monitor.started) // _PROGRESS_EVERY}")
         context.print_status(f"           {line}")
 
@@ -102,28 +109,30 @@ def follow_cancellation(context: CommandContext, before: Cluster) -> ExitCode:
     cancelled = before.upgrade
     context.sent_requests.append("the cancellation, which continues")
 
-    def undone(now: Cluster) -> bool:
-        return not now.upgrade.open and not major.missing(now)
+    def undone(current: Cluster) -> bool:
+        return not current.upgrade.open and not major.not_yet_following(current)
 
     monitor = ClusterMonitor(context, before, context.clock.now(), major.describe_cancellation)
     deadline = context.deadline(LONGEST)
-    while not undone(now := monitor.read()):
+    while not undone(current := monitor.read()):
         if context.clock.now() >= deadline:
-            context.warn(f"stopped waiting for: {', '.join(sorted(major.missing(now))) or now.upgrade.step}")
+            context.warn(
+                f"stopped waiting for: {', '.join(sorted(major.not_yet_following(current))) or current.upgrade.step}"
+            )
             return ExitCode.UNKNOWN
-        context.wait_for_change(now, context.time_left(deadline, _POLL_INTERVAL))
-    if now.upgrade.handed_over and now.upgrade.to == cancelled.to:
+        context.wait_for_change(current, context.time_left(deadline, _POLL_INTERVAL))
+    if current.upgrade.handed_over and current.upgrade.to == cancelled.to:
         raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
     context.print_message(f"{before.scope} runs as before.")
-    return outcome.confirm(context, now)
+    return outcome.confirm(context, current)
 
 
-def _phases(now: Cluster, requested: UpgradePlan) -> Iterable[str]:
+def _phases(current: Cluster, requested: UpgradePlan) -> Iterable[str]:
     """Returns the phases of the requested upgrade. Ignores another plan, such as the one that a failed rollback leaves."""
-    return major.describe(now.upgrade, now) if now.upgrade.to == requested.to else ()
+    return major.describe(current.upgrade, current) if current.upgrade.to == requested.to else ()
 
 
-def _again(scope: str, requested: UpgradePlan) -> str:
+def _resume_command(scope: str, requested: UpgradePlan) -> str:
     which = "--back" if requested.returns else f"--to {requested.to}{' --in-place' if requested.method == IN_PLACE else ''}"
     return f"pgctl upgrade {scope} {which}"
 
@@ -142,14 +151,17 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
 
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     """Gives up the rollback, and waits until its member is a standby of the new version. Raises PgctlError."""
-    plan, result = cluster.upgrade, _ask(context, cluster, operations.FINISH, None)
+    plan = cluster.upgrade
+    result = _ask(context, cluster, operations.FINISH, None)
     if result.outcome not in SUCCESSFUL:
         raise PgctlError(f"{cluster.leader_name} did not give up the rollback", detail=result.text)
     context.sent_requests.append(f"giving up the rollback: {plan.keeper} gets PostgreSQL {plan.to} all the same")
     context.print_message(f"{plan.keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
 
-    def follows(now: Cluster) -> bool:
-        return now.upgrade.to > 0 and now.upgrade.keeper == "" and plan.keeper not in major.missing(now)
+    def follows(current: Cluster) -> bool:
+        return (
+            current.upgrade.to > 0 and current.upgrade.keeper == "" and plan.keeper not in major.not_yet_following(current)
+        )
 
     ended = context.read_until(cluster.scope, context.deadline(LONGEST), follows, _POLL_INTERVAL)
     if not follows(ended):

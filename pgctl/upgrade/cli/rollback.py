@@ -21,7 +21,8 @@ def wanted(cluster: Cluster, asked: bool | None) -> bool:
 
 def promise(cluster: Cluster, former: int, keep: bool) -> str:
     """Returns the sentence about the rollback in an upgrade's forecast."""
-    leader, again = cluster.leader_name, f"pgctl upgrade {cluster.scope}"
+    leader = cluster.leader_name
+    again = f"pgctl upgrade {cluster.scope}"
     if not keep:
         more = " --way-back would allow one, and no member could take over meanwhile." if len(cluster.members) == 2 else ""
         return f"After that there is no rollback.{more}"
@@ -47,7 +48,8 @@ def with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
 
 def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
     """Returns the forecast of a rollback. `have_space` are the members that have disk space for another copy."""
-    plan, leader = cluster.upgrade, cluster.leader_name or ""
+    plan = cluster.upgrade
+    leader = cluster.leader_name or ""
     copies = parts.able_to_clone(cluster, (leader, plan.keeper), have_space)
     others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
     late = f"Its data are copied to {', '.join(others)}"

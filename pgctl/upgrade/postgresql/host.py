@@ -26,62 +26,65 @@ _DEFAULT_VERSION = re.compile(r"^\s*default_version\s*=\s*'([^']*)'", re.MULTILI
 
 
 def report(instance: Instance, pid: int, major: int | None, until: Instant) -> HostReport:
-    """`major` defaults to the version of the running server, whose postmaster is `pid`. Raises ServerError."""
+    """Returns the report of this host for an upgrade to `major`. Raises ServerError.
+
+    `major` defaults to the version of the running server, whose postmaster is `pid`.
+    """
     old = instance.with_programs(programs.directory(instance))
     with connection.local(instance, "upgrade", until) as conn:
-        ((running, standby, size),) = conn.rows(_STATE, None, until)
+        ((running, is_standby, size),) = conn.rows(_STATE, None, until)
         wanted = major or running // 10000
         room = files.disk_room(instance.data_dir)
         data_dir = instance.data_dir
         kept = tuple(map(str, place.former_data_dirs(data_dir)))
-        fixed = place.why_not_replaceable(data_dir, major)
-        here = HostReport(free=room.free if room else 0, kept=kept, fixed=fixed or "", size=size)
+        why_not_replaceable = place.why_not_replaceable(data_dir, major)
+        base_report = HostReport(free=room.free if room else 0, kept=kept, fixed=why_not_replaceable or "", size=size)
         if wanted == running // 10000:
-            restart = _of_restart(old, running, pid, here, until)
-            return replace(restart, rejected=_plugins(old, conn, until)) if restart.restart_changes else restart
+            restart = _report_for_restart(old, running, pid, base_report, until)
+            return replace(restart, rejected=_rejected_plugins(old, conn, until)) if restart.restart_changes else restart
         looked_in = programs.places(old.section.bin_dir, running // 10000, wanted)
-        found = programs.find(old, looked_in, wanted, until)
-        if found is None:
-            return replace(here, looked_in=looked_in)
-        new, version = found
+        binaries = programs.find(old, looked_in, wanted, until)
+        if binaries is None:
+            return replace(base_report, looked_in=looked_in)
+        new, version = binaries
         settings: dict[str, str] = dict(conn.rows(_SETTINGS, None, until))
-        rejected = (*_rejected(new, settings, until), *_plugins(new, conn, until))
-        preload = _preloaded(settings, rejected)
-        marked = () if standby else column_marks.unknown_to(new, sessions.connect_local(instance, until), until)
-        seen = replace(
-            here, bin_dir=new.section.bin_dir, version=version, looked_in=looked_in, restart_changes=True,
-            extensions=_extensions(new, until), rejected=rejected, marked=marked,
-            pgbackrest=_pgbackrest(old, settings, until),
+        rejected = (*_rejected_parameters(new, settings, until), *_rejected_plugins(new, conn, until))
+        preload = _usable_preload_libraries(settings, rejected)
+        marked = () if is_standby else column_marks.unknown_to(new, sessions.connect_local(instance, until), until)
+        full_report = replace(
+            base_report, bin_dir=new.section.bin_dir, version=version, looked_in=looked_in, restart_changes=True,
+            extensions=_default_extension_versions(new, until), rejected=rejected, marked=marked,
+            pgbackrest=_pgbackrest_version(old, settings, until),
         )  # fmt: skip
-        return seen if standby else trial.add_trial_results(seen, old, new, wanted, preload, conn, until)
+        return full_report if is_standby else trial.add_trial_results(full_report, old, new, wanted, preload, conn, until)
 
 
-def _of_restart(instance: Instance, running: int, pid: int, here: HostReport, until: Instant) -> HostReport:
+def _report_for_restart(instance: Instance, running: int, pid: int, base_report: HostReport, until: Instant) -> HostReport:
     """The report on the binaries that a restart would use."""
     bin_dir = instance.section.bin_dir
     version = programs.version_of(instance, until)
     if version // 10000 != running // 10000:
-        return replace(here, looked_in=(bin_dir,) if bin_dir else ())
+        return replace(base_report, looked_in=(bin_dir,) if bin_dir else ())
     changes = version != running or not programs.is_running(Path(instance.program("postgres")), pid)
-    return replace(here, bin_dir=bin_dir, version=version, looked_in=(bin_dir,), restart_changes=changes)
+    return replace(base_report, bin_dir=bin_dir, version=version, looked_in=(bin_dir,), restart_changes=changes)
 
 
-def _pgbackrest(instance: Instance, settings: Mapping[str, str], until: Instant) -> str:
+def _pgbackrest_version(instance: Instance, settings: Mapping[str, str], until: Instant) -> str:
     """The version of the pgBackRest that archive_command calls; empty if it calls none, or that does not say."""
     called = re.search(r"[\w./-]*\bpgbackrest(?=\s.*\barchive-push\b)", settings.get("archive_command", ""))
     with suppress(ServerError):
-        said = " ".join(instance.run_script([called[0], "version"], until).lines) if called else ""
-        return said.removeprefix("pgBackRest ") if said.startswith("pgBackRest ") else ""
+        output = " ".join(instance.run_script([called[0], "version"], until).lines) if called else ""
+        return output.removeprefix("pgBackRest ") if output.startswith("pgBackRest ") else ""
     return ""
 
 
-def _rejected(new: Instance, settings: Mapping[str, str], until: Instant) -> tuple[RejectedParameter, ...]:
+def _rejected_parameters(new: Instance, settings: Mapping[str, str], until: Instant) -> tuple[RejectedParameter, ...]:
     """The parameters in the running server's files that the new version would reject."""
     libraries = parameter_check.missing_libraries(replace(new, options=Options(parameters=settings)), until)
     return (*parameter_check.rejected(new, settings, until), *libraries)
 
 
-def _plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
+def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
     """Rejects the plugin setting if these binaries would not load a local slot's plugin. The reason lists those plugins."""
     used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS, None, until)]
     trusted = parameter_check.in_force(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
@@ -89,13 +92,13 @@ def _plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedP
     return (RejectedParameter(PLUGINS, trusted or "", ", ".join(missing)),) if missing else ()
 
 
-def _preloaded(settings: Mapping[str, str], rejected: Iterable[RejectedParameter]) -> str:
+def _usable_preload_libraries(settings: Mapping[str, str], rejected: Iterable[RejectedParameter]) -> str:
     """shared_preload_libraries, without those that the new version does not have."""
     name = "shared_preload_libraries"
     return next((each.used for each in rejected if each.name == name), settings.get(name, ""))
 
 
-def _extensions(new: Instance, until: Instant) -> Mapping[str, str]:
+def _default_extension_versions(new: Instance, until: Instant) -> Mapping[str, str]:
     """The default version of each extension that the new version has. Raises ServerError."""
     done = new.run(["pg_config", "--sharedir"], until)
     if not done.ok or not done.lines:
