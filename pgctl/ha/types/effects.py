@@ -116,7 +116,7 @@ class FindMissingWal(Request[str]):
 
     leader: Upstream
     lsn: Lsn
-    """The standby's position; 0 if unknown, as it is starting."""
+    """This is the standby's WAL position. It is 0 if that is unknown, because the standby is starting."""
 
 
 class ReadLeaderSyncNames(Request[str | None]):
@@ -134,7 +134,7 @@ class ReadUpstreamHistory(Request[TimelineHistory | None]):
 
     upstream: Upstream
     replayed: Lsn | None = None
-    """How far the standby here has got, if it receives nothing."""
+    """The local standby has replayed WAL up to here. This is given if it receives no WAL."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,8 +262,9 @@ class PublishMember(Request[Answer]):
 
 
 class WriteJournal(Request[Answer]):
-    """The event history. Always answered applied: a write that was lost is made up for by the next cycle, and the event
-    history must not keep anything else from being done.
+    """Writes the event history. The answer is always "applied", so that a failure here blocks no other effect.
+
+    If the write is lost, the next cycle repeats it.
     """
 
     event_history: EventHistory
@@ -292,7 +293,7 @@ class WriteConf(Request[Answer]):
 
 
 class NudgeStandbys(Request[Answer]):
-    """Writes a little WAL: commits that wait are checked again only when a standby answers."""
+    """Writes a little WAL, because PostgreSQL checks waiting commits again only when a standby answers."""
 
 
 class RequestCheckpoint(Request[Answer]):

@@ -37,17 +37,17 @@ class Job:
     rule: str = ""
     """This rule has started the job. The log names it beside what the job did."""
     request_id: int = 0
-    """The number of the operator's request that it fulfils, if any."""
+    """This is the number of the operator's request that the job fulfils, or 0 if there is none."""
     by: str = ""
-    """Who asked for it, if not by a request to this member."""
+    """This names who asked for the job, if it did not come from a request to this member."""
     permission: Permission | None = None
-    """The gate `irreversible` gives it to a job that `may_delete_first`."""
+    """The gate `irreversible` gives this permission to a job that `may_delete_first`."""
     name: ClassVar[str]
     owns: ClassVar[Owns]
     event: ClassVar[str]
     state: ClassVar[State | None]
     backs_off: ClassVar[bool]
-    """Whether a failure counts against the server, and delays the next job."""
+    """A failure of this kind of job counts against the server, and delays the next job."""
 
     def __init_subclass__(
         cls, name: str, owns: Owns, event: str = "", state: State | None = None, backs_off: bool = True
@@ -61,17 +61,17 @@ class Job:
 
     @property
     def makes_writable(self) -> bool:
-        """Whether the server may accept writes after it."""
+        """Whether the server may accept writes after the job."""
         return isinstance(self, StartPrimary | Promote | RecoverBackup) or (isinstance(self, Restart) and self.primary)
 
     @property
     def is_withdrawable(self) -> bool:
-        """Whether it begins with a preparation that changes nothing, and says when that is over."""
+        """Whether the job begins with a preparation that changes nothing, and reports when that is over."""
         return isinstance(self, Stop | Restart | Rebuild)
 
     @property
     def may_delete_first(self) -> bool:
-        """Whether it asks for the permission to delete the member's data before a server runs on their replacement."""
+        """Whether the job asks for permission to delete the member's data before a server runs on the new data."""
         return False
 
     @property
@@ -113,11 +113,11 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event=EventKind.REINITIA
     conf: ServerConfig = ServerConfig()
     why: str = ""
     own_wal: bool = False
-    """The data may hold what no other member has: it is renamed, not removed."""
+    """The data may hold WAL that no other member has, so it is renamed instead of removed."""
     requested: bool = False
-    """An operator requested it: data that cannot be renamed is removed."""
+    """An operator has requested the job, so data that cannot be renamed is removed."""
     only_copy: bool = False
-    """The leader may have lost acknowledged commits of this data: even a request removes it only with `loss_accepted`."""
+    """The leader may lack acknowledged commits of this data, so even a request removes it only with `loss_accepted`."""
     keep_data: bool = False
     """The operator was told that the data are kept until the clone works."""
     loss_accepted: bool = False
@@ -125,9 +125,9 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event=EventKind.REINITIA
     wal_end: WalEnd | None = None
     """The replaced data are kept until the clone has WAL up to here."""
     identifier: str = ""
-    """The system identifier of the source, if its data is another version's."""
+    """This is the source's system identifier. It is given if the source's data is of another major version."""
     former: bool = False
-    """The data is the former version's, and all of it was carried over: it is kept until the upgrade is finished."""
+    """The data is of the former major version, and all of it was carried over. It is kept until the upgrade ends."""
 
     @property
     def must_set_aside(self) -> bool:
@@ -174,13 +174,13 @@ class Restart(Job, name="restart", owns=Owns.SERVER, event=EventKind.RESTART, st
     conf: ServerConfig = ServerConfig()
     timeout: float = 300
     stop_timeout: float = 300
-    """The part of it for the stop. After that the server is stopped immediately, and killed."""
+    """The stop may take this much of `timeout`. After that the server is stopped in immediate mode, and killed."""
     firm: bool = False
-    """See `Stop.firm`."""
+    """An operator has set the timeout, which has the same effect as in `Stop.firm`."""
     at_once: bool = False
-    """It serves no clients: if it runs at all, it is stopped immediately."""
+    """The server serves no clients, so it is stopped in immediate mode if it runs at all."""
     standbys: tuple[str, ...] = ()
-    """The primary's commits will wait for these. A standby connects again only after it has replayed all its WAL."""
+    """Commits will wait for these standbys. A standby connects again only after it has replayed all its WAL."""
 
     @property
     def primary(self) -> bool:
@@ -201,16 +201,16 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event=EventKind.STOP, state=State
     """
 
     keep: bool = False
-    """The next leader does not have this data: it is to be set aside, and not rewound."""
+    """The next leader does not have this data, so it must be set aside instead of rewound."""
 
     mode: StopMode = StopMode.FAST
     checkpoint: bool = False
     checkpoint_timeout: float = CHECKPOINT_WITHIN
     handover: bool = False
     optional: bool = False
-    """It is for a switchover, which is given up rather than keep clients waiting."""
+    """The stop is for a switchover, which is given up if it would keep clients waiting."""
     candidate: str = ""
-    """The member that is to get all WAL."""
+    """This member is to receive all WAL."""
     to_partner: bool = False
     """The candidate is a member of another cluster."""
     resume_poolers: bool = False
@@ -239,6 +239,6 @@ class Promote(Job, name="promote", owns=Owns.SERVER, event=EventKind.PROMOTION):
 
     timeline: int = 0
     lsn: Lsn | None = None
-    """How far the WAL here is known to go."""
+    """The local WAL is known to reach this position."""
     former_lsn: Lsn | None = None
-    """How far the former leader had written, where something acknowledged may be missing here."""
+    """The former leader had written up to here. This is given if acknowledged commits may be missing on this member."""

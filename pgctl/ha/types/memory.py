@@ -20,17 +20,17 @@ class Memory(NamedTuple):
     """The cycle's own fields, and the `parts` of all subjects. It is a tuple because a cycle copies it several times."""
 
     cluster: Cluster | None = None
-    """The last reading of the DCS."""
+    """This is the last successful reading of the DCS."""
     settings: Settings = Settings()
-    """The last ones read; used while the DCS is unreachable."""
+    """These settings were read last. They apply while the DCS is unreachable."""
     conf: ServerConfig | None = None
-    """The configuration last written to the server."""
+    """The agent last wrote this configuration to the server."""
     published: Member | None = None
-    """The member key last written by this agent."""
+    """The agent last wrote this to its member key."""
     fence_armed: bool | None = None
-    """The state last sent to the fence; None: this agent has sent none yet."""
+    """The agent last sent this state to the fence. It is None if this agent has sent none yet."""
     needs_operator: str = ""
-    """What only an operator can do for the data here, as the present cycle found."""
+    """The present cycle has found that the local data needs this action, which only an operator can take."""
     parts: Mapping[type, Any] = MappingProxyType({})
 
     def of(self, kind: type[Part]) -> Part:

@@ -17,7 +17,7 @@ from pgctl.ha.types.view import ReadView, View, was_read
 Seen = TypeVar("Seen", bound=View, contravariant=True)
 
 Details = Callable[[Seen], str | None]
-"""The values behind a fact, as the end of a sentence; None if there is nothing to add."""
+"""Such a function returns the values behind a fact as the end of a sentence, or None if it has nothing to add."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,9 +71,9 @@ class Plan:
     reason: str = ""
     wake_on_members: bool = False
     alarm: bool = False
-    """The reason is worth a warning."""
+    """The reason deserves a warning."""
     watch_server: bool = False
-    """Meanwhile the server is probed more often, briefly: `actions.reconcile.unchanged`."""
+    """The server is probed briefly and more often until the next cycle (`actions.reconcile.unchanged`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,12 +81,12 @@ class Rule:
     """One row of a table: its sentence for people, the facts that must all hold, and the action."""
 
     ids: tuple[str, ...]
-    """Only a guard has several: one for each situation in which its decision has a name of its own."""
+    """Only a guard has several ids. It has one for each situation in which its decision has a name of its own."""
     sentence: str
     when: tuple[Fact[View], ...]
     then: Callable[[View], Plan]
     needs_dcs: bool = False
-    """Its facts and its action take a `ReadView`: they may be called only where it `applies`."""
+    """The rule's facts and action take a `ReadView`, so they may be called only if the rule `applies`."""
 
     @property
     def id(self) -> str:

@@ -27,16 +27,16 @@ from pgctl.primitives.units import Instant, Wall
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """This agent's lease on the leader key, as far as it knows: if `held`, it lasts until `deadline`."""
+    """This is what the agent knows of its lease on the leader lock. If it is `held`, it lasts until `deadline`."""
 
     held: bool = False
     deadline: Instant = Instant(0)
     margin: float | None = None
-    """The fence's margin, by the TTL that was granted: a TTL just raised must not make this lease look nearly out."""
+    """The fence's margin follows from the granted TTL, so that raising `ttl` does not make this lease look nearly over."""
     failsafe: bool = False
-    """It rests on the members' promises; whether the key in the DCS is still there is not known."""
+    """The lease rests on the members' promises. It is unknown whether the leader lock is still in the DCS."""
     session: Instant | None = None
-    """With `failsafe`: until when the DCS keeps this member's keys, by its last answer; None: it does not know them."""
+    """In failsafe mode, the DCS last said that it keeps this member's keys until then. None means that it has none."""
 
     def left(self, now: Instant) -> float:
         """Returns the seconds left of the lease, or 0 if there is none."""
@@ -45,37 +45,37 @@ class Lease:
 
 @dataclass(frozen=True, slots=True)
 class JobState:
-    """The job under way, or the one that ended since the last cycle."""
+    """This is the state of the running job, or of the one that has ended since the last cycle."""
 
     job: Job
     started: Instant
     ended: bool = False
     ok: bool = False
     message: str = ""
-    """Progress while it runs; why it failed, or what it did, when it ended."""
+    """This shows the progress while the job runs. Afterwards it says what the job did, or why it failed."""
     irrevocable: bool = False
-    """A promotion past its point of no return."""
+    """The job is a promotion that has passed its point of no return."""
     cut_off: Instant | None = None
-    """When a stop or restart made the server refuse writes."""
+    """At this time a stop or restart made the server refuse writes."""
     ended_at: Instant | None = None
     lost: LostWal | None = None
-    """What a promotion, a rewind or a reinitialization gave up."""
+    """This is the WAL that a promotion, a rewind or a reinitialization has given up."""
     state: State | None = None
-    """What the member key says while it runs, where the kind of job does not determine it."""
+    """The member key shows this state while the job runs, if the kind of job does not determine one."""
     poolers: str = ""
-    """What became of the poolers whose clients were to wait for this job, in words."""
+    """This text says what happened to the poolers that were to hold their clients during the job."""
     disconnected: tuple[str, ...] = ()
-    """The clients that it has disconnected because they held it up, in words."""
+    """Each text describes a client that the job has disconnected, because the client delayed it."""
     not_begun: bool = False
-    """It failed before it touched the data: the server to clone or to rewind from did not answer, or refused."""
+    """The job failed before it touched the data, because the source of the clone or rewind was unreachable or refused."""
     withdrawn: bool = False
-    """An operator has withdrawn its request in time, so its end is no failure."""
+    """An operator has withdrawn the request in time, so the end of the job is not a failure."""
     still_starting: bool = False
-    """It failed only because the server that it started is not up yet."""
+    """The job failed only because the server that it started is not up yet."""
     upgrade: UpgradeProgress | None = None
-    """What the member key says of its progress, if it is a part of a live upgrade."""
+    """The member key shows this progress, if the job is a part of a live upgrade."""
     taken: Owns | None = None
-    """What it owns by now, if that has changed since it began."""
+    """The job owns this by now. It is None if the job still owns what its kind declares."""
     progressed_at: Instant | None = field(default=None, compare=False)
 
     @property
@@ -84,7 +84,7 @@ class JobState:
 
     @property
     def achieved(self) -> bool:
-        """Whether it ended as intended. A restart that fell back to the former settings is `ok`, since the server runs."""
+        """Whether the job ended as intended. A restart that fell back to the former settings did not, though it is `ok`."""
         fell_back = isinstance(self.job, Restart) and self.message not in ("", self.job.name)
         return self.ok and not fell_back
 
@@ -97,7 +97,7 @@ class MemberRequest:
     by: str = field(default="", kw_only=True)
     fulfilled_by: ClassVar[tuple[type[Job], ...]]
     detaches: ClassVar[bool] = False
-    """Whether the member leaves the cluster for it."""
+    """The member leaves the cluster to fulfil this kind of request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,23 +130,23 @@ class MemberConfig:
     tags: Tags = Tags()
     proxy_url: str | None = None
     bootstrap: Mapping[str, object] | None = None
-    """The document for `/config` of a new cluster; None: this member never bootstraps one."""
+    """A new cluster gets this document as its `/config`. If it is None, this member never bootstraps a cluster."""
     database: str = "postgres"
     scheduled_restart: ScheduledRestart | None = None
     watchdog_error: str = ""
-    """Why a watchdog that is required does not guard, or could not if this member were the leader."""
+    """This says why a required watchdog does not work, or would not work if this member were the leader."""
     port: int = 0
-    """The configured port, which the server uses from its next start."""
+    """This is the configured port, which the server uses from its next start."""
     two_passwords: bool = False
-    """Whether its upstream may want another password for replication than the last time."""
+    """The upstream may expect a different replication password than it did the last time."""
     warnings: tuple[str, ...] = ()
-    """What this host's configuration lacks, though it works."""
+    """Each warning names something that this host's configuration lacks, although it works."""
     memory: int = 0
-    """Bytes; 0 if unknown."""
+    """The host has this many bytes of memory. It is 0 if that is unknown."""
     dcs: str = ""
-    """The kind of its DCS."""
+    """This names the kind of DCS that the member uses."""
     unit: str = ""
-    """See `Member.unit`."""
+    """The member key publishes this as `Member.unit`."""
     registers_service: bool = False
     """Clients find the members through Consul's catalog."""
     site: str | None = None
@@ -159,29 +159,29 @@ class MemberConfig:
 
     @property
     def never_leads(self) -> bool:
-        """Whether it needs no slots for a promotion. A drained member keeps them, to be a candidate when the drain ends."""
+        """Whether the member needs no slots for a promotion. A drained one keeps them, to be a candidate after the drain."""
         return (self.tags_before_drain or self.tags).nofailover
 
     def with_drain(self, cluster: Cluster | None) -> "MemberConfig":
-        """Returns the host with the tags of a drained member, if it is one in that reading."""
+        """Returns this configuration with the tags of a drained member, if `cluster` says that the member is drained."""
         if cluster is None or not cluster.is_drained(self.name):
             return self
         return replace(self, tags=self.tags.drained(), tags_before_drain=self.tags)
 
     def with_port(self, port: int | None) -> "MemberConfig":
-        """Returns the host with the port on which its running server still listens, if another one is configured by now."""
+        """Returns this configuration with the port on which the server still listens, if the configured one differs."""
         if port in (None, self.port):
             return self
         return replace(self, conn_url=self.conn_url.replace(f":{self.port}/", f":{port}/"))
 
     def with_recovery_tags(self, restored_to: str) -> "MemberConfig":
-        """Returns the host with tags that keep other members away, if its data is at a recovery target."""
+        """Returns this configuration with tags that keep other members away, if the data is at a recovery target."""
         return replace(self, tags=self.tags.excluded()) if restored_to else self
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """All that one cycle knows. `cluster` is None if the DCS could not be read; `dcs_problem` says why."""
+    """This is all that one cycle knows. If the DCS could not be read, `cluster` is None and `dcs_problem` says why."""
 
     now: Instant
     wall: Wall
@@ -193,32 +193,32 @@ class View:
     upstream_history: TimelineHistory | None = None
     upstream_history_read: bool = False
     missing_wal: str = ""
-    """A segment that this standby waits for, and that no longer exists anywhere."""
+    """This standby waits for this WAL segment, which no longer exists anywhere."""
     may_join_sync: bool = False
     """The leader's commits wait for this standby, or may do so, although `/sync` does not list it yet."""
     activity: str | None = None
-    """What a stop of this primary would interrupt; empty: nothing; None: unknown."""
+    """This describes what a stop of this primary would interrupt. It is empty if nothing, and None if that is unknown."""
     job: JobState | None = None
     lease: Lease = Lease()
     member_request: MemberRequest | None = None
     promise: Promise | None = None
-    """What this member has promised a leader without the DCS."""
+    """This member has made this promise to a leader that cannot reach the DCS."""
     failsafe_answers: FailsafeAnswers | None = None
-    """What the members answered this leader, which cannot reach the DCS."""
+    """The members gave these answers to this leader, which cannot reach the DCS."""
     logical: LogicalResult | None = None
-    """What the work on logical slots has found so far."""
+    """The task that maintains logical slots has found this so far."""
     ended_requests: tuple[Event, ...] = ()
-    """The requests that this agent has cancelled, replaced or dropped since the last cycle."""
+    """The agent has cancelled, replaced or dropped these requests since the last cycle."""
     forgotten: frozenset[str] = frozenset()
-    """Members that an operator has asked this leader to forget: it keeps nothing for them."""
+    """An operator has asked this leader to forget these members, so it retains nothing for them."""
     silent: frozenset[str] = frozenset()
-    """Members whose hosts answer no probe: see `sync.host_loss`."""
+    """The hosts of these members answer no probe (`sync.host_loss`)."""
     hazard: str = ""
-    """The `hazards.Hazard` that the agent has found for this member."""
+    """The agent has found this `hazards.Hazard` for its own member."""
     lost_promotion: str = ""
-    """The member whose promotion the DCS has lost. `cluster` is corrected for that: `replication.outdated_dcs`."""
+    """The DCS has lost this member's promotion. `replication.outdated_dcs` has corrected `cluster` for that."""
     contact: Contact = Contact()
-    """What this agent has heard of the other cluster of a pair."""
+    """The agent has heard this from the other cluster of a pair."""
     memory: Memory = Memory()
 
     @property
@@ -227,7 +227,7 @@ class View:
 
     @property
     def last_read(self) -> Cluster | None:
-        """The latest reading of the DCS, however old; None if this agent has had none."""
+        """The latest reading of the DCS, however old it is. It is None if this agent has never read the DCS."""
         return self.cluster or self.memory.cluster
 
     @property
@@ -257,7 +257,7 @@ class View:
 
     @property
     def busy(self) -> bool:
-        """Whether a job has the server to itself."""
+        """Whether a running job owns the server, so that the rules must leave the server alone."""
         return self.running is not None and self.running.owns is not Owns.NOTHING
 
     @property
@@ -267,7 +267,7 @@ class View:
 
     @property
     def margin(self) -> float:
-        """The present lease's, or what the settings give."""
+        """The fence's margin for the present lease. If the lease has none, it follows from the settings."""
         return self.settings.margin if self.lease.margin is None else self.lease.margin
 
     def recall(self, kind: type[Part]) -> Part:
@@ -285,7 +285,7 @@ class View:
 
 @dataclass(frozen=True, slots=True)
 class ReadView(View):
-    """A view of a cycle that has read the DCS. Only a type: `was_read` tells such a view from the others."""
+    """This is the view of a cycle that has read the DCS. It exists only for type checks, and `was_read` recognizes it."""
 
     cluster: Cluster = field(kw_only=True)
 
@@ -322,11 +322,11 @@ class Decision:
     wake_at: Instant
     facts: tuple[str, ...] = ()
     passed_over: tuple[tuple[str, str], ...] = ()
-    """Rules tried before: (id, the fact that did not hold)."""
+    """These rules were tried first. Each pair has a rule's id, and the name of the fact that did not hold."""
     wake_on_members: bool = False
     alarm: bool = False
     watch_server: bool = False
-    """Until `wake_at` the server is probed every second, and what is new there wakes too (`reconcile.unchanged`)."""
+    """The server is probed every second until `wake_at`, and a change there starts a cycle (`reconcile.unchanged`)."""
 
 
 class ShowView(Request[None]):
