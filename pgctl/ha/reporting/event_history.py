@@ -127,63 +127,70 @@ def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
     """Returns the events of how this member became the leader, and how others did since the last write of the history."""
     if not _leader_or_timeline_changed(view, cluster):
         return []
-    reported = cluster.event_history.reported
-    timeline = view.server.timeline or 0
     promotions = _own_promotions(view, _recorded_keys(cluster))
     if not cluster.event_history.known:
-        if promotions and promotions[0].what == EventKind.BOOTSTRAP:
-            return [promotions[0]]
-        return [
-            Event(
-                own_events.stamp(view),
-                EventKind.RECORDED,
-                view.me,
-                "",
-                view.me,
-                timeline,
-                why="the event history begins here",
-            )
-        ]
-    # A standby cluster goes back to its remote's timeline after one of its own, which is in the event history already.
-    recorded_timelines = {event.timeline for event in cluster.event_history.events if event.what in LEADER_CHANGES}
+        return [_first_event(view, promotions)]
+    timeline = view.server.timeline or 0
     # In maintenance mode an agent takes over a running primary, which Patroni may have promoted and recorded long ago.
     last_missed_timeline = timeline if view.settings.pause and not promotions else timeline - 1
-    missed = [
-        Event(
-            line.timestamp,
-            EventKind.LEAD,
-            line.leader,
-            "",
-            line.leader,
-            line.timeline + 1,
-            why="according to the timeline history",
-        )
-        for line in cluster.history.lines
-        if line.timestamp
-        and line.leader
-        and reported.timeline < line.timeline + 1 <= last_missed_timeline
-        and line.timeline + 1 not in recorded_timelines
-    ]
-    if missed and (missed[-1].timeline, missed[-1].target) == (timeline, view.me):
+    missed = _missed_leader_changes(cluster, last_missed_timeline)
+    includes_own_promotion = bool(missed) and (missed[-1].timeline, missed[-1].target) == (timeline, view.me)
+    if includes_own_promotion:
         return missed
     if promotions:
         return [*missed, _extend_upgrade_downtime(view, promotions[0])]
-    standby_leader = view.server.phase is Phase.STANDBY  # no member opened the remote's timeline here
-    if standby_leader and reported.leader == view.me:
-        followed = "as the remote primary has moved to it"
-        return [*missed, Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=timeline, why=followed)]
-    if reported.leader == view.me and cluster.upgrade.new == view.server.system_identifier:
-        counted = f"as PostgreSQL {cluster.upgrade.to} continues from there"
-        return [*missed, Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=timeline, why=counted)]
-    what = (
-        EventKind.LEAD
-        if reported.timeline == timeline or standby_leader
-        else EventKind.PROMOTION
-        if reported.leader == view.me
-        else EventKind.FAILOVER
-    )
-    event = Event(own_events.stamp(view, downtime.seen_at(view)), what, view.me, reported.leader, view.me, timeline)
-    return [*missed, event._replace(noticed=True, standby_cluster=standby_leader)]
+    return [*missed, _timeline_change(view, cluster) or _noticed_leader_change(view, cluster)]
+
+
+def _first_event(view: View, promotions: list[Event]) -> Event:
+    """Returns the event that begins a new event history. That is the bootstrap, if this member has just made it."""
+    if promotions and promotions[0].what == EventKind.BOOTSTRAP:
+        return promotions[0]
+    timeline = view.server.timeline or 0
+    why = "the event history begins here"
+    return Event(own_events.stamp(view), EventKind.RECORDED, view.me, "", view.me, timeline, why=why)
+
+
+def _missed_leader_changes(cluster: Cluster, last_timeline: int) -> list[Event]:
+    """Returns an event for each promotion up to `last_timeline` that `/history` lists, and the event history lacks."""
+    # A standby cluster goes back to its remote's timeline after one of its own, which is in the event history already.
+    recorded_timelines = {event.timeline for event in cluster.event_history.events if event.what in LEADER_CHANGES}
+    why = "according to the timeline history"
+    missed: list[Event] = []
+    for line in cluster.history.lines:
+        new_timeline = line.timeline + 1
+        is_in_gap = cluster.event_history.reported.timeline < new_timeline <= last_timeline
+        if line.timestamp and line.leader and is_in_gap and new_timeline not in recorded_timelines:
+            missed.append(Event(line.timestamp, EventKind.LEAD, line.leader, "", line.leader, new_timeline, why=why))
+    return missed
+
+
+def _timeline_change(view: View, cluster: Cluster) -> Event | None:
+    """Returns an event if this member has stayed the leader, and has reached another timeline without a promotion."""
+    if cluster.event_history.reported.leader != view.me:
+        return None
+    if view.server.phase is Phase.STANDBY:
+        why = "as the remote primary has moved to it"
+    elif cluster.upgrade.new == view.server.system_identifier:
+        why = f"as PostgreSQL {cluster.upgrade.to} continues from there"
+    else:
+        return None
+    return Event(own_events.stamp(view), EventKind.TIMELINE, view.me, timeline=view.server.timeline or 0, why=why)
+
+
+def _noticed_leader_change(view: View, cluster: Cluster) -> Event:
+    """Returns the event of a change of leader or a promotion for which this member has no event of its own."""
+    reported = cluster.event_history.reported
+    timeline = view.server.timeline or 0
+    is_standby_leader = view.server.phase is Phase.STANDBY  # no member opened the remote's timeline here
+    if reported.timeline == timeline or is_standby_leader:
+        kind = EventKind.LEAD
+    elif reported.leader == view.me:
+        kind = EventKind.PROMOTION
+    else:
+        kind = EventKind.FAILOVER
+    event = Event(own_events.stamp(view, downtime.seen_at(view)), kind, view.me, reported.leader, view.me, timeline)
+    return event._replace(noticed=True, standby_cluster=is_standby_leader)
 
 
 def _extend_upgrade_downtime(view: View, event: Event) -> Event:

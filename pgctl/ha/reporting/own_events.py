@@ -273,28 +273,53 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
         return events
     if ended.withdrawn or (ended.job.event == EventKind.DEMOTION and ended.cut_off is None):
         return events._replace(open_event=None)  # clients noticed nothing
-    is_stop = ended.job.event in STOPS
-    # A shutdown that has begun goes on, even if the agent does not wait for its end.
-    goes_down = is_stop and ended.cut_off is not None and view.server.phase in (Phase.STOPPING, Phase.DOWN)
-    failure = "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=MAX_MESSAGE_LENGTH)
-    event = open_event.event._replace(failed=failure, timeline=view.server.timeline)
-    at = ended.cut_off or open_event.begun_at if is_stop else ended.ended_at or view.now
-    refused = downtime.ended_at(view, at) if ended.ok and ended.job.makes_writable else None
-    refused = leader_loss.with_best_lower_bound(view, refused, at) if event.synchronous else refused
-    if refused is not None and _former_primary_may_run(view, event, refused, at - ended.started):
-        refused = refused._replace(min_s=0.0)
-    # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
-    gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
-    event = event._replace(at=stamp(view, at), refused=refused, lost=None if gives_up_restored_data else ended.lost)
-    event = event._replace(
-        poolers=ended.poolers[:MAX_MESSAGE_LENGTH], disconnected=holdups.show(ended.disconnected)[:MAX_MESSAGE_LENGTH]
-    )
+    at = _time_of_job_event(view, ended, open_event)
+    event = _completed_job_event(view, ended, open_event.event, at)
     events = events._replace(open_event=None)
-    if refused is None or not downtime.needs_standbys(view):
+    if event.refused is None or not downtime.needs_standbys(view):
         return _add(events, event)
     if event.what in LEADER_CHANGES:
         events = _add(events, _with_wait(event, WriteDowntime(0.0, None)))
     return _update_held_event(view, events, HeldEvent(event, at, at))
+
+
+def _time_of_job_event(view: View, ended: JobState, open_event: OpenEvent) -> Instant:
+    """Returns the time of a job's event. A stop counts from when it refused writes, and any other job from its end."""
+    if ended.job.event in STOPS:
+        return ended.cut_off or open_event.begun_at
+    return ended.ended_at or view.now
+
+
+def _completed_job_event(view: View, ended: JobState, event: Event, at: Instant) -> Event:
+    """Returns the event that was opened at the job's start, with the job's results."""
+    event = event._replace(failed=_job_failure(view, ended), timeline=view.server.timeline)
+    # The WAL of data that were recovered beside the cluster has none of the cluster's commits.
+    gives_up_restored_data = bool(event.restored_to) and event.what not in LEADER_CHANGES
+    return event._replace(
+        at=stamp(view, at),
+        refused=_downtime_ended_by_job(view, ended, event, at),
+        lost=None if gives_up_restored_data else ended.lost,
+        poolers=ended.poolers[:MAX_MESSAGE_LENGTH],
+        disconnected=holdups.show(ended.disconnected)[:MAX_MESSAGE_LENGTH],
+    )
+
+
+def _job_failure(view: View, ended: JobState) -> str:
+    """Returns why the job has failed, or an empty text if it has not."""
+    # A shutdown that has begun goes on, even if the agent does not wait for its end.
+    has_begun_shutdown = ended.job.event in STOPS and ended.cut_off is not None
+    goes_down = has_begun_shutdown and view.server.phase in (Phase.STOPPING, Phase.DOWN)
+    return "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=MAX_MESSAGE_LENGTH)
+
+
+def _downtime_ended_by_job(view: View, ended: JobState, event: Event, at: Instant) -> WriteDowntime | None:
+    """Returns for how long the cluster had refused writes, if the job has made the server writable."""
+    refused = downtime.ended_at(view, at) if ended.ok and ended.job.makes_writable else None
+    if event.synchronous:
+        refused = leader_loss.with_best_lower_bound(view, refused, at)
+    if refused is not None and _former_primary_may_run(view, event, refused, at - ended.started):
+        return refused._replace(min_s=0.0)
+    return refused
 
 
 def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, job_took: float) -> bool:
