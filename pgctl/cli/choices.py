@@ -26,7 +26,8 @@ def members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str
 
 def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Offers clusters and the configured cluster's members for the first word, and only members after it."""
-    context, words = _context(ctx), ctx.params.get("words")
+    context = _context(ctx)
+    words = ctx.params.get("words")
     configured = _member_names(context, None)
     if words:
         return _matching(configured if words[0] in configured else _member_names(context, words[0]), incomplete)

@@ -1,7 +1,7 @@
 """Finds the clusters among the keys of a namespace. Pure.
 
 Other programs may use the same namespace, and the same names: Consul's manual recommends `service/NAME/leader` to all.
-So a path is a cluster only if one of its keys holds what only a cluster's does. A cluster's name may have slashes.
+So a path is a cluster only if one of its keys has a value that only a cluster writes. Its name may have slashes.
 """
 
 import re
@@ -23,18 +23,18 @@ def _fields(text: str) -> Mapping[str, object]:
 
 
 def _is_config(text: str) -> bool:
-    """Whether most of its fields are settings. A cluster may have a few more, and another program may have a `ttl`."""
+    """Returns whether most fields are settings. A cluster may have a few others, and another program may have a `ttl`."""
     names = _fields(text).keys()
     return 2 * len(names & settings_table.BY_NAME.keys()) > len(names)
 
 
 def _is_member(text: str) -> bool:
     member = member_document.read_member("", text)
-    has_known_words = member.role in tuple(Role) and member.state in tuple(State)
-    return has_known_words or (member.conn_url or "").startswith("postgres")
+    has_known_role_and_state = member.role in tuple(Role) and member.state in tuple(State)
+    return has_known_role_and_state or (member.conn_url or "").startswith("postgres")
 
 
-_PROOFS: Mapping[str, Callable[[str], bool]] = {
+_RECOGNIZERS: Mapping[str, Callable[[str], bool]] = {
     keys.INITIALIZE: lambda text: re.fullmatch(r"\d*", cluster_documents.read_initialize(text)) is not None,
     keys.CONFIG: _is_config,
     keys.STATUS: lambda text: "optime" in _fields(text),
@@ -44,25 +44,26 @@ _PROOFS: Mapping[str, Callable[[str], bool]] = {
     keys.FAILSAFE: lambda text: any(str(url).endswith("/patroni") for url in _fields(text).values()),
     keys.EVENTS: lambda text: bool(events.read(text).events),
 }
+"""For each key, a function says whether a value is one that only a cluster writes there."""
 
 
 def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:
     """Groups items by cluster, with keys relative to the cluster's path. Those of no cluster are left out."""
     clusters: dict[str, dict[str, Item]] = {}
     for path in sorted(items, key=lambda path: not path.endswith(keys.INITIALIZE)):  # that one is the cheapest to check
-        for scope, key in _readings(path):
-            is_proof = _is_member if keys.member_name(key) else _PROOFS.get(key)
-            if scope not in clusters and is_proof is not None and is_proof(items[path].value):
+        for scope, key in _splits_of_path(path):
+            recognizes = _is_member if keys.member_name(key) else _RECOGNIZERS.get(key)
+            if scope not in clusters and recognizes is not None and recognizes(items[path].value):
                 clusters[scope] = {}
     for path, item in items.items():
-        for scope, key in _readings(path):
+        for scope, key in _splits_of_path(path):
             if scope in clusters:
                 clusters[scope][key] = item
                 break
     return clusters
 
 
-def _readings(path: str) -> Iterator[tuple[str, str]]:
+def _splits_of_path(path: str) -> Iterator[tuple[str, str]]:
     """Yields each way to read a path as a cluster's name and a key, the longest name first."""
     for slash in reversed(list(re.finditer("/", path))):
         yield path[: slash.start()], path[slash.end() :]

@@ -25,12 +25,12 @@ DECODING_ON_DEMAND = 19  # a logical slot raises effective_wal_level by itself
 
 
 def major_of(version: int) -> int:
-    """15 of 150018."""
+    """Returns the major version of a server_version_num, such as 15 for 150018."""
     return version // 10000
 
 
 def parse_major(text: str) -> int:
-    """The major in the file PG_VERSION. Raises ServerError when that version is not supported."""
+    """Returns the major version in the text of PG_VERSION. Raises ServerError if that version is not supported."""
     word = text.strip()
     major = int(word) if word.isdigit() else 0
     if major < OLDEST:

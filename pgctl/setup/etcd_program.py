@@ -17,28 +17,32 @@ from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError, Sto
 from pgctl.primitives.units import Seconds
 from pgctl.setup import admission, etcd_members, host, obstacles
 
-_ANSWER_WITHIN = Seconds(3.0)
-_UP_WITHIN = 60.0
-_PAUSE = Seconds(0.3)
+_REQUEST_TIMEOUT = Seconds(3.0)
+_START_TIMEOUT = 60.0
+_POLL_INTERVAL = Seconds(0.3)
 
 
 def _probe(own: Configuration, clock: Clock) -> EtcdHost:
+    """Returns the state of this host's etcd, or an empty report if the cluster uses another DCS."""
     if own.store.options.get("cacert") != own.rest.cafile:
         return EtcdHost()  # the DCS is elsewhere
-    layout, voters = admission.layout_of(own), etcd_members.read_voting_members(own.store.options, clock, _ANSWER_WITHIN)
-    snapshot = any(Path(layout.etcd_data).glob("member/snap/*.snap"))
-    found = etcd_status.host_report(voters, own.agent.name, _installed(), snapshot=snapshot)
-    return found._replace(reconfigured=os.path.exists(layout.etcd_changed))
+    layout = admission.layout_of(own)
+    voters = etcd_members.read_voting_members(own.store.options, clock, _REQUEST_TIMEOUT)
+    has_snapshot = any(Path(layout.etcd_data).glob("member/snap/*.snap"))
+    report = etcd_status.host_report(voters, own.agent.name, _installed_version(), snapshot=has_snapshot)
+    return report._replace(reconfigured=os.path.exists(layout.etcd_changed))
 
 
-def _installed() -> str:
+def _installed_version() -> str:
     return host.run(("etcd", "--version"), timeout=10.0).partition("\n")[0].rpartition(" ")[2]
 
 
 def check(name: str, installed: str, options: Mapping[str, object], clock: Clock) -> None:
     """Raises ConfigError if the installed version cannot run with those of the other hosts that answer."""
     with suppress(StoreUnreachable, OutcomeUnknown):
-        problem = obstacles.etcd_conflict(name, installed, etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN))
+        problem = obstacles.etcd_conflict(
+            name, installed, etcd_members.read_voting_members(options, clock, _REQUEST_TIMEOUT)
+        )
         if problem is not None:
             raise ConfigError(
                 problem,
@@ -51,21 +55,22 @@ def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
 
     `dry_run` only reports. etcd hands over its leadership as it stops. Raises PgctlError.
     """
-    found = _probe(own, clock)
-    if dry_run or found.problem or not found.outdated:
-        return found
-    number = host.main_process("pgctl-etcd")
-    if not number:
+    report = _probe(own, clock)
+    if dry_run or report.problem or not report.outdated:
+        return report
+    old_pid = host.main_process("pgctl-etcd")
+    if not old_pid:
         raise PgctlError("the unit pgctl-etcd does not run", hint="On that host: systemctl status pgctl-etcd.")
-    os.kill(number, signal.SIGTERM)
+    os.kill(old_pid, signal.SIGTERM)
     Path(admission.layout_of(own).etcd_changed).unlink(missing_ok=True)
-    deadline = clock.now() + _UP_WITHIN
+    deadline = clock.now() + _START_TIMEOUT
     while clock.now() < deadline:
-        clock.sleep(_PAUSE)
+        clock.sleep(_POLL_INTERVAL)
         with suppress(StoreUnreachable, OutcomeUnknown):
-            restarted, after = host.main_process("pgctl-etcd") not in (0, number), _probe(own, clock)
-            if restarted and after.running == found.installed and not after.problem:
+            restarted = host.main_process("pgctl-etcd") not in (0, old_pid)
+            after = _probe(own, clock)
+            if restarted and after.running == report.installed and not after.problem:
                 return after
     raise PgctlError(
-        f"etcd {found.installed} is not up after {_UP_WITHIN:.0f} s", hint="On that host: journalctl -u pgctl-etcd."
+        f"etcd {report.installed} is not up after {_START_TIMEOUT:.0f} s", hint="On that host: journalctl -u pgctl-etcd."
     )

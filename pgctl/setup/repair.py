@@ -16,25 +16,27 @@ log = logging.getLogger(__name__)
 
 
 def repair(layout: Layout, data_dir: str | None, config_dir: str | None = None) -> None:
-    """The directories are those of the agent's file; a witness has none. Raises PgctlError."""
+    """Updates etcd's settings and Debian's entry for the server. A witness has no `data_dir`. Raises PgctlError."""
     _update_etcd(layout)
     if data_dir:
         debian_entry.release(Path(data_dir), Path(config_dir or data_dir))
 
 
 def _update_etcd(layout: Layout) -> None:
-    before = text = host.text_of(layout.etcd)
-    if text is None:
+    before = host.text_of(layout.etcd)
+    if before is None:
         return
+    text = before
     for name, value in configuration.ETCD_SETTINGS.items():
-        text = text if name in yaml_edit.read(text) else yaml_edit.put(text, (name,), value)
+        if name not in yaml_edit.read(text):
+            text = yaml_edit.put(text, (name,), value)
     if text != before:
         host.Worker(layout).run([File(layout.etcd_changed, ""), File(layout.etcd, text)])
         log.info("etcd has new settings, which `pgctl upgrade` applies by a restart  file=%s", layout.etcd)
 
 
 def main() -> None:
-    """Reports an error and does not fail, for a package that is half configured helps nobody."""
+    """Repairs this host for the package. An error is only logged, because a half-configured package helps nobody."""
     logging.basicConfig(level=logging.INFO, format="pgctl: %(message)s")
     layout = Layout()
     try:

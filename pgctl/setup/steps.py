@@ -19,7 +19,7 @@ class File(NamedTuple):
     mode: int = 0o600
     keep: bool = False
     root: bool = False
-    """It belongs to root instead, and so do the directories that are made for it."""
+    """The file belongs to root instead, and so do the directories that are made for it."""
 
 
 class Keep(NamedTuple):
@@ -30,7 +30,7 @@ class Keep(NamedTuple):
 
     path: str
     directory: str = ""
-    """Where the copy goes; by default beside the file."""
+    """The copy goes into this directory. By default it stays beside the file."""
     root: bool = False
 
     @property
@@ -60,7 +60,7 @@ class Command(NamedTuple):
     words: tuple[str, ...]
     root: bool = False
     has_own_deadline: bool = False
-    """It may take as long as a checkpoint, and ends by itself if it makes no progress."""
+    """The command may take as long as a checkpoint, and ends by itself if it makes no progress."""
 
 
 class Call(NamedTuple):
@@ -78,7 +78,7 @@ def systemctl(*words: str) -> Command:
 
 
 def show(step: Step) -> str:
-    """As `--dry-run` prints it."""
+    """Returns the step as `--dry-run` prints it."""
     if isinstance(step, Command):
         return shlex.join(step.words) + "\n"
     if isinstance(step, Call):

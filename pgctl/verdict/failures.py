@@ -9,7 +9,7 @@ from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
 RECENT = 3600.0
-"""Seconds for which the failure of work that is not repeated counts in full."""
+"""If work that is not repeated fails, the failure counts in full for so many seconds."""
 KEEPS_TRYING = "fix the cause that the message names. {member} keeps trying by itself"
 
 _PROBLEMS = {
@@ -25,7 +25,7 @@ _PROBLEMS = {
 
 
 def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -> Iterator[Finding]:
-    """Reports the failures of one kind of work: all, or by whether they are `recent`."""
+    """Reports the failures of one kind of work. `recent` selects the recent or the older ones, and None selects all."""
     for answer in reading.answers:
         if answer.state != State.RUNNING and subject is not Subject.SCRIPT:
             continue  # the finding about its server quotes the cause
@@ -35,14 +35,14 @@ def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -
                 continue  # an earlier release reports this also if the work is only postponed
             if error.work and recent in (None, reading.now.timestamp() - error.last < RECENT):
                 problem = _PROBLEMS[subject].format(work=error.work, member=answer.name)
-                finding = Finding(problem, "its agent reports this", _fix(reading, answer.name, error), answer.name)
+                finding = Finding(problem, "its agent reports this", _remedy(reading, answer.name, error), answer.name)
                 follows = tuple((check, "") for check in error.covered_by)
                 yield finding._replace(
                     cause=error_messages.show([error], reading.now), follows=follows, quoted=error.message
                 )
 
 
-def _fix(reading: Reading, member: str, error: ErrorMessage) -> str:
+def _remedy(reading: Reading, member: str, error: ErrorMessage) -> str:
     if error.subject not in error_messages.NOT_REPEATED:
         return error.hint or KEEPS_TRYING.format(member=member)
     fix = error.hint or "Fix the cause that the message names."
@@ -50,10 +50,10 @@ def _fix(reading: Reading, member: str, error: ErrorMessage) -> str:
 
 
 def of_pre_promote(reading: Reading, member: str) -> list[ErrorMessage]:
-    """Returns the failure of that script, which outlasts that of the promotion."""
+    """Returns the failures of the member's pre_promote script. They are kept longer than that of the promotion."""
     return [error for error in reading.failures(member, Subject.SCRIPT) if error.work == "pre_promote"]
 
 
 def of_promotion(reading: Reading, member: str) -> str | None:
-    """Returns what speaks against a promotion of that member, to follow its name."""
+    """Returns a warning against promoting the member, as words that follow its name, or None."""
     return "has a pre_promote script that failed the last time" if of_pre_promote(reading, member) else None

@@ -1,4 +1,4 @@
-"""What a check finds. Values only."""
+"""This module has the types of what a check finds."""
 
 from enum import StrEnum
 from typing import NamedTuple
@@ -21,15 +21,15 @@ class Finding(NamedTuple):
     remedy: str
     member: str = ""
     severity: Severity | None = None
-    """A check sets it only if it is not that of its row."""
+    """A check sets the severity only if it differs from that of the check's row."""
     cause: str = ""
-    """What PostgreSQL or one of its programs has said about it. It may have several lines."""
+    """PostgreSQL or one of its programs has said this about the problem. It may have several lines."""
     follows: tuple[tuple[str, str], ...] = ()
-    """The findings that would explain it, each as a check and a member, or "" for any. It is not listed beside one."""
+    """Any of these findings would explain this one, and so hides it. Each is a check and a member, or "" for any member."""
     quoted: str = ""
-    """The message, if the finding only reports a failure. It is not listed beside an earlier finding that has it."""
+    """If the finding only reports a failure, this is its message. An earlier finding with that message hides this one."""
     may_be_lost_writes: bool = False
-    """It may be all that tells of lost writes, so it cannot be accepted."""
+    """The finding may be the only sign of lost writes, so it cannot be accepted."""
     check: str = ""
     risk: str = ""
 

@@ -16,57 +16,60 @@ from pgctl.postgresql.sql.observations import Worker
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-_APART = 6.0
-"""The least seconds between two samples: a little more than the default of wal_retrieve_retry_interval."""
-_STANDS_FOR = 120.0
+_MIN_SAMPLE_INTERVAL = 6.0
+"""Two samples are at least so many seconds apart, which is a little more than wal_retrieve_retry_interval's default."""
+_FAILURE_LIFETIME = 120.0
 _HINT = "Fix the cause that the message names, or run ALTER SUBSCRIPTION with DISABLE. The server's log has the details."
 _DISABLED_HINT = "Fix the cause, and run ALTER SUBSCRIPTION with ENABLE. To leave it disabled, turn disable_on_error off."
 
 
 class SubscriptionWatch:
-    """The server's views say whether a worker fails. The log only supplies the words, because a client can forge it."""
+    """Finds failing workers in the server's views. The log only supplies the message, because a client can forge it."""
 
     def __init__(self, failures: Failures) -> None:
         self._failures = failures
         self._workers: Mapping[str, Worker] = {}
         self._sampled_at = -math.inf
         self.is_suspicious = False
-        self._logged = ""
+        self._logged_error = ""
 
     def note_logged(self, error: str) -> None:
-        """Takes the error with which some worker has just exited."""
-        self._logged = error
+        """Remembers the error with which some worker has just exited."""
+        self._logged_error = error
         self.is_suspicious = True
 
     def is_due(self, now: float) -> bool:
         """Returns whether a sample is needed before the next visit to the databases."""
-        return self.is_suspicious and now - self._sampled_at >= _APART
+        return self.is_suspicious and now - self._sampled_at >= _MIN_SAMPLE_INTERVAL
 
     def compare(self, workers: Mapping[str, Worker], now: float) -> None:
         """Compares a sample with the last one. A failure ends when a worker has lasted, and has ended its transaction."""
-        if workers and now - self._sampled_at < _APART:
+        if workers and now - self._sampled_at < _MIN_SAMPLE_INTERVAL:
             return
         self.is_suspicious = False
         for name in self._workers.keys() - workers.keys():
             self._failures.clear(Subject.SUBSCRIPTION, name)
         for name, worker in workers.items():
             last = self._workers.get(name, worker)
-            if worker.pid is None or worker.pid != last.pid or worker.errors > last.errors:
+            has_exited = worker.pid is None or worker.pid != last.pid
+            if has_exited or worker.errors > last.errors:
                 self.is_suspicious = True
                 error = self._error(worker)
-                self._failures.note(Subject.SUBSCRIPTION, name, error, tolerated=_APART, stands_for=_STANDS_FOR)
+                self._failures.note(
+                    Subject.SUBSCRIPTION, name, error, tolerated=_MIN_SAMPLE_INTERVAL, stands_for=_FAILURE_LIFETIME
+                )
             elif worker.transaction is None or worker.transaction != last.transaction:
                 self._failures.clear(Subject.SUBSCRIPTION, name)
         self._workers = workers
         self._sampled_at = now
         if not self.is_suspicious:
-            self._logged = ""
+            self._logged_error = ""
 
     def _error(self, worker: Worker) -> ServerError:
         if not worker.is_enabled:
             return ServerError("the server has disabled it after an error", hint=_DISABLED_HINT)
-        if self._logged:
-            return ServerError("a logical replication worker has exited", detail=self._logged, hint=_HINT)
+        if self._logged_error:
+            return ServerError("a logical replication worker has exited", detail=self._logged_error, hint=_HINT)
         return ServerError("its worker does not start, does not reach the publisher, or keeps exiting", hint=_HINT)
 
 
@@ -80,14 +83,14 @@ class Subscriptions(Collector):
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
         self.watch = SubscriptionWatch(services.server.failures)
-        self._comparing = threading.Lock()
+        self._compare_lock = threading.Lock()
 
     def collect(self, _view: View, _trigger: Trigger) -> None:
         if self.watch.is_due(self._services.clock.now()):
             self._query(self.sample)
 
     def sample(self, conn: Connection, deadline: Instant) -> None:
-        """Raises ServerError. Any thread may call it."""
+        """Reads the workers, and compares them with the last sample. Any thread may call this. Raises ServerError."""
         workers = observations.subscription_workers(conn, deadline)
-        with self._comparing:
+        with self._compare_lock:
             self.watch.compare(workers, self._services.clock.now())

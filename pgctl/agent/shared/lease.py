@@ -24,7 +24,7 @@ NOTHING = Lease()
 
 
 class SharedLease:
-    """Reading never locks. The lock is held for a comparison and an assignment, never longer."""
+    """Holds the lease for both threads. Readers take no lock, and writers hold it only to compare and assign."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -37,7 +37,7 @@ class SharedLease:
 
     @property
     def session(self) -> Instant:
-        """Until when the DCS keeps this member's keys, by its last answer; 0 without one."""
+        """The DCS keeps this member's keys until this time, according to its last answer. It is 0 without an answer."""
         return self._session
 
     def token(self) -> int:
@@ -106,7 +106,7 @@ class SharedLease:
             return self._lease
 
     def give_up(self) -> None:
-        """The leader key is given up; the member key stays on the lease."""
+        """Notes that this member has given up the leader key. The member key stays on the lease."""
         with self._lock:
             self._token += 1
             self._lease = NOTHING

@@ -9,7 +9,7 @@ from pgctl.rest.operations import Clients, EndSessions
 
 
 def end_sessions(services: SharedServices, command: Command[EndSessions]) -> Clients:
-    """Raises Refused, ServerError."""
+    """Ends the client sessions that the request selects, and reports what is left. Raises Refused or ServerError."""
     request = command.body
     view = services.published_state.last_view
     if not view.host.is_drained:
@@ -20,14 +20,16 @@ def end_sessions(services: SharedServices, command: Command[EndSessions]) -> Cli
         return Clients(0, 0, holds_address, balancers=())
     # A client that is sent away too early comes back through its load balancer.
     balancers = services.role_checks.unconvinced(services.clock.now()) if request.after_balancers else ()
-    sessions = services.server.end_client_sessions(Closing.NONE if balancers else _closing(request))
+    sessions = services.server.end_client_sessions(Closing.NONE if balancers else _sessions_to_close(request))
     if sessions.newest_at is not None:
         services.role_checks.note_session(sessions.newest_at)
-    short = sum(age < request.grace for age in sessions.interrupted)
-    return Clients(sessions.left, len(sessions.interrupted), holds_address, balancers, short, sessions.cut)
+    interrupted_within_grace = sum(age < request.grace for age in sessions.interrupted)
+    return Clients(
+        sessions.left, len(sessions.interrupted), holds_address, balancers, interrupted_within_grace, sessions.cut
+    )
 
 
-def _closing(request: EndSessions) -> Closing:
+def _sessions_to_close(request: EndSessions) -> Closing:
     if request.in_use:
         return Closing.ALL
     return Closing.JUST_BEGUN if request.just_begun else Closing.IDLE

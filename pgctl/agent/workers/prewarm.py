@@ -1,4 +1,4 @@
-"""Has the candidates of a switchover read the primary's hot pages: the leader's part, and the answer to `POST /prewarm`."""
+"""Makes a switchover's candidates read the primary's hot pages. This has the leader's side and the candidate's."""
 
 import logging
 from collections.abc import Callable, Collection
@@ -16,7 +16,7 @@ from pgctl.rest.operations import Prewarm, Prewarmed
 
 log = logging.getLogger(__name__)
 
-_CANCELLED_WITHIN = Seconds(0.1)
+_CANCEL_CHECK_INTERVAL = Seconds(0.1)
 _TIME_TO_ANSWER = 0.3
 """A candidate stops reading so many seconds before its time is up."""
 _UNKNOWN_ROUTE = (404, 501)
@@ -27,7 +27,7 @@ def warm_candidates(
 ) -> None:
     """Returns once these members have read the hot pages, after `prewarm_timeout`, or when cancelled. Never raises."""
     try:
-        _warm(services, candidates, cancelled, tell_step)
+        _request_prewarming(services, candidates, cancelled, tell_step)
     except PgctlError as error:
         if not cancelled():
             log.warning("the switchover continues without prewarming: %s", error.with_hint)
@@ -35,7 +35,7 @@ def warm_candidates(
         log.exception("the switchover continues without prewarming, after an unexpected error")
 
 
-def _warm(
+def _request_prewarming(
     services: SharedServices, candidates: Collection[str], cancelled: Cancelled, tell_step: Callable[[str], None]
 ) -> None:
     cluster = services.published_state.last_cluster
@@ -45,17 +45,18 @@ def _warm(
     deadline = services.clock.now() + timeout
     members = [member for member in filter(None, map(cluster.member_of_pair, candidates)) if member.api_url]
     regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if members else []
-    left = Seconds(deadline - services.clock.now())
-    if not regions or left <= 0:
+    time_left = Seconds(deadline - services.clock.now())
+    if not regions or time_left <= 0:
         return
     tell_step(f"waiting for {show_list([member.name for member in members])} to read the hot pages; clients continue")
-    calls = [ApiCall.of(member, operations.PREWARM, Prewarm(left, regions)) for member in members]
-    for call, pending in [(call, services.client.begin(call, budget=left)) for call in calls]:
+    calls = [ApiCall.of(member, operations.PREWARM, Prewarm(time_left, regions)) for member in members]
+    begun_calls = [(call, services.client.begin(call, budget=time_left)) for call in calls]
+    for call, pending in begun_calls:
         result = pending.answer(Seconds(0))
         while result is None and services.clock.now() < deadline:
             if cancelled():
                 return
-            result = pending.answer(_CANCELLED_WITHIN)
+            result = pending.answer(_CANCEL_CHECK_INTERVAL)
         log.info("%s %s", call.name, _describe(result or CallResult(call, problem="no answer within prewarm_timeout")))
 
 
@@ -73,7 +74,10 @@ def _describe(result: CallResult) -> str:
 
 
 def read_pages(services: SharedServices, command: Command[Prewarm]) -> Prewarmed:
-    """Fills at most half of the memory, or the last pages would evict the first and hottest. Raises ServerError."""
+    """Answers `POST /prewarm` by reading the leader's hot pages into the cache. Raises ServerError.
+
+    It fills at most half of the memory, because otherwise the last pages would evict the first and hottest ones.
+    """
     size, complete = prewarm.read_into_cache(
         services.server.instance.data_dir,
         command.body.regions,

@@ -15,13 +15,13 @@ from pgctl.rest.operations import Forget
 
 log = logging.getLogger(__name__)
 
-_EVERY = 3.0
-_WITHIN = Seconds(2.0)
+_CHECK_INTERVAL = 3.0
+_DCS_TIMEOUT = Seconds(2.0)
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
     if services.own.read().store.kind == "kubernetes":
-        yield Task("removed members", partial(_forget_removed, services), _EVERY, condition=_gone_members)
+        yield Task("removed members", partial(_forget_removed, services), _CHECK_INTERVAL, condition=_gone_members)
 
 
 def _gone_members(view: View) -> tuple[str, ...]:
@@ -29,12 +29,12 @@ def _gone_members(view: View) -> tuple[str, ...]:
 
 
 def _forget_removed(services: SharedServices) -> None:
-    """The loop checks each request as it does that of `pgctl forget`. Raises PgctlError."""
+    """Asks the loop to forget each removed member. It checks that as it does `pgctl forget`. Raises PgctlError."""
     gone = _gone_members(services.published_state.last_view)
-    for name in sorted(services.store.removed(gone, budget=_WITHIN) if gone else ()):
-        until = Instant(services.clock.now() + _EVERY)
-        answered = partial(_log_reply, name)
-        services.command_queue.put(Command(operations.FORGET, Forget(name), answered, until, requested_by="scaling down"))
+    for name in sorted(services.store.removed(gone, budget=_DCS_TIMEOUT) if gone else ()):
+        deadline = Instant(services.clock.now() + _CHECK_INTERVAL)
+        on_reply = partial(_log_reply, name)
+        services.command_queue.put(Command(operations.FORGET, Forget(name), on_reply, deadline, requested_by="scaling down"))
 
 
 def _log_reply(name: str, reply: Reply) -> None:

@@ -10,9 +10,10 @@ from typing import TextIO
 from pgctl.config import load
 from pgctl.primitives.escapes import escape_lines
 
-_NO_PROSE = "|+-"
-_COMMAND, _GLUE = r"`[^`]*`", "\0"
-"""A command in backquotes, and the character that replaces its blanks while a line is wrapped."""
+_TABLE_OR_DIFF_MARKS = "|+-"
+_COMMAND = r"`[^`]*`"
+_UNBREAKABLE_SPACE = "\0"
+"""This character replaces the blanks of a command in backquotes while a line is wrapped."""
 
 
 def terminal_size() -> os.terminal_size:
@@ -56,7 +57,8 @@ def end_line() -> None:
 
 def write_lines(stream: TextIO, text: str, end: str = "\n") -> None:
     """Writes prose, and on a terminal wraps it between words."""
-    text, width = escape_lines(text), terminal_size().columns if stream.isatty() else 0
+    text = escape_lines(text)
+    width = terminal_size().columns if stream.isatty() else 0
     write(stream, ("\n".join(wrap_line(line, width) for line in text.split("\n")) if width else text) + end)
 
 
@@ -72,10 +74,12 @@ def wrap_line(line: str, width: int) -> str:
 
     A command in backquotes stays on one line if it fits, so that it can be copied.
     """
-    if len(line) <= width or line[0] in _NO_PROSE:
+    if len(line) <= width or line[0] in _TABLE_OR_DIFF_MARKS:
         return line
     indent = " " * (len(line) - len(line.lstrip()) + 4)
     room = width - len(indent) - 1
-    whole = re.sub(_COMMAND, lambda found: found[0].replace(" ", _GLUE) if len(found[0]) <= room else found[0], line)
-    lines = textwrap.wrap(whole, width, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False)
-    return "\n".join(lines).replace(_GLUE, " ")
+    protected = re.sub(
+        _COMMAND, lambda found: found[0].replace(" ", _UNBREAKABLE_SPACE) if len(found[0]) <= room else found[0], line
+    )
+    lines = textwrap.wrap(protected, width, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False)
+    return "\n".join(lines).replace(_UNBREAKABLE_SPACE, " ")

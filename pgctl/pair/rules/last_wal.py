@@ -12,14 +12,17 @@ from pgctl.model.settings.pair_setting import Step
 
 
 class Attempt(NamedTuple):
-    """The replay that this member has made for the term of that number. `outcome` says what it gained, and what was left."""
+    """Remembers this member's replay in the pair's `term`. `outcome` says which WAL it gained, and which is left."""
 
     term: int = 0
     outcome: str = ""
 
 
 def observe(view: View) -> Attempt:
-    """A failure does not hold up the promotion. But a replay that a crash of the server has ended is repeated."""
+    """Returns the attempt to remember, which is a new one if a replay job has just ended.
+
+    A failed replay counts too, so that it does not delay the promotion. But if the server has crashed, it is repeated.
+    """
     pair = view.settings.pair
     if pair is None or not pair.is_primary or view.another_leads:
         return Attempt()

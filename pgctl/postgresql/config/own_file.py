@@ -16,8 +16,8 @@ from pgctl.postgresql.config import config_text, rejections
 from pgctl.primitives.errors import ServerError, explained
 
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_][\w$.]*)(?:\s*=\s*|\s+)('(?:[^'\\]|\\.|'')*'|[^\s'#]+)\s*(?:#.*)?\Z")
-_PLACE = re.compile(r'in file ".*" line (\d+)')
-_DEEPEST = 10
+_ERROR_LOCATION = re.compile(r'in file ".*" line (\d+)')
+_MAX_INCLUDE_DEPTH = 10
 _ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
 
@@ -32,7 +32,7 @@ class Line(NamedTuple):
     fault: str = ""
 
     def rejected(self, reason: str, used: str = "", *, unknown: bool = False) -> RejectedParameter:
-        """The line as a rejected parameter. A line that cannot be parsed is named by its first word."""
+        """Returns the line as a rejected parameter. A line that cannot be parsed is named by its first word."""
         name, _, rest = self.text.strip().partition(" ")
         place = f', in "{self.path}" line {self.number}' if self.number else ""
         value = self.value if self.name else rest.strip()
@@ -40,14 +40,14 @@ class Line(NamedTuple):
 
 
 def lines(path: Path, depth: int = 0) -> Iterator[Line]:
-    """The lines of a file, with included files in place of the include. Raises ServerError for the file itself."""
+    """Yields a file's lines, with each include expanded. Raises ServerError if the file itself cannot be read."""
     text = files.read_text(path)
     if text is None:
         raise ServerError(f'there is no file "{path}"')
     for number, written in enumerate(text.split("\n"), 1):
         line = read_line(written, path, number)
         if line.name in rejections.INCLUDES:
-            yield from _included(line, depth + 1)
+            yield from _included_lines(line, depth + 1)
         else:
             yield line
 
@@ -55,31 +55,32 @@ def lines(path: Path, depth: int = 0) -> Iterator[Line]:
 def read_line(written: str, path: Path, number: int) -> Line:
     """Parses one line. `name` is empty if it holds no setting."""
     match = _ASSIGNMENT.match(written)
-    name, value = (match[1].lower(), _unquoted(match[2])) if match else ("", "")
-    return Line(written, path, number, name, value)
+    if match is None:
+        return Line(written, path, number)
+    return Line(written, path, number, match[1].lower(), _unquoted(match[2]))
 
 
 def values(path: Path) -> dict[str, str]:
-    """The parameters in the file; none if it cannot be read."""
+    """Returns the parameters that the file sets, or none if it cannot be read."""
     with suppress(ServerError):
         return {line.name: line.value for line in lines(path) if line.name}
     return {}
 
 
-def _included(line: Line, depth: int) -> Iterator[Line]:
+def _included_lines(line: Line, depth: int) -> Iterator[Line]:
     place = line.path.parent / line.value
     try:
-        if depth > _DEEPEST:
+        if depth > _MAX_INCLUDE_DEPTH:
             raise ServerError("files include each other too deeply")
         if line.name == "include_if_exists" and not place.exists():
             return
-        for path in _directory(place) if line.name == "include_dir" else [place]:
+        for path in _conf_files_in(place) if line.name == "include_dir" else [place]:
             yield from lines(path, depth)
     except ServerError as error:
         yield line._replace(fault=str(error))
 
 
-def _directory(place: Path) -> list[Path]:
+def _conf_files_in(place: Path) -> list[Path]:
     with explained(f'could not read "{place}"'):
         names = sorted(os.listdir(place), key=os.fsencode)
     return [place / name for name in names if name.endswith(".conf") and not name.startswith(".")]
@@ -92,17 +93,17 @@ def _unquoted(value: str) -> str:
 
 
 def _unescaped(match: re.Match[str]) -> str:
-    """The character for an octal number, a backslash sequence or a doubled quote."""
+    """Returns the character for an octal number, a backslash sequence or a doubled quote."""
     return os.fsdecode(bytes([int(match[1], 8) % 256])) if match[1] else _ESCAPED.get(match[2], match[2])
 
 
 def replacement(rejected: RejectedParameter) -> str:
-    """The line to write instead of a rejected one; empty to leave it out."""
+    """Returns the line to write instead of a rejected one. It is empty if the line is to be left out."""
     return config_text.assignments({rejected.name: rejected.used}).strip() if rejected.used else ""
 
 
 def text(of: Sequence[Line], instead: Mapping[int, str]) -> str:
-    """One file of all lines; `instead` replaces some of them, by index."""
+    """Returns the lines joined into one file. `instead` has replacements for some of them, by their index."""
     return "".join(f"{instead.get(index, line.text)}\n" for index, line in enumerate(of))
 
 
@@ -110,12 +111,14 @@ def faults(output: Sequence[str], of: Sequence[Line], left: Sequence[int]) -> di
     """Matches the server's messages to the lines of `text`, by index. `left` lists the lines that are still in it."""
     found = {}
     for message in output:
-        if (place := _PLACE.search(message)) and (index := int(place[1]) - 1) in left:
+        if (place := _ERROR_LOCATION.search(message)) and (index := int(place[1]) - 1) in left:
             unknown = rejections.UNRECOGNIZED in message
             found[index] = of[index].rejected(rejections.UNKNOWN if unknown else "syntax error", unknown=unknown)
     if found:
         return found
-    in_force = {of[index].name: index for index in left if of[index].name}
-    for each in rejections.read(output, {name: of[index].value for name, index in in_force.items()}):
-        found[in_force[each.name]] = of[in_force[each.name]].rejected(each.reason, each.used, unknown=each.unknown)
+    # Other messages name only a parameter. Of several lines that set it, the last one is in effect.
+    effective_lines = {of[index].name: index for index in left if of[index].name}
+    for each in rejections.read(output, {name: of[index].value for name, index in effective_lines.items()}):
+        index = effective_lines[each.name]
+        found[index] = of[index].rejected(each.reason, each.used, unknown=each.unknown)
     return found

@@ -1,4 +1,4 @@
-"""Removes the WAL that only a slot retains which is given up, if the disk is full.
+"""Frees a full disk, by removing the WAL that only expendable slots retain.
 
 PostgreSQL removes WAL at the end of a checkpoint. On a full disk it gets no further checkpoint: a primary cannot write one,
 so it does not even start, and a standby cannot receive one. Dropping the slot alone changes nothing then.
@@ -23,10 +23,10 @@ from pgctl.primitives.units import show_bytes
 
 log = logging.getLogger(__name__)
 
-_FULL = 4 * LITTLE_WAL
+_MIN_FREE_BYTES = 4 * LITTLE_WAL
 """With less free space a server may not get through its next checkpoint."""
 _RESTART_LSN = struct.Struct("=96xQ")
-"""In a slot's state file (ReplicationSlotOnDisk). It is saved at checkpoints, so it is never ahead of the slot."""
+"""This reads restart_lsn from a slot's file (ReplicationSlotOnDisk). Checkpoints save that, so it is never ahead."""
 
 
 def free_wal(instance: Instance, expendable: Collection[str]) -> None:
@@ -38,9 +38,10 @@ def free_wal(instance: Instance, expendable: Collection[str]) -> None:
         return
     redo = segments.start_of(control.redo_wal_file, size)
     try:
-        behind = sorted((at, name) for name, at in _positions(instance).items() if 0 < at < redo)
-        for (at, name), (needed, _) in pairwise((*behind, (redo, ""))):
-            if name not in expendable or redo - at < LITTLE_WAL or not _is_full(instance):
+        slots_before_redo = sorted((lsn, name) for name, lsn in _restart_lsns(instance).items() if 0 < lsn < redo)
+        # Only this slot needs the WAL from its own position up to that of the next slot.
+        for (lsn, name), (needed, _) in pairwise((*slots_before_redo, (redo, ""))):
+            if name not in expendable or redo - lsn < LITTLE_WAL or not _is_full(instance):
                 return
             if removed := _remove_before(instance, needed, size):
                 log.warning("the disk is full: removed %s of WAL that only slot %s retained", show_bytes(removed), name)
@@ -50,22 +51,23 @@ def free_wal(instance: Instance, expendable: Collection[str]) -> None:
 
 def _is_full(instance: Instance) -> bool:
     disk = files.disk_room(instance.data_dir)
-    return disk is not None and disk.wal_free < _FULL
+    return disk is not None and disk.wal_free < _MIN_FREE_BYTES
 
 
-def _positions(instance: Instance) -> dict[str, Lsn]:
-    """The restart_lsn of every slot, whether the server runs or not. Raises OSError, struct.error."""
+def _restart_lsns(instance: Instance) -> dict[str, Lsn]:
+    """Returns the restart_lsn of every slot, whether the server runs or not. Raises OSError or struct.error."""
     states = (instance.data_dir / "pg_replslot").glob("*/state")
     return {state.parent.name: Lsn(_RESTART_LSN.unpack_from(state.read_bytes())[0]) for state in states}
 
 
 def _remove_before(instance: Instance, needed: Lsn, size: int) -> int:
-    """Returns the bytes that were removed. Raises OSError."""
-    removed, status = 0, instance.wal_dir / "archive_status"
+    """Removes the segments before `needed` that await no archiving, and returns their size in bytes. Raises OSError."""
+    removed = 0
+    archive_status_dir = instance.wal_dir / "archive_status"
     for name in segments.names(instance):
-        if segments.start_of(name, size) + size <= needed and not (status / f"{name}.ready").exists():
+        if segments.start_of(name, size) + size <= needed and not (archive_status_dir / f"{name}.ready").exists():
             with suppress(FileNotFoundError):  # the server was faster
                 (instance.wal_dir / name).unlink()
                 removed += size
-            (status / f"{name}.done").unlink(missing_ok=True)
+            (archive_status_dir / f"{name}.done").unlink(missing_ok=True)
     return removed

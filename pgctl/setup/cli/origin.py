@@ -1,4 +1,4 @@
-"""Where the data of a new cluster come from. A feature's subclass restores them; see `features`."""
+"""An origin supplies the data of a new cluster. A feature's subclass may restore them; see `features`."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -9,10 +9,10 @@ from pgctl.setup.steps import Step
 
 
 class Origin:
-    """An empty or an adopted server, which needs nothing more. `pgctl setup` calls the methods in this order."""
+    """This origin is an empty or adopted server, which needs nothing. `pgctl setup` calls the methods in this order."""
 
     proxy_advice = ""
-    """Added to each obstacle of the proxies."""
+    """This text is added to each obstacle of the proxies."""
     brings_data = False
     """Whether the data come from elsewhere, so that no server of this host may be adopted."""
 
@@ -27,7 +27,7 @@ class Origin:
         return wanted
 
     def member(self, member: Member) -> Member:
-        """Called in a first run, when there is no obstacle. It is the first method that may change anything."""
+        """Returns the member to set up, in a first run without obstacles. No earlier method may change anything."""
         return member
 
     def configure(self, member: Member, text: str) -> str:
@@ -39,4 +39,4 @@ class Origin:
         return tuple(steps)
 
     def finish(self) -> None:
-        """Called once the agent runs. Raises PgctlError unless the cluster has the data that were asked for."""
+        """Completes the setup once the agent runs. Raises PgctlError unless the cluster has the requested data."""

@@ -12,7 +12,7 @@ from pgctl.setup.proxy import takeover
 from pgctl.setup.proxy.takeover import Takeover
 
 REFUSE_AFTER = 20.0
-"""Seconds without a primary. A failover is over sooner, and PgBouncer begins to fail logins after 30 s."""
+"""The pooler stops after so many seconds without a primary. A failover is over sooner, and logins fail after 30 s."""
 
 
 def is_starved(sessions: str) -> bool:
@@ -25,39 +25,42 @@ def is_starved(sessions: str) -> bool:
 
 
 class Refusal:
-    """`is_wanted` says whether the cluster has this behaviour. `control` starts or stops PgBouncer, by that verb."""
+    """Watches HAProxy's servers, and keeps PgBouncer stopped while none of them is a primary.
+
+    `is_wanted` says whether the cluster has this behaviour. `control` takes "start" or "stop", and does that to PgBouncer.
+    """
 
     def __init__(self, haproxy: Takeover, is_wanted: Callable[[], bool], control: Callable[[str], None]) -> None:
         self._haproxy = haproxy
         self._is_wanted = is_wanted
         self._control = control
-        self._lost_at: float | None = None
-        self._has_stopped = False
+        self._primary_lost_at: float | None = None
+        self._has_stopped_pooler = False
 
     @property
     def lacks_primary(self) -> bool:
-        return self._lost_at is not None
+        return self._primary_lost_at is not None
 
     def poll(self, now: float) -> str | None:
-        """Returns what was done, if anything. If `control` raises an error, the next poll tries again."""
+        """Stops or starts the pooler if needed, and returns what it did. If `control` raises, the next poll tries again."""
         servers = self._haproxy.servers()
         if not servers:
             return None
         if any(server.is_primary and server.gets_clients for server in servers):
-            return self._accept()
-        if self._lost_at is None:
-            self._lost_at = now
-        if now - self._lost_at < REFUSE_AFTER or not self._is_wanted() or not is_starved(self._haproxy.sessions()):
+            return self._accept_clients_again()
+        if self._primary_lost_at is None:
+            self._primary_lost_at = now
+        if now - self._primary_lost_at < REFUSE_AFTER or not self._is_wanted() or not is_starved(self._haproxy.sessions()):
             return None
-        self._has_stopped = True
+        self._has_stopped_pooler = True
         self._control("stop")
-        self._lost_at = now  # its connections linger in HAProxy, and a new configuration may start it again
+        self._primary_lost_at = now  # its connections linger in HAProxy, and a new configuration may start it again
         return "this host reaches no primary, so its pooler is stopped until there is one"
 
-    def _accept(self) -> str | None:
-        self._lost_at = None
-        if not self._has_stopped:
+    def _accept_clients_again(self) -> str | None:
+        self._primary_lost_at = None
+        if not self._has_stopped_pooler:
             return None
         self._control("start")
-        self._has_stopped = False
+        self._has_stopped_pooler = False
         return "this host reaches a primary again, so its pooler is started"

@@ -16,7 +16,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_bytes
 from pgctl.rest import schema
 
-_LARGEST = 1024**2
+_MAX_YAML_BYTES = 1024**2
 
 
 @options.command("show-config", formatted=False)
@@ -44,8 +44,8 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
         config = cluster_documents.read_config(without_store.last_reading(context, scope, schema.CONFIG) or "")
         if config is None:
             raise
-        last = Cluster(scope, settings=settings_table.read(config)[0], config=config)
-        context.print_text(render(select_settings(last, effective), Format(output_format)))
+        last_known = Cluster(scope, settings=settings_table.read(config)[0], config=config)
+        context.print_text(render(select_settings(last_known, effective), Format(output_format)))
         return without_store.report_error(context, error)
     context.warn(*context.store(scope).notes)
     context.print_text(render(select_settings(found, effective), Format(output_format)))
@@ -53,7 +53,7 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
 
 
 def select_settings(cluster: Cluster, effective: bool) -> Mapping[str, object]:
-    """The settings to show. Raises PgctlError when none are stored."""
+    """Returns the settings in effect, or else the stored ones. Raises PgctlError if those are wanted and none are stored."""
     if effective:
         found = cluster.settings._asdict()
         standby_cluster = cluster.settings.standby_cluster
@@ -72,7 +72,7 @@ def render(document: Mapping[str, object], output_format: Format) -> str:
     """Formats the settings with sorted keys. Raises PgctlError if YAML would take more than a second or two."""
     if output_format is Format.YAML:
         size = len(cluster_documents.write_config(document))
-        if size > _LARGEST:
+        if size > _MAX_YAML_BYTES:
             raise PgctlError(f"the settings have {show_bytes(size)}, which is too much for YAML", hint="Use `-f json`.")
         return formats.to_yaml(document, sort=True)
     return formats.format_output(formats.CommandOutput(value=dict(sorted(document.items()))), output_format)

@@ -1,4 +1,4 @@
-"""`pgctl version`: of this program, and of each member."""
+"""`pgctl version` shows the version of this program, or those of the members."""
 
 import click
 
