@@ -52,7 +52,7 @@ def read_status(text: str) -> Status:
     return Status(
         optime=json_values.position(document.get("optime")) or Lsn(0),
         slots={name: json_values.position(lsn) or 0 for name, lsn in slots.items()},
-        retain_slots=tuple(name for name in _items(retain) if isinstance(name, str)),
+        retain_slots=tuple(name for name in _list_or_empty(retain) if isinstance(name, str)),
         lost_slots=json_values.texts(document.get("lost_slots")),
         local_commits=json_values.text(document.get("local_commits")) or "",
         current_site=json_values.name(document.get("current_site")),
@@ -87,7 +87,9 @@ def read_sync(text: str) -> SyncState:
     if leader is None or quorum is None:
         return SyncState()
     names = document.get("sync_standby")
-    listed = names.split(",") if isinstance(names, str) else [name for name in _items(names) if isinstance(name, str)]
+    listed = (
+        names.split(",") if isinstance(names, str) else [name for name in _list_or_empty(names) if isinstance(name, str)]
+    )
     return SyncState(leader, tuple(name.strip() for name in listed if name.strip()), max(0, quorum))
 
 
@@ -106,26 +108,26 @@ def read_history(text: str) -> History:
     value = json_values.load(text)
     if not isinstance(value, list):
         return History()
-    lines = [_history_line(row) for row in value]
+    lines = [_read_history_line(row) for row in value]
     known = not lines or lines[-1] is not None
     return History(tuple(line for line in lines if line is not None), known)
 
 
 def write_history(history: History) -> str:
-    return json_values.dump([_history_row(line) for line in history.lines])
+    return json_values.dump([_write_history_line(line) for line in history.lines])
 
 
 def read_promotion(document: Mapping[str, object]) -> History:
     """The last line of `/history` in a member's status or file; not `known` unless it names who was promoted."""
-    line = _history_line(document.get("last_promotion"))
+    line = _read_history_line(document.get("last_promotion"))
     return History((line,), True) if line is not None and line.leader else History()
 
 
 def write_promotion(history: History) -> dict[str, object]:
-    return {"last_promotion": _history_row(history.lines[-1])} if history.lines else {}
+    return {"last_promotion": _write_history_line(history.lines[-1])} if history.lines else {}
 
 
-def _history_line(row: object) -> HistoryLine | None:
+def _read_history_line(row: object) -> HistoryLine | None:
     if not isinstance(row, list) or not 3 <= len(row) <= 5:
         return None
     timeline = json_values.timeline(row[0])
@@ -136,7 +138,7 @@ def _history_line(row: object) -> HistoryLine | None:
     return HistoryLine(timeline, lsn, reason, timestamp, leader, len(row))
 
 
-def _history_row(line: HistoryLine) -> list[object]:
+def _write_history_line(line: HistoryLine) -> list[object]:
     """The fields of a line: as many as it was stored with, or more if later ones have a value."""
     row: list[object] = [line.timeline, line.lsn, line.reason, line.timestamp, line.leader]
     needed = 5 if line.leader else 4 if line.timestamp else 3
@@ -159,8 +161,8 @@ def read_failover_request(text: str) -> FailoverRequest | None:
     """
     value = json_values.load(text)
     if value is None:
-        old = re.match(_LEGACY_FAILOVER_REQUEST, text)
-        value = {"leader": old[1].strip(), "member": old[2].strip()} if old else None
+        legacy = re.match(_LEGACY_FAILOVER_REQUEST, text)
+        value = {"leader": legacy[1].strip(), "member": legacy[2].strip()} if legacy else None
     document = json_values.fields(value)
     leader = json_values.name(document.get("leader"))
     candidate = json_values.name(document.get("member"))
@@ -186,19 +188,19 @@ def write_failover_request(request: FailoverRequest | None) -> str:
     if request is None:
         return "{}"
     at = request.scheduled_at.isoformat() if request.scheduled_at else None
-    written = {
+    patroni_fields = {
         "leader": request.leader,
         "member": request.candidate,
         "site": request.site,
         "scheduled_at": at,
         "by": request.by,
     }
-    own = {
+    pgctl_fields = {
         "restored_to": request.restored_to,
         "allow_slot_loss": request.allow_slot_loss,
         "allow_hazard": request.allow_hazard,
     }
-    return json_values.dump({key: value for key, value in (*written.items(), *own.items()) if value})
+    return json_values.dump({key: value for key, value in (*patroni_fields.items(), *pgctl_fields.items()) if value})
 
 
 _UPGRADE_KEYS = {"method": "way", "new_primary": "first", "rollback_member": "back", "rollback_step": "back_step"}
@@ -256,5 +258,5 @@ def is_identifier(text: str) -> bool:
     return not value or (value.isdigit() and len(value) >= 10)
 
 
-def _items(value: object) -> list[object]:
+def _list_or_empty(value: object) -> list[object]:
     return value if isinstance(value, list) else []

@@ -32,7 +32,7 @@ OURS = "pgctl"
 def read_member(name: str, text: str) -> Member:
     """Reads `members/<name>`. An unusable text gives a member that has only its name."""
     if text.startswith("postgres"):
-        return _legacy(name, text)
+        return _read_legacy_member(name, text)
     return from_mapping(name, json_values.fields(json_values.load(text)))
 
 
@@ -44,15 +44,15 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         Member,
         document,
         name=MemberName(name),
-        conn_url=json_values.text(document.get("conn_url")) or _from_kwargs(document.get("conn_kwargs")),
+        conn_url=json_values.text(document.get("conn_url")) or _url_from_conn_kwargs(document.get("conn_kwargs")),
         api_url=json_values.text(document.get("api_url")),
-        role=_role(document.get("role")),
+        role=_read_role(document.get("role")),
         site=json_values.name(document.get("site")),
         timeline=json_values.timeline(document.get("timeline")),
         replication_state=json_values.text(document.get("replication_state")),
         tags=tags.read(json_values.fields(document.get("tags"))),
         pending_restart_reason=read_reasons(document.get("pending_restart_reason")),
-        failed_start=_read_failure(own.get("failed_start")),
+        failed_start=_read_failed_start(own.get("failed_start")),
         scheduled_restart=read_restart(document.get("scheduled_restart")),
         checkpoint_pending="checkpoint_after_promote" in document,
         delayed_by=json_values.seconds(own.get("delayed_by")) or 0.0,
@@ -70,7 +70,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         backend_crashes=json_values.record(BackendCrashes, json_values.fields(own.get("crashes"))),
         archive_problems=json_values.texts(own.get("archive")),
         upgrade=json_values.record(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
-        settings_copy=_read_copy(own.get("settings")),
+        settings_copy=_read_settings_copy(own.get("settings")),
         kept=json_values.fields(own.get("kept")),
         fast_failover_on=json_values.text(own.get("fast_failover_on")) or "",
         unit=json_values.text(own.get("unit")) or "",
@@ -102,7 +102,7 @@ def to_mapping(member: Member) -> dict[str, object]:
         "timeline": member.timeline,
         "scheduled_restart": write_restart(member.scheduled_restart),
         "pause": member.pause or None,
-        OURS: _write_ours(member) or None,
+        OURS: _write_pgctl_fields(member) or None,
     }
     written = {key: value for key, value in written.items() if value is not None}
     if member.checkpoint_pending:
@@ -110,13 +110,13 @@ def to_mapping(member: Member) -> dict[str, object]:
     return written
 
 
-def _write_ours(member: Member) -> dict[str, object]:
+def _write_pgctl_fields(member: Member) -> dict[str, object]:
     written = {
         "deeds": [events.to_mapping(event) for event in member.recent_events],
         "delayed_by": member.delayed_by,
         "replay_hangs": member.replay_hangs,
         "overrides": list(member.overrides),
-        "failed_start": _write_failure(member.failed_start) if member.failed_start else None,
+        "failed_start": _write_failed_start(member.failed_start) if member.failed_start else None,
         "problems": list(member.problems),
         "problem_kinds": list(member.problem_kinds),
         "unanswered": member.unanswered,
@@ -135,17 +135,17 @@ def _write_ours(member: Member) -> dict[str, object]:
     return {key: value for key, value in written.items() if value}
 
 
-def _read_failure(value: object) -> FailedStart | None:
+def _read_failed_start(value: object) -> FailedStart | None:
     found = json_values.fields(value)
     changes = read_reasons(found.get("parameters"))
-    return FailedStart(changes, _shown(found.get("reason"))) if changes else None
+    return FailedStart(changes, _as_text(found.get("reason"))) if changes else None
 
 
-def _write_failure(failure: FailedStart) -> dict[str, object]:
+def _write_failed_start(failure: FailedStart) -> dict[str, object]:
     return {"parameters": write_reasons(failure.parameters), "reason": failure.reason}
 
 
-def _read_copy(value: object) -> SettingsCopy | None:
+def _read_settings_copy(value: object) -> SettingsCopy | None:
     found = json_values.fields(value)
     revision = json_values.integer(found.get("revision"))
     written = json_values.seconds(found.get("written"))
@@ -156,12 +156,12 @@ def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
     """The `scheduled_restart` object; `postmaster_start_time` may be null, the filters are left out when unset."""
     if restart is None:
         return None
-    always = ("schedule", "postmaster_start_time")
+    required_keys = ("schedule", "postmaster_start_time")
     fields = restart._asdict() | {"by": restart.by or None, "stage": restart.stage and restart.stage.value}
-    return {key: value for key, value in fields.items() if key in always or not (value is None or value is False)}
+    return {key: value for key, value in fields.items() if key in required_keys or not (value is None or value is False)}
 
 
-def _legacy(name: str, text: str) -> Member:
+def _read_legacy_member(name: str, text: str) -> Member:
     """Reads the old form: a bare connection URL whose `application_name` is the API's URL."""
     try:
         parts = urlsplit(text)
@@ -172,12 +172,12 @@ def _legacy(name: str, text: str) -> Member:
     return Member(MemberName(name), conn_url=json_values.text(conn_url), api_url=json_values.text(api_url))
 
 
-def _role(value: object) -> str:
+def _read_role(value: object) -> str:
     role = json_values.text(value) or ""
     return str(Role.PRIMARY) if role == "master" else role
 
 
-def _from_kwargs(value: object) -> str | None:
+def _url_from_conn_kwargs(value: object) -> str | None:
     kwargs = json_values.fields(value)
     host = json_values.text(kwargs.get("host"))
     port = json_values.integer(kwargs.get("port"))
@@ -186,7 +186,9 @@ def _from_kwargs(value: object) -> str | None:
 
 def read_reasons(value: object) -> tuple[PendingParameter, ...]:
     reasons = (
-        PendingParameter(name, _shown(change.get("old_value")), _shown(change.get("new_value")), change.get("waits") is True)
+        PendingParameter(
+            name, _as_text(change.get("old_value")), _as_text(change.get("new_value")), change.get("waits") is True
+        )
         for name, change in json_values.fields(value).items()
         if isinstance(change, Mapping)
     )
@@ -200,7 +202,7 @@ def write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
     }
 
 
-def _shown(value: object) -> str:
+def _as_text(value: object) -> str:
     return value if isinstance(value, str) else "" if value is None else json_values.dump(value)
 
 

@@ -20,11 +20,11 @@ _SHARED_VERSION = "4.1.0"
 def programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> tuple[str, ...]:
     """Returns the program that a member runs. If the member does not show that, it returns those of its cluster."""
     members = cluster.members if cluster is not None else ()
-    known = {str(each.name): PATRONI for each in members if each.version not in (None, _SHARED_VERSION)}
-    known |= {each.name: PATRONI if each.patroni else AGENT for each in answers if each.answered}
-    if name in known:
-        return (known[name],)
-    seen = set(known.values())
+    by_member = {str(each.name): PATRONI for each in members if each.version not in (None, _SHARED_VERSION)}
+    by_member |= {each.name: PATRONI if each.patroni else AGENT for each in answers if each.answered}
+    if name in by_member:
+        return (by_member[name],)
+    seen = set(by_member.values())
     if cluster is not None and "events" in cluster.revisions:  # every leader that runs pgctl writes this key
         seen.add(AGENT)
     elif cluster is not None and "initialize" in cluster.revisions:
@@ -57,9 +57,9 @@ def unit(cluster: Cluster | None, name: str = "", of: str = AGENT) -> str:
     else:
         published = (*(each.unit for each in cluster.members), cluster.event_history.reported.unit)
     # Debian names a cluster of Patroni VERSION-CLUSTER, and runs it by that instance of a template.
-    is_debians = of == PATRONI and re.fullmatch(r"\d\d-\w+", cluster.scope)
+    is_debian_cluster = of == PATRONI and re.fullmatch(r"\d\d-\w+", cluster.scope)
     plain_names = (each for each in published if re.fullmatch(r"\w[\w:.@-]*", each))  # people paste them into a shell
-    return next(plain_names, f"{PATRONI}@{cluster.scope}" if is_debians else of)
+    return next(plain_names, f"{PATRONI}@{cluster.scope}" if is_debian_cluster else of)
 
 
 def find_cause(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:

@@ -82,8 +82,8 @@ def upstream(cluster: Cluster, member: Member) -> str | None:
     """Returns the member from which a standby streams. It is None for the leader, with `nostream`, and without a leader."""
     if member.name == cluster.leader_name or member.tags.nostream:
         return None
-    named = cluster.member(member.tags.replicatefrom or "")
-    if named is None or named.name == member.name:
+    preferred = cluster.member(member.tags.replicatefrom or "")
+    if preferred is None or preferred.name == member.name:
         return cluster.leader_name
-    leaves_it = named.drained and agent_advice.programs(cluster, member.name) != (agent_advice.PATRONI,)
-    return cluster.leader_name if leaves_it else named.name
+    avoids_drained_upstream = preferred.drained and agent_advice.programs(cluster, member.name) != (agent_advice.PATRONI,)
+    return cluster.leader_name if avoids_drained_upstream else preferred.name

@@ -24,7 +24,7 @@ from pgctl.primitives.units import show_bytes, show_duration, show_list
 NO_WAIT = "Writes will not pause."
 NO_LOSS = "No data will be lost."
 _NOTABLE_WAL = 1024**2
-_CLOSE = 5.0
+_MAX_UNCERTAINTY_S = 5.0
 """Seconds between the bounds of a downtime that still says something about the next one."""
 
 
@@ -61,20 +61,20 @@ def document(scope: str, forecast: Forecast) -> dict[str, object]:
 
 def measured(event_history: EventHistory, what: EventKind) -> WritesWait:
     """The write downtime of the last successful events of this kind."""
-    found = [
+    downtimes = [
         (event.refused.max_s, event.at[:10])
         for event in sorted(event_history.events, key=lambda event: event.at)
         if event.what == what and not event.failed and event.refused is not None and event.refused.max_s is not None
-        if event.refused.max_s - event.refused.min_s <= _CLOSE
+        if event.refused.max_s - event.refused.min_s <= _MAX_UNCERTAINTY_S
     ]
-    if not found:
+    if not downtimes:
         return WritesWait(f"Writes will pause. It is not known for how long, because no {what} has been measured here yet.")
-    last, day = found[-1]
+    last, day = downtimes[-1]
     text = f"Writes will pause for about {show_duration(last)}, as in the last {what} ({day})."
-    shortest = show_duration(min(seconds for seconds, _ in found))
-    longest = show_duration(max(seconds for seconds, _ in found))
+    shortest = show_duration(min(seconds for seconds, _ in downtimes))
+    longest = show_duration(max(seconds for seconds, _ in downtimes))
     if shortest != longest:
-        text += f" The last {len(found)} pauses were between {shortest} and {longest}."
+        text += f" The last {len(downtimes)} pauses were between {shortest} and {longest}."
     return WritesWait(text, last)
 
 
@@ -84,15 +84,17 @@ def of_switchover(
     """The forecast of a switchover or failover."""
     plan = switchover_steps(cluster, request, statuses)
     steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
-    lost = _lost_beside_wal(cluster, request, statuses)
+    lost = _losses_besides_commits(cluster, request, statuses)
     if request.switchover:
-        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
+        return Forecast(action, steps, _downtime_until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
     also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
     status = statuses.get(candidate)
     if status is None or not status.reachable or status.lsn is None:
         loss = f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
-        waits = _until_promoted(cluster, request, statuses) if cluster.leader else _refused_already(candidate)
+        waits = (
+            _downtime_until_promoted(cluster, request, statuses) if cluster.leader else _downtime_without_leader(candidate)
+        )
         return Forecast(action, steps, waits, loss + also_lost)
     lag = _lag(cluster, statuses, candidate)
     behind = lag.at_least
@@ -102,11 +104,11 @@ def of_switchover(
             f"The WAL that {candidate} has not received when {cluster.leader.name} stops will be lost. "
             f"At present that is {at_least if lag.receive is None else show_bytes(lag.receive)}."
         )
-        return Forecast(action, steps, _until_promoted(cluster, request, statuses), loss + also_lost)
+        return Forecast(action, steps, _downtime_until_promoted(cluster, request, statuses), loss + also_lost)
     loss = "Anything that the former leader wrote after it last reported its position may be lost."
     if behind:
         loss = f"{candidate} lacks {show_bytes(behind)} of WAL, which will be lost. {loss}"
-    return Forecast(action, steps, _refused_already(candidate), loss + also_lost)
+    return Forecast(action, steps, _downtime_without_leader(candidate), loss + also_lost)
 
 
 def _lag(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> WalLag:
@@ -121,11 +123,13 @@ def loss_with_all_wal(lost: Sequence[str]) -> str:
     return "No data will be lost, because the new leader receives all WAL before it is promoted."
 
 
-def _refused_already(candidate: str) -> WritesWait:
+def _downtime_without_leader(candidate: str) -> WritesWait:
     return WritesWait(f"Writes are refused already, and will resume when {candidate} is promoted.")
 
 
-def _lost_beside_wal(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+def _losses_besides_commits(
+    cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]
+) -> tuple[str, ...]:
     """Returns what is lost besides commits. A switchover waits for slots to be ready, unless their loss is allowed."""
     best = next(iter(_candidates(cluster, request, statuses)), None)
     leader = statuses.get(cluster.leader_name or "")
@@ -135,7 +139,7 @@ def _lost_beside_wal(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     return tuple(loss.what for loss in losses if loss.kind is not left_out)
 
 
-def _until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
+def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
     """The time of the last switchover, unless the next leader must replay much WAL while writes wait."""
     best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
     size = replay.backlog(best.lsn, best.replayed)
@@ -215,17 +219,17 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
 def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
     """What will happen, and the state of each possible new leader."""
     leader = cluster.leader_name
-    first = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
+    opening = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
     ranked = _candidates(cluster, request, statuses)
     new_leader = describe_new_leader(cluster, request, statuses)
     made_synchronous = (f"{new_leader} will first be made a synchronous standby, while writes continue.",)
     return (
-        *_replays_first(request, next(iter(ranked), None)),
+        *_replay_step(request, next(iter(ranked), None)),
         *(made_synchronous if sync_candidate.pending(cluster, request) else ()),
-        f"{first}{new_leader} will be promoted.",
+        f"{opening}{new_leader} will be promoted.",
         *poolers_wait(cluster),
         *holdups.forecast(statuses.get(leader or ""), next(iter(ranked), None)),
-        *_rollback_ends(cluster),
+        *_end_of_rollback_step(cluster),
         *(_describe_candidate(cluster, status) for status in ranked),
     )
 
@@ -236,7 +240,7 @@ def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Ma
     return names[0] if len(names) == 1 else f"the most advanced of {', '.join(names)}"
 
 
-def _replays_first(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
+def _replay_step(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
     if candidate is None or not request.switchover or candidate.replay_held:
         return ()
     size = replay.backlog(candidate.lsn, candidate.replayed)
@@ -249,9 +253,9 @@ def _replays_first(request: FailoverRequest, candidate: PeerStatus | None) -> tu
 
 def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
     """The member that the request names, else those that could take over, best first. One that is unreachable may return."""
-    held = election.of_answers(cluster, statuses, request)
-    ranked = election.ranked(held, election.candidates(cluster, statuses))
-    return tuple(each for each in ranked if request.candidate or election.blocker(held, each, Assume.RETURNS) is None)
+    contest = election.of_answers(cluster, statuses, request)
+    ranked = election.ranked(contest, election.candidates(cluster, statuses))
+    return tuple(each for each in ranked if request.candidate or election.blocker(contest, each, Assume.RETURNS) is None)
 
 
 def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
@@ -271,7 +275,7 @@ def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
     return (f"Meanwhile these poolers hold their clients: {', '.join(names)}.",) if names else ()
 
 
-def _rollback_ends(cluster: Cluster) -> tuple[str, ...]:
+def _end_of_rollback_step(cluster: Cluster) -> tuple[str, ...]:
     plan = cluster.upgrade
     return (f"After that the cluster cannot roll back to PostgreSQL {plan.former}.",) if plan.keeper else ()
 
@@ -298,13 +302,15 @@ def of_reinit(
     names = [member.name for member in members]
     ready = [name for name in names if name not in unready]
     steps = [reinit_step(name, data_go_first.get(name), sets_aside=name in set_aside) for name in ready]
-    left = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
-    stored = [election.stored_status(each) for each in cluster.members if each.name in left and is_streaming(each)]
-    able = election.eligible(Election(cluster, made_synchronous=True), stored)
-    steps.append(f"Until then {', '.join(able) or 'no member'} could take over from {cluster.leader_name or 'a leader'}.")
-    strict = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not left
+    other_standbys = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
+    stored = [election.stored_status(each) for each in cluster.members if each.name in other_standbys and is_streaming(each)]
+    eligible = election.eligible(Election(cluster, made_synchronous=True), stored)
+    steps.append(
+        f"Until then {', '.join(eligible) or 'no member'} could take over from {cluster.leader_name or 'a leader'}."
+    )
+    lacks_sync_standby = cluster.settings.synchronous_mode_strict and cluster.settings.synchronous and not other_standbys
     until_cloned = "Writes will pause until a clone streams, because no other standby can be synchronous."
-    writes = WritesWait(until_cloned if strict else NO_WAIT)
+    writes = WritesWait(until_cloned if lacks_sync_standby else NO_WAIT)
     problems = tuple(f"{name} {why}" for name, why in unready.items())
     if cluster.leader is None:
         problems = (*problems, "there is no leader, and there is nothing to clone")

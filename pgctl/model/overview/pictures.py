@@ -117,19 +117,19 @@ def draw(
     last_leader = membership.last_leader(cluster)
     known = membership.with_silent(cluster)
     if not dcs_answers:
-        cluster = _without_dcs(cluster, answers)
+        cluster = _with_leader_from_answers(cluster, answers)
 
-    def key_counts(name: str) -> bool:
+    def is_key_trusted(name: str) -> bool:
         # If no agent answers, that says more about the caller's place than about the members.
-        may_live = name not in results or results[name].refused or name in listening or not answers
-        return dcs_answers and name in keys and may_live
+        may_be_alive = name not in results or results[name].refused or name in listening or not answers
+        return dcs_answers and name in keys and may_be_alive
 
     members: dict[str, MemberPicture] = {}
     for member in known:
         if member.name in answers:
-            shown = _by_answer(cluster, member, answers)
-        elif key_counts(member.name):
-            shown = _by_key(cluster, member, answers)
+            shown = _picture_from_answer(cluster, member, answers)
+        elif is_key_trusted(member.name):
+            shown = _picture_from_key(cluster, member, answers)
         else:
             shown = MemberPicture(member, Source.NONE)
         with_stored_positions = shown.member._replace(receive_lsn=member.receive_lsn, replay_lsn=member.replay_lsn)
@@ -166,7 +166,7 @@ def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
     return is_overdue(cluster, answer) and not (report.current_lsn and answer.state == State.RUNNING) and not hangs
 
 
-def _without_dcs(last: Cluster, answers: Answers) -> Cluster:
+def _with_leader_from_answers(last: Cluster, answers: Answers) -> Cluster:
     """Returns the last reading with the leader that the answers show. The last one stays unless they speak against it."""
     leading = [name for name, answer in answers.items() if answer.primary or answer.role == Role.STANDBY_LEADER]
     leader = last.leader
@@ -178,7 +178,7 @@ def _without_dcs(last: Cluster, answers: Answers) -> Cluster:
     return last._replace(leader=leader, initialize=identifier, status=Status(retain_slots=last.status.retain_slots))
 
 
-def _by_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture:
+def _picture_from_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture:
     answer = answers[key.name]
     stream = None if is_overdue(cluster, answer) else answer.report.replication_state
     member = key._replace(
@@ -190,27 +190,27 @@ def _by_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture
         replay_lsn=answer.replayed,
         replication_state=stream or None,
     )
-    streams = _streams(cluster, member, answers, says=stream is not None)
+    streams = _streams(cluster, member, answers, reports_stream=stream is not None)
     age = answer.report.looked_age_s or 0.0
     if _has_old_positions(answer):
-        lag = WalLag(at_least=_lag_stored(cluster, member).at_least)
+        lag = WalLag(at_least=_lag_from_dcs(cluster, member).at_least)
     else:
-        lag = _lag_now(cluster, answer, answers)
-    return MemberPicture(_with_stream(member, streams), Source.ANSWER, age, streams, lag)
+        lag = _lag_from_answers(cluster, answer, answers)
+    return MemberPicture(_with_replication_state(member, streams), Source.ANSWER, age, streams, lag)
 
 
-def _by_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture:
+def _picture_from_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture:
     # The key of a server that hangs says "running", and has nothing that needs a query.
     was_queried = bool(member.replication_state or member.xlog_location)
-    streams = _streams(cluster, member, answers, says=was_queried and not membership.omits_stream(member))
+    streams = _streams(cluster, member, answers, reports_stream=was_queried and not membership.omits_stream(member))
     return MemberPicture(
-        _with_stream(member, streams), Source.DCS, cluster.settings.ttl, streams, _lag_stored(cluster, member)
+        _with_replication_state(member, streams), Source.DCS, cluster.settings.ttl, streams, _lag_from_dcs(cluster, member)
     )
 
 
-def _streams(cluster: Cluster, member: Member, answers: Answers, *, says: bool) -> bool | None:
+def _streams(cluster: Cluster, member: Member, answers: Answers, *, reports_stream: bool) -> bool | None:
     """Goes by what the member `says`, and otherwise by pg_stat_replication of its upstream."""
-    if says or member.state != State.RUNNING or member.role == Role.PRIMARY:
+    if reports_stream or member.state != State.RUNNING or member.role == Role.PRIMARY:
         return membership.is_streaming(member)
     if member.name == cluster.leader_name:
         return None  # its upstream is in another cluster
@@ -226,11 +226,11 @@ def _knows_its_standbys(cluster: Cluster, answer: PeerStatus) -> bool:
     return answer.report.replication is not None and not is_overdue(cluster, answer) and not _has_old_positions(answer)
 
 
-def _with_stream(member: Member, streams: bool | None) -> Member:
+def _with_replication_state(member: Member, streams: bool | None) -> Member:
     return member._replace(replication_state="streaming") if streams and not member.replication_state else member
 
 
-def _lag_now(cluster: Cluster, standby: PeerStatus, answers: Answers) -> WalLag:
+def _lag_from_answers(cluster: Cluster, standby: PeerStatus, answers: Answers) -> WalLag:
     """Returns the lag of a standby that has answered. The leader's position in the DCS is older, and gives a lower bound."""
     if standby.name == cluster.leader_name or standby.primary or not standby.lsn:
         return WalLag()
@@ -249,21 +249,21 @@ def _has_old_positions(answer: PeerStatus) -> bool:
     return answer.report.is_detailed and not answer.report.current_lsn and bool(answer.report.looked_age_s)
 
 
-def _lag_stored(cluster: Cluster, member: Member) -> WalLag:
+def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
     """Returns the lag when the leader last wrote `/status`. A standby's key can prove that it has WAL, but not the lack."""
-    end = cluster.status.optime
+    leader_lsn = cluster.status.optime
     received = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
-    if member.name == cluster.leader_name or not end or not received:
+    if member.name == cluster.leader_name or not leader_lsn or not received:
         return WalLag()
     # The leader's slot follows only a standby that streams from the leader itself.
     uses_slot = membership.is_streaming(member) and member.tags.replicatefrom in (None, cluster.leader_name)
     confirmed = cluster.status.slots.get(slot_name(member.name)) if uses_slot else None
-    if confirmed is None and received < end:
+    if confirmed is None and received < leader_lsn:
         return WalLag()
-    receive = lsns.lag(end, max(received, confirmed or 0))
+    receive = lsns.lag(leader_lsn, max(received, confirmed or 0))
     if not membership.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
         return WalLag(at_least=receive)
     if not member.replay_lsn:
         return WalLag(receive, None, receive)
     unreplayed = received - member.replay_lsn
-    return WalLag(receive, min(receive + unreplayed, lsns.lag(end, member.replay_lsn)), receive)
+    return WalLag(receive, min(receive + unreplayed, lsns.lag(leader_lsn, member.replay_lsn)), receive)

@@ -60,12 +60,14 @@ def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:
 def remedy(cluster: Cluster, failure: FailedStart) -> str:
     """Returns the advice on how to revert the settings with which a server failed to start."""
     stored = _stored_parameters(cluster)
-    shared = [each for each in failure.parameters if each.name in stored or not each.new]
-    own = [each.name for each in failure.parameters if each not in shared]
-    words = [word for each in shared for word in ("-p", f"{each.name}={_former_value(each)}")]
-    ways = [f"with `{' '.join(map(shell_word, ('pgctl', 'edit-config', cluster.scope, *words)))}`"] if shared else []
-    ways += [f"where {', '.join(own)} was set: with ALTER SYSTEM, or in a file of that host"] if own else []
-    return f"take it back {', and '.join(ways)}"
+    in_dcs = [each for each in failure.parameters if each.name in stored or not each.new]
+    set_locally = [each.name for each in failure.parameters if each not in in_dcs]
+    options = [word for each in in_dcs for word in ("-p", f"{each.name}={_former_value(each)}")]
+    places = [f"with `{' '.join(map(shell_word, ('pgctl', 'edit-config', cluster.scope, *options)))}`"] if in_dcs else []
+    places += (
+        [f"where {', '.join(set_locally)} was set: with ALTER SYSTEM, or in a file of that host"] if set_locally else []
+    )
+    return f"take it back {', and '.join(places)}"
 
 
 def _stored_parameters(cluster: Cluster) -> set[str]:

@@ -14,10 +14,10 @@ def unreached_by(observer: str, cluster: Cluster, answers: Mapping[str, PeerStat
     """Yields the agents that are known to have run when the observer did not reach them, so that no restart explains it."""
     reported = answers[observer].report.unreached_agents if observer in answers else None
     for agent in reported or ():
-        own = answers.get(agent.name)
-        if own is None or not own.answered:
+        answer = answers.get(agent.name)
+        if answer is None or not answer.answered:
             continue
-        uptime = own.report.agent_uptime_s
+        uptime = answer.report.agent_uptime_s
         has_renewed_key = agent.for_s > cluster.settings.ttl + cluster.settings.loop_wait
         if has_renewed_key if uptime is None else uptime >= _NOTICED_WITHIN:
             yield agent

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from pgctl.primitives.units import show_bytes
 
 _CANNOT_FOLLOW = "{} runs on {}, and etcd {} cannot follow it: install {} first"
-_LAST_BEFORE = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
+_MIN_RELEASE_FOR_UPGRADE = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
 """The earliest release that may be upgraded to a minor version. Source: etcd's upgrade guides for 3.6 and 3.7."""
 _NEEDS_SNAPSHOT = (3, 6)
 """From this version on etcd does not start on older data that have no snapshot."""
@@ -48,17 +48,17 @@ def tolerance(members: Sequence[EtcdStatus]) -> str:
     """Says how many members may fail, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
     spare = (len(members) - 1) // 2 - len(unreachable)
-    more = "no other" if unreachable else "none"
-    may = f"{more} may fail" if spare < 1 else "any one may fail" if spare == 1 else f"any {spare} may fail"
+    nobody = "no other" if unreachable else "none"
+    may_fail = f"{nobody} may fail" if spare < 1 else "any one may fail" if spare == 1 else f"any {spare} may fail"
     without = f"{', '.join(unreachable)} {'is' if len(unreachable) == 1 else 'are'} unreachable, " if unreachable else ""
-    return f"{len(members)} {'member' if len(members) == 1 else 'members'}, {without}{may}"
+    return f"{len(members)} {'member' if len(members) == 1 else 'members'}, {without}{may_fail}"
 
 
 def describe(members: Sequence[EtcdStatus]) -> str:
     """How many may fail, with the running versions and the size of the data."""
     versions = " and ".join(sorted({member.version for member in members if member.version}))
-    grown = f"; {show_bytes(largest(members))} of data" if largest(members) else ""
-    return f"etcd {versions}".rstrip() + f": {tolerance(members)}{grown}"
+    data_size = f"; {show_bytes(largest(members))} of data" if largest(members) else ""
+    return f"etcd {versions}".rstrip() + f": {tolerance(members)}{data_size}"
 
 
 def largest(members: Sequence[EtcdStatus]) -> int:
@@ -73,21 +73,21 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
     """
     own = next((member for member in members if member.name == name), EtcdStatus(name, ""))
     unreachable = [member.name for member in members if member.problem]
-    target = _minor(installed)
-    older = [member for member in members if member.version and _minor(member.version) < target]
+    target = _major_and_minor(installed)
+    older = [member for member in members if member.version and _major_and_minor(member.version) < target]
     problem = ""
     if unreachable:
         problem = f"etcd on {', '.join(unreachable)} is unreachable"
-    elif target < _minor(own.version):
+    elif target < _major_and_minor(own.version):
         problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {own.version}"
-    elif too_old := [member for member in older if _minor(member.version) < (target[0], target[1] - 1)]:
+    elif too_old := [member for member in older if _major_and_minor(member.version) < (target[0], target[1] - 1)]:
         version = too_old[0].version
-        major, minor = _minor(version)
+        major, minor = _major_and_minor(version)
         problem = _CANNOT_FOLLOW.format(version, too_old[0].name, installed, f"{major}.{minor + 1}")
-    elif unpatched := [member for member in older if _numbers(member.version) < _LAST_BEFORE.get(target, ())]:
-        first = ".".join(map(str, _LAST_BEFORE[target]))
+    elif unpatched := [member for member in older if _numbers(member.version) < _MIN_RELEASE_FOR_UPGRADE.get(target, ())]:
+        min_release = ".".join(map(str, _MIN_RELEASE_FOR_UPGRADE[target]))
         problem = _CANNOT_FOLLOW.format(
-            unpatched[0].version, unpatched[0].name, installed, f"{first} or a later patch release"
+            unpatched[0].version, unpatched[0].name, installed, f"{min_release} or a later patch release"
         )
     elif own in older and target >= _NEEDS_SNAPSHOT and not snapshot:
         problem = (
@@ -96,7 +96,7 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
     return EtcdHost(installed, own.version, own.leads, problem, tuple(member.name for member in older))
 
 
-def _minor(version: str) -> tuple[int, int]:
+def _major_and_minor(version: str) -> tuple[int, int]:
     """(3, 4) for 3.4.23; (0, 0) for a text that is not a version."""
     return _numbers(version)[:2]
 

@@ -130,8 +130,8 @@ def write_report(report: Report) -> dict[str, object]:
     """Leaves out empty fields, except those in which 0 differs from unknown."""
     plain = json_values.fields(pair_setting.to_mapping(report._replace(settings=None)))
     lag = None if report.lag is None else report.lag._asdict()
-    exact = {"cleared_ago": report.cleared_ago, "lag": lag, "settings": report.settings}
-    return {**plain, **{name: value for name, value in exact.items() if value is not None}}
+    kept_if_zero = {"cleared_ago": report.cleared_ago, "lag": lag, "settings": report.settings}
+    return {**plain, **{name: value for name, value in kept_if_zero.items() if value is not None}}
 
 
 def link_of(contact: Contact, now: Instant) -> Link | None:

@@ -12,12 +12,12 @@ ANSWER_WITHIN = 600.0
 _HEADROOM = 1.1
 """Beside the present data, a clone is taken to need this many times its size: the source writes WAL meanwhile."""
 _RESERVED_SHARE = 0.05
-_MOST_RESERVED = 1024**3
+_MAX_RESERVED_BYTES = 1024**3
 
 
 def reserve(total: int) -> int:
     """Returns the bytes that a clone leaves free on a file system of this size, which etcd and logs may share."""
-    return min(_MOST_RESERVED, int(total * _RESERVED_SHARE))
+    return min(_MAX_RESERVED_BYTES, int(total * _RESERVED_SHARE))
 
 
 class Volume(NamedTuple):

@@ -32,25 +32,30 @@ class Links(NamedTuple):
 def report_on_copy(links: Links) -> list[str]:
     """Returns the lines about a new cluster in which the active links were switched off."""
     if not links.active:
-        return ["The copy has no subscription and no scheduled job to switch off.", *_unknown(links)]
+        return ["The copy has no subscription and no scheduled job to switch off.", *_lines_on_unknown_links(links)]
     lines = ["Switched off, so that the copy touches nothing outside itself:"]
     for link in links.active:
         lines += [f"  - {link.name}", f"    to switch on: {link.switch_on}"]
-    return [*lines, *_unknown(links)]
+    return [*lines, *_lines_on_unknown_links(links)]
 
 
 def report_on_standby(links: Links, switch_on: str) -> list[str]:
     """Returns the lines about a member that stays at a recovery target. As a standby it starts none of the active links."""
     if not links.active:
-        return _unknown(links)
+        return _lines_on_unknown_links(links)
     heading = "Switched off on this member, so that it touches nothing outside itself:"
-    return [heading, *_listed([link.name for link in links.active]), f"    to switch on: {switch_on}", *_unknown(links)]
+    return [
+        heading,
+        *_bullet_points([link.name for link in links.active]),
+        f"    to switch on: {switch_on}",
+        *_lines_on_unknown_links(links),
+    ]
 
 
-def _unknown(links: Links) -> list[str]:
+def _lines_on_unknown_links(links: Links) -> list[str]:
     heading = "Not switched off, as pgctl cannot know what they reach:"
-    return [heading, *_listed(links.unknown)] if links.unknown else []
+    return [heading, *_bullet_points(links.unknown)] if links.unknown else []
 
 
-def _listed(items: Sequence[str]) -> list[str]:
+def _bullet_points(items: Sequence[str]) -> list[str]:
     return [f"  - {item}" for item in items]

@@ -11,12 +11,12 @@ _SETTINGS = {
     "standard_conforming_strings": "on",
     "role": "none",
 }
-_OF_SUPERUSER = {"event_triggers": "off", "pg_stat_statements.track": "none"}
+_SUPERUSER_SETTINGS = {"event_triggers": "off", "pg_stat_statements.track": "none"}
 """A login trigger must not fire: it may write, or fail on a standby. Only the options of the login come early enough.
 
 Every statement that pg_stat_statements tracks waits while that rewrites its file of query texts, which can take seconds.
 """
-_SINCE = {"idle_session_timeout": 14, "transaction_timeout": 17, "event_triggers": 17}
+_FIRST_VERSION = {"idle_session_timeout": 14, "transaction_timeout": 17, "event_triggers": 17}
 """Setting → the first major version that has it. An earlier one refuses a login that names it."""
 UNLOGGED = (
     "-c log_statement=none -c log_min_duration_statement=-1 -c log_duration=off "
@@ -27,11 +27,13 @@ UNLOGGED = (
 
 def statements_after_login(major: int) -> str:
     """The statements for a session that began with `options()`, on a server that has turned out to be of this version."""
-    return "; ".join(f"SET {name} = {value}" for name, value in _SETTINGS.items() if 0 < _SINCE.get(name, 0) <= major)
+    return "; ".join(
+        f"SET {name} = {value}" for name, value in _SETTINGS.items() if 0 < _FIRST_VERSION.get(name, 0) <= major
+    )
 
 
 def options(major: int = 0, *, superuser: bool = False) -> str:
     """The value of libpq's `options` for a server of this version or later."""
-    settings = _SETTINGS | _OF_SUPERUSER if superuser else _SETTINGS
-    known = {name: value.replace(" ", "\\ ") for name, value in settings.items() if major >= _SINCE.get(name, 0)}
-    return " ".join(f"-c {name}={value}" for name, value in known.items())
+    settings = _SETTINGS | _SUPERUSER_SETTINGS if superuser else _SETTINGS
+    supported = {name: value.replace(" ", "\\ ") for name, value in settings.items() if major >= _FIRST_VERSION.get(name, 0)}
+    return " ".join(f"-c {name}={value}" for name, value in supported.items())

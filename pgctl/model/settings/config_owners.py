@@ -19,8 +19,8 @@ from pgctl.primitives.errors import RequestRefused
 
 Document = Mapping[str, object]
 
-_ROLE = ("pair", "standby_cluster")
-_UPSTREAM = ("host", "port", "primary_slot_name")
+_PROTOCOL_KEYS = ("pair", "standby_cluster")
+_UPSTREAM_KEYS = ("host", "port", "primary_slot_name")
 
 
 class Change(Enum):
@@ -46,10 +46,10 @@ def permitted(stored: Document | None, wanted: Document, change: Change) -> Docu
         wanted = secret_settings.restore(wanted, stored or {})
     if stored is None or change is Change.PROTOCOL:
         return wanted
-    role = {key: stored[key] for key in _ROLE if key in stored}
+    protocol_settings = {key: stored[key] for key in _PROTOCOL_KEYS if key in stored}
     if change is Change.RECONCILIATION:
-        return {key: value for key, value in wanted.items() if key not in _ROLE} | role
-    pair = settings_table.read(role)[0].pair
+        return {key: value for key, value in wanted.items() if key not in _PROTOCOL_KEYS} | protocol_settings
+    pair = settings_table.read(protocol_settings)[0].pair
     if pair is None:
         if wanted.get("pair") is not None and "pair" not in stored:  # an unreadable record may be repaired
             raise _refusal("this cluster has no partner", "Leave out the setting pair, which the agents keep.")
@@ -58,7 +58,7 @@ def permitted(stored: Document | None, wanted: Document, change: Change) -> Docu
         if pair.step is not Step.SETTLED:
             raise _refusal("a change of roles is under way", "`pgctl status` names its next step.")
         return _without_slot_of_pair(wanted)
-    document = {**role, **wanted} if change is Change.REPLACEMENT else wanted
+    document = {**protocol_settings, **wanted} if change is Change.REPLACEMENT else wanted
     _check_owners(pair, stored, document)
     return {**document, "pair": stored["pair"]}  # `merge.same` takes "1" for 1
 
@@ -94,7 +94,7 @@ def shared(document: Document) -> dict[str, object]:
 
 def _upstream(document: Document) -> Document | None:
     section = json_values.fields(document.get("standby_cluster"))
-    return {key: section.get(key) for key in _UPSTREAM} if section else None
+    return {key: section.get(key) for key in _UPSTREAM_KEYS} if section else None
 
 
 def _refusal(why: str, hint: str) -> RequestRefused:

@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from pgctl.primitives.units import parse_bool, parse_bytes, parse_int
 
-_MOST = 262143
+_MAX_BACKENDS = 262143
 """MAX_BACKENDS. It is PostgreSQL's limit for these parameters, except max_locks_per_transaction."""
 
 
-def _at_least(lowest: int, highest: int = _MOST) -> Callable[[object], str | None]:
+def _integer_between(lowest: int, highest: int = _MAX_BACKENDS) -> Callable[[object], str | None]:
     def accept(value: object) -> str | None:
         try:
             number = parse_int(value)
@@ -69,14 +69,19 @@ class ManagedParameter(NamedTuple):
 COMMAND_LINE = (
     ManagedParameter("hot_standby", "on", _only_on, "on"),
     ManagedParameter("wal_level", "replica", _wal_level, "replica or logical"),
-    ManagedParameter("max_connections", "100", _at_least(25), "25 to 262143", not_below_primary=True),
-    ManagedParameter("max_wal_senders", "10", _at_least(3), "3 to 262143", not_below_primary=True),
-    ManagedParameter("max_worker_processes", "8", _at_least(2), "2 to 262143", not_below_primary=True),
-    ManagedParameter("max_prepared_transactions", "0", _at_least(0), "0 to 262143", not_below_primary=True),
+    ManagedParameter("max_connections", "100", _integer_between(25), "25 to 262143", not_below_primary=True),
+    ManagedParameter("max_wal_senders", "10", _integer_between(3), "3 to 262143", not_below_primary=True),
+    ManagedParameter("max_worker_processes", "8", _integer_between(2), "2 to 262143", not_below_primary=True),
+    ManagedParameter("max_prepared_transactions", "0", _integer_between(0), "0 to 262143", not_below_primary=True),
     ManagedParameter(
-        "max_locks_per_transaction", "64", _at_least(32, 2**31 - 1), "32 or more", not_below_primary=True, newer=(19, "128")
+        "max_locks_per_transaction",
+        "64",
+        _integer_between(32, 2**31 - 1),
+        "32 or more",
+        not_below_primary=True,
+        newer=(19, "128"),
     ),
-    ManagedParameter("max_replication_slots", "10", _at_least(4), "4 to 262143"),
+    ManagedParameter("max_replication_slots", "10", _integer_between(4), "4 to 262143"),
     ManagedParameter("track_commit_timestamp", "off", _boolean, "on or off"),
     ManagedParameter("wal_log_hints", "on", _boolean, "on or off"),
 )
@@ -100,6 +105,6 @@ Source: PostgreSQL 15, 27.4.3 Administrator's Overview.
 def wal_keep_size(size: object, segments: object) -> str:
     """The value of wal_keep_size, from itself or else from wal_keep_segments. A segment counts as 16 MB."""
     if size is None and segments is not None:
-        number = _at_least(1, 2**31 // 16 - 1)(segments)
+        number = _integer_between(1, 2**31 // 16 - 1)(segments)
         return f"{int(number) * 16}MB" if number else WAL_KEEP_SIZE.default
     return WAL_KEEP_SIZE.text(size)

@@ -6,20 +6,20 @@ from contextlib import suppress
 from pgctl.model.members.member import RejectedParameter
 from pgctl.primitives.units import parse_bytes, show_bytes
 
-_UNITS = {
+_BYTES_PER_UNIT = {
     "shared_buffers": 8192, "temp_buffers": 8192, "wal_buffers": 8192, "min_dynamic_shared_memory": 1024**2,
     "work_mem": 1024, "maintenance_work_mem": 1024, "autovacuum_work_mem": 1024, "logical_decoding_work_mem": 1024,
 }  # fmt: skip
 """The bytes that a bare number counts."""
-_USABLE = 0.9
+_USABLE_SHARE = 0.9
 """The system and the server's processes need the rest."""
 
 
 def too_large(parameters: Mapping[str, object], memory: int) -> Iterator[RejectedParameter]:
     """The parameters of which each alone takes more than a host with `memory` bytes can give; none if that is 0."""
     for name, value in parameters.items():
-        unit = _UNITS.get(name.lower(), 0)
+        unit = _BYTES_PER_UNIT.get(name.lower(), 0)
         text = str(value).strip()
         with suppress(ValueError):  # the server names a value that is no size
-            if memory and unit and parse_bytes(text) * (1 if text[-1:].isalpha() else unit) > memory * _USABLE:
+            if memory and unit and parse_bytes(text) * (1 if text[-1:].isalpha() else unit) > memory * _USABLE_SHARE:
                 yield RejectedParameter(name, text, f"too large for a host with {show_bytes(memory)} of memory")

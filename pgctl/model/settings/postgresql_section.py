@@ -123,7 +123,7 @@ _IGNORED_PARAMETERS = {
     "primary_slot_name": f"{_BY_AGENT}; a remote primary's slot belongs to standby_cluster",
     "trigger_file": "use `pgctl failover` to promote a standby",
 }
-_NOT_BY_ROLE = ("hba_file", "ident_file", "restore_command", "archive_cleanup_command", "recovery_min_apply_delay")
+_SAME_FOR_ALL_ROLES = ("hba_file", "ident_file", "restore_command", "archive_cleanup_command", "recovery_min_apply_delay")
 
 _METHOD_FLAGS = ("no_leader", "no_params", "keep_data")
 _HBA_TYPES = ("local", "host", "hostssl", "hostnossl", "hostgssenc", "hostnogssenc")
@@ -182,7 +182,7 @@ def why_ignored(key: str, name: str, value: object) -> str | None:
         return _IGNORED_PARAMETERS[name]
     if name.startswith("recovery_target") and (name, value) != ("recovery_target_timeline", "latest"):
         return "a standby replays all WAL; `pgctl recover` recovers to a target"
-    if key.startswith("parameters_") and (name in managed_parameters.NAMES or name in _NOT_BY_ROLE):
+    if key.startswith("parameters_") and (name in managed_parameters.NAMES or name in _SAME_FOR_ALL_ROLES):
         return "it cannot depend on the role, and belongs to postgresql.parameters"
     return None
 
@@ -213,7 +213,7 @@ def shape_error(value: object, shape: str) -> str | None:
     if value is None or isinstance(value, SHAPES[shape]):
         return None
     article = "an" if shape == "options" else "a"
-    return f"must be {article} {shape}, not {_shape_of(value)}"
+    return f"must be {article} {shape}, not {_describe_value(value)}"
 
 
 def unreadable_values(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
@@ -223,16 +223,16 @@ def unreadable_values(written: Mapping[str, object]) -> Iterator[tuple[str, str]
     """
     for name, value in written.items():
         shape = KEYS[name].shape if name in KEYS else None
-        if shape == "boolean" and _is_no_boolean(value):
-            yield name, f"must be true or false, not {_shape_of(value)}"
+        if shape == "boolean" and _is_invalid_boolean(value):
+            yield name, f"must be true or false, not {_describe_value(value)}"
         elif shape == "number" and isinstance(value, str) and value and not _is_duration(value):
-            yield name, f"must be a number of seconds, not {_shape_of(value)}"
+            yield name, f"must be a number of seconds, not {_describe_value(value)}"
         elif shape is None and isinstance(value, Mapping):  # the section of a method in create_replica_methods
-            flags = [flag for flag in _METHOD_FLAGS if _is_no_boolean(value.get(flag))]
-            yield from ((f"{name}.{flag}", f"must be true or false, not {_shape_of(value[flag])}") for flag in flags)
+            flags = [flag for flag in _METHOD_FLAGS if _is_invalid_boolean(value.get(flag))]
+            yield from ((f"{name}.{flag}", f"must be true or false, not {_describe_value(value[flag])}") for flag in flags)
 
 
-def _is_no_boolean(value: object) -> bool:
+def _is_invalid_boolean(value: object) -> bool:
     return isinstance(value, (str, int)) and value != "" and parse_bool(value) is None
 
 
@@ -249,36 +249,36 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
 
     `settings` are the names of the cluster's settings, which people often write here by mistake.
     """
-    named = replica_methods(written.get("create_replica_methods") or written.get("create_replica_method"))
-    result = []
+    clone_methods = replica_methods(written.get("create_replica_methods") or written.get("create_replica_method"))
+    found = []
     for name, value in written.items():
         key = KEYS.get(name)
         if key is None and (place := place_of(str(name), settings)) is not None:
             if local and (place != "postgresql.parameters" or str(name).lower() in managed_parameters.NAMES):
                 place = "bootstrap.dcs" if place == "the top level" else f"bootstrap.dcs.{place}"
-            result.append((name, f"has no effect here: it belongs to {place}"))
+            found.append((name, f"has no effect here: it belongs to {place}"))
         elif key is None:
-            if name not in named and not (isinstance(value, Mapping) and "command" in value):
-                result.append((name, f"unknown key{spelling.in_brackets(str(name), KEYS)}"))
+            if name not in clone_methods and not (isinstance(value, Mapping) and "command" in value):
+                found.append((name, f"unknown key{spelling.in_brackets(str(name), KEYS)}"))
         elif key.scope == ("D" if local else "L"):
             where = "in the cluster's settings" if local else "in each member's own file"
-            result.append((name, f"has no effect here: it is set {where}"))
-        elif (wrong := shape_error(value, key.shape)) is not None:
-            result.append((name, wrong))
+            found.append((name, f"has no effect here: it is set {where}"))
+        elif (error := shape_error(value, key.shape)) is not None:
+            found.append((name, error))
         elif key.shape == "names" and isinstance(value, Mapping):
-            result.append(
+            found.append(
                 (name, f"is a mapping: its names are the methods, in this order: {', '.join(replica_methods(value))}")
             )
         elif key.shape in ("list", "names") and isinstance(value, (list, tuple)) and None in value:
-            result.append((name, f"item {value.index(None) + 1} is empty and is left out"))
+            found.append((name, f"item {value.index(None) + 1} is empty and is left out"))
         elif name.startswith("pg_hba") and isinstance(value, (list, tuple)):
             line_errors = ((line, hba_error(line)) for line in value if isinstance(line, str))
-            result.extend((name, f"{_quoted(line)}: {wrong}") for line, wrong in line_errors if wrong is not None)
+            found.extend((name, f"{_quoted(line)}: {error}") for line, error in line_errors if error is not None)
         elif name == "poolers" and isinstance(value, (list, tuple)):
-            result.extend((name, wrong) for wrong in map(poolers.error, value) if wrong is not None)
+            found.extend((name, error) for error in map(poolers.error, value) if error is not None)
     if local:
-        return tuple(result)  # `config.build` warns of its unreadable values
-    return (*result, *unreadable_values(written), *_ignored_parameters(written))
+        return tuple(found)  # `config.build` warns of its unreadable values
+    return (*found, *unreadable_values(written), *_ignored_parameters(written))
 
 
 def has_wrong_shape(name: str, value: object) -> bool:
@@ -287,7 +287,7 @@ def has_wrong_shape(name: str, value: object) -> bool:
     return key is not None and key.scope != "D" and shape_error(value, key.shape) is not None
 
 
-def _shape_of(value: object) -> str:
+def _describe_value(value: object) -> str:
     if isinstance(value, Mapping):
         return "a mapping"
     return "a list" if isinstance(value, (list, tuple)) else _quoted(str(value))
@@ -309,7 +309,7 @@ def hba_error(line: str) -> str | None:
         return f"{_quoted(words[0])} is not a connection type: use one of {', '.join(_HBA_TYPES)}"
     has_mask = len(words) > 3 and re.match(_HBA_ADDRESS, words[3])
     address_fields = 2 if has_mask else 1
-    method = 3 if words[0] == "local" else 3 + address_fields  # it follows the type, the database and the user
-    if len(words) <= method:
+    method_index = 3 if words[0] == "local" else 3 + address_fields  # it follows the type, the database and the user
+    if len(words) <= method_index:
         return "has too few fields"
-    return None if words[method] in _HBA_METHODS else f"{_quoted(words[method])} is no authentication method"
+    return None if words[method_index] in _HBA_METHODS else f"{_quoted(words[method_index])} is no authentication method"

@@ -11,7 +11,7 @@ from pgctl.primitives.errors import RequestRefused
 from pgctl.primitives.quoting import HIDDEN
 
 Document = Mapping[str, object]
-Place = tuple[str, ...]
+KeyPath = tuple[str, ...]
 
 HIDDEN_URL = "https://hidden.invalid"
 """Stands for a secret URL. With anything but a URL the settings would be read as faulty."""
@@ -38,7 +38,7 @@ def restore(wanted: Document, stored: Document) -> Document:
     return json_values.fields(_restore(wanted, stored, ()))
 
 
-def _hide(value: object, place: Place) -> object:
+def _hide(value: object, place: KeyPath) -> object:
     if place == ("witness_sites",):  # its keys are the names of hosts
         return value
     if isinstance(value, Mapping):
@@ -64,7 +64,7 @@ def _has_placeholder(value: object) -> bool:
     return isinstance(value, str) and (HIDDEN_URL in value or quoting.has_placeholder(value))
 
 
-def _restore(wanted: object, stored: object, place: Place) -> object:
+def _restore(wanted: object, stored: object, place: KeyPath) -> object:
     if wanted == stored or not _has_placeholder(wanted):
         return wanted
     if isinstance(wanted, Mapping):
@@ -77,7 +77,7 @@ def _restore(wanted: object, stored: object, place: Place) -> object:
     raise _refusal(place)
 
 
-def _restore_items(wanted: Sequence[object], stored: Sequence[object], place: Place) -> list[object]:
+def _restore_items(wanted: Sequence[object], stored: Sequence[object], place: KeyPath) -> list[object]:
     """Finds each item by its text, because lines may have been added or moved. A changed line gets no secret."""
     originals: dict[str, object] = {}
     ambiguous = set()
@@ -85,13 +85,13 @@ def _restore_items(wanted: Sequence[object], stored: Sequence[object], place: Pl
         shown = repr(_hide(item, place))
         if originals.setdefault(shown, item) != item:
             ambiguous.add(shown)
-    needed = {repr(item) for item in wanted if _has_placeholder(item)}
-    if not needed <= originals.keys() - ambiguous:
+    with_placeholders = {repr(item) for item in wanted if _has_placeholder(item)}
+    if not with_placeholders <= originals.keys() - ambiguous:
         raise _refusal(place)
     return [originals.get(repr(item), item) for item in wanted]
 
 
-def _refusal(place: Place) -> RequestRefused:
+def _refusal(place: KeyPath) -> RequestRefused:
     return RequestRefused(
         f"nothing was stored: {'.'.join(place)} has a placeholder, and it is unclear which secret that stands for",
         hint=f"Replace {HIDDEN} or {HIDDEN_URL} by the real value. `pgctl show-config` on a member prints the stored ones.",

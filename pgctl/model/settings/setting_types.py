@@ -133,7 +133,7 @@ def plain_number(kind: Kind, value: object) -> object:
         return value
 
 
-def _timing(value: object) -> tuple[int, str]:
+def _read_timing(value: object) -> tuple[int, str]:
     number = json_values.integer(value)
     if number is None and isinstance(value, float) and math.isfinite(value):
         number = int(value)
@@ -142,7 +142,7 @@ def _timing(value: object) -> tuple[int, str]:
     return number, ""
 
 
-def _number(parse: Callable[[str | int | float], float]) -> Callable[[object], tuple[float, str]]:
+def _number_reader(parse: Callable[[str | int | float], float]) -> Callable[[object], tuple[float, str]]:
     def reader(value: object) -> tuple[float, str]:
         if not isinstance(value, (str, int, float)) or isinstance(value, bool):
             raise ValueError(f"must be a number, not {shown(value)}")
@@ -151,13 +151,13 @@ def _number(parse: Callable[[str | int | float], float]) -> Callable[[object], t
     return reader
 
 
-def _flag(value: object) -> tuple[bool, str]:
+def _read_flag(value: object) -> tuple[bool, str]:
     if (parsed := parse_bool(value)) is None:
         raise ValueError(f"must be true or false, not {shown(value)}")
     return parsed, ""
 
 
-def _flag_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
+def _on_off_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
     """Returns the reader of an enumeration whose values are on, off and `third`."""
 
     def reader(value: object) -> tuple[StrEnum, str]:
@@ -170,22 +170,22 @@ def _flag_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
     return reader
 
 
-def _cross_site(value: object) -> tuple[CrossSite, str]:
+def _read_cross_site(value: object) -> tuple[CrossSite, str]:
     try:
         return CrossSite(str(value).strip().lower()), ""
     except ValueError:
         raise ValueError(f"must be {Kind.CROSS_SITE}, not {shown(value)}") from None
 
 
-def _mapping(value: object) -> tuple[Mapping[str, object], str]:
+def _read_mapping(value: object) -> tuple[Mapping[str, object], str]:
     if (mapping := json_values.mapping(value)) is None:
         raise ValueError(f"must be a mapping, not {shown(value)}")
     return mapping, ""
 
 
-def _standby(value: object) -> tuple[StandbyCluster | None, str]:
+def _read_standby_cluster(value: object) -> tuple[StandbyCluster | None, str]:
     """Reads `standby_cluster`, which needs host, port or restore_command. A list of hosts is joined with commas."""
-    section, _ = _mapping(value)
+    section, _ = _read_mapping(value)
     port = json_values.integer(section.get("port"))
     why = "" if port is not None or not section.get("port") else f"has a port that is not a number, {shown(section['port'])}"
     methods = section.get("create_replica_methods")
@@ -204,13 +204,13 @@ def _standby(value: object) -> tuple[StandbyCluster | None, str]:
     names = postgresql_section.replica_methods(methods)
     own_configuration = json_values.flag(section.get("own_configuration"))
     remote = StandbyCluster(host=host, port=port, create_replica_methods=names, own_configuration=own_configuration, **texts)
-    counts = bool(host or port or remote.restore_command)
-    if section and not counts and not why:
+    has_source = bool(host or port or remote.restore_command)
+    if section and not has_source and not why:
         why = "names neither host, port nor restore_command, so there is nothing to follow"
-    return (remote if counts else None), why
+    return (remote if has_source else None), why
 
 
-def _notify(value: object) -> tuple[Notify | None, str]:
+def _read_notify(value: object) -> tuple[Notify | None, str]:
     """Reads `notify`. No error quotes a value, because the URL is a secret."""
     section = json_values.mapping(value)
     if section is None or not section.keys() <= set(Notify._fields):
@@ -218,44 +218,44 @@ def _notify(value: object) -> tuple[Notify | None, str]:
     given = {key: text for key, text in section.items() if text not in (None, "")}
     if given.keys() >= {"url", "command"} or not all(isinstance(text, str) and text.strip() for text in given.values()):
         raise ValueError("must have one text: either url or command, and perhaps a heartbeat")
-    found = Notify(**{key: str(text).strip() for key, text in given.items()})
-    if found.format and found.format not in tuple(WebhookFormat):
+    notify = Notify(**{key: str(text).strip() for key, text in given.items()})
+    if notify.format and notify.format not in tuple(WebhookFormat):
         raise ValueError(f"has a format that is none of {', '.join(WebhookFormat)}")
-    for key, url in (("url", found.url), ("heartbeat", found.heartbeat)):
-        if url and not (re.fullmatch(_URL, url) and _names_server(url)):
+    for key, url in (("url", notify.url), ("heartbeat", notify.heartbeat)):
+        if url and not (re.fullmatch(_URL, url) and _has_host_and_valid_port(url)):
             raise ValueError(f"has a {key} that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")
-    return (found if given else None), ""
+    return (notify if given else None), ""
 
 
-def _names_server(url: str) -> bool:
+def _has_host_and_valid_port(url: str) -> bool:
     try:
         return bool(urlsplit(url).hostname) and urlsplit(url).port != 0
     except ValueError:
         return False
 
 
-def _slots(value: object) -> tuple[Mapping[str, object], str]:
-    slots, _ = _mapping(value)
-    bad = [name for name in slots if not re.match(_SLOT, name)]
+def _read_slots(value: object) -> tuple[Mapping[str, object], str]:
+    slots, _ = _read_mapping(value)
+    bad = [name for name in slots if not re.match(_SLOT_NAME, name)]
     why = f"leaves out {', '.join(bad)}: a slot's name is 1 to 63 of a-z, 0-9 and _" if bad else ""
     return {name: slot for name, slot in slots.items() if name not in bad}, why
 
 
-def _sites(value: object) -> tuple[Mapping[str, str], str]:
-    written, _ = _mapping(value)
+def _read_sites(value: object) -> tuple[Mapping[str, str], str]:
+    written, _ = _read_mapping(value)
     sites = {name: site for name in written if (site := json_values.name(written[name]))}
     unusable = [name for name in written if name not in sites]
     return sites, f"leaves out {', '.join(unusable)}: a site must be a name" if unusable else ""
 
 
-def _names(value: object) -> tuple[tuple[str, ...], str]:
+def _read_names(value: object) -> tuple[tuple[str, ...], str]:
     """Takes a list, or a text with commas."""
     if not isinstance(value, str) and not (isinstance(value, list) and all(isinstance(each, str) for each in value)):
         raise ValueError(f"must be a list of names, not {shown(value)}")
     return json_values.listed(value), ""
 
 
-def _matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
+def _read_slot_matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
     if not isinstance(value, list):
         raise ValueError(f"must be a list, not {shown(value)}")
     mappings = [json_values.mapping(item) for item in value]
@@ -263,8 +263,8 @@ def _matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
     return tuple(item for item in mappings if item is not None), why
 
 
-def _postgresql(value: object) -> tuple[Mapping[str, object], str]:
-    section, _ = _mapping(value)
+def _read_postgresql_section(value: object) -> tuple[Mapping[str, object], str]:
+    section, _ = _read_mapping(value)
     if not isinstance(section.get("parameters") or {}, Mapping):
         raise ValueError(f"must have a mapping as parameters, not {shown(section['parameters'])}")
     return section, ""
@@ -282,23 +282,23 @@ def shown(value: object) -> str:
 
 
 _URL = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
-_SLOT = r"[a-z0-9_]{1,63}\Z"
+_SLOT_NAME = r"[a-z0-9_]{1,63}\Z"
 READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
-    Kind.TIMING: _timing,
-    Kind.SECONDS: _number(parse_duration),
-    Kind.BYTES: _number(parse_bytes),
-    Kind.COUNT: _number(parse_int),
-    Kind.FLAG: _flag,
-    Kind.SYNC: _flag_or(SyncMode.QUORUM),
-    Kind.CROSS_SITE: _cross_site,
-    Kind.CONSENT: _flag_or(Consent.PENDING),
-    Kind.STANDBY: _standby,
-    Kind.NOTIFY: _notify,
-    Kind.SLOTS: _slots,
-    Kind.MATCHERS: _matchers,
-    Kind.MAPPING: _postgresql,
-    Kind.SITES: _sites,
-    Kind.NAMES: _names,
+    Kind.TIMING: _read_timing,
+    Kind.SECONDS: _number_reader(parse_duration),
+    Kind.BYTES: _number_reader(parse_bytes),
+    Kind.COUNT: _number_reader(parse_int),
+    Kind.FLAG: _read_flag,
+    Kind.SYNC: _on_off_or(SyncMode.QUORUM),
+    Kind.CROSS_SITE: _read_cross_site,
+    Kind.CONSENT: _on_off_or(Consent.PENDING),
+    Kind.STANDBY: _read_standby_cluster,
+    Kind.NOTIFY: _read_notify,
+    Kind.SLOTS: _read_slots,
+    Kind.MATCHERS: _read_slot_matchers,
+    Kind.MAPPING: _read_postgresql_section,
+    Kind.SITES: _read_sites,
+    Kind.NAMES: _read_names,
     Kind.PROXY: lambda value: (proxy_setting.read(value), ""),
     Kind.PAIR: lambda value: (pair_setting.read(value), ""),
 }
@@ -307,7 +307,7 @@ READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
 # --- the entries of `slots` and `ignore_slots` ---------------------------------------------------------------------------
 
 _CHOICES = {"type": ("physical", "logical"), "cluster_type": ("primary", "standby")}
-_LOGICAL = ("database", "plugin")
+_LOGICAL_SLOT_KEYS = ("database", "plugin")
 
 
 def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object], ...]) -> Iterator[str]:
@@ -319,15 +319,15 @@ def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object
     """
     for name, slot in slots.items():
         if isinstance(slot, Mapping):
-            found = tuple(_of_keys(slot, ("type", "cluster_type", *_LOGICAL))) or _incomplete(slot)
+            found = tuple(_key_errors(slot, ("type", "cluster_type", *_LOGICAL_SLOT_KEYS))) or _missing_key_errors(slot)
             yield from (f"slots.{name}: {why}" for why in found)
         elif slot is False or slot not in (None, 0):  # null and 0 mean a physical slot; false could mean none
             yield f"slots.{name} must be a mapping such as {{type: physical}}, not {shown(slot)}"
     for matcher in matchers:
-        yield from (f"ignore_slots: {why}" for why in _of_keys(matcher, ("name", "type", *_LOGICAL)))
+        yield from (f"ignore_slots: {why}" for why in _key_errors(matcher, ("name", "type", *_LOGICAL_SLOT_KEYS)))
 
 
-def _of_keys(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator[str]:
+def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator[str]:
     for key, value in entry.items():
         if key == "dbname":  # libpq's word, too unlike ours for a suggestion by spelling
             yield 'unknown key "dbname" (did you mean "database"?)'
@@ -341,8 +341,8 @@ def _of_keys(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator[st
             yield f"{key} must be a name, not {shown(value)}"
 
 
-def _incomplete(slot: Mapping[str, object]) -> tuple[str, ...]:
+def _missing_key_errors(slot: Mapping[str, object]) -> tuple[str, ...]:
     """Without a `type`, either of `database` and `plugin` shows that a logical slot is meant."""
-    missing = [key for key in _LOGICAL if not slot.get(key)]
-    logical = slot.get("type") == "logical" or (not slot.get("type") and len(missing) < len(_LOGICAL))
+    missing = [key for key in _LOGICAL_SLOT_KEYS if not slot.get(key)]
+    logical = slot.get("type") == "logical" or (not slot.get("type") and len(missing) < len(_LOGICAL_SLOT_KEYS))
     return (f"a logical slot needs {' and '.join(missing)}",) if logical and missing else ()

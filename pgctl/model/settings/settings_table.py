@@ -337,23 +337,23 @@ def read(
     before = previous or _DEFAULTS
     if document is None:
         return before, ()
-    values, rejected, remarks = _take(document)
-    agreed = _take(kept)[0]
+    values, rejected, remarks = _read_values(document)
+    leader_values = _read_values(kept)[0]
     for name, _ in rejected:  # an absent setting gets its default, not the previous value
         if name not in values:
-            nearest = _nearest(BY_NAME[name], document) if previous is None else None
-            values[name] = agreed.get(name, getattr(before, name) if nearest is None else nearest)
-    if odd := _odd_parameters(values):
+            nearest = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
+            values[name] = leader_values.get(name, getattr(before, name) if nearest is None else nearest)
+    if parameter_errors := _parameter_errors(values):
         values["postgresql"] = plain_values.fixed(values["postgresql"], before.postgresql)
-        remarks += [f"{sentence}: the last good value stays in effect" for sentence in odd]
-    notes = [f"{name} {why}{_instead(values.get(name, BY_NAME[name].default))}" for name, why in rejected]
-    settings, repairs = _repaired(Settings(**values))
+        remarks += [f"{sentence}: the last good value stays in effect" for sentence in parameter_errors]
+    notes = [f"{name} {why}{_replacement_note(values.get(name, BY_NAME[name].default))}" for name, why in rejected]
+    settings, repairs = _with_valid_timing(Settings(**values))
     return settings, (*notes, *remarks, *repairs)
 
 
 def kept(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
     """The numbers and words that are in effect instead of the document's unusable values."""
-    values, rejected, _ = _take(document)
+    values, rejected, _ = _read_values(document)
     found = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
     return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
 
@@ -361,10 +361,10 @@ def kept(document: Mapping[str, object], in_effect: Settings) -> dict[str, objec
 def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
     """The document with each unusable value taken from `before`, or left out if `before` has none."""
     document = plain_numbers(document)
-    values, rejected, _ = _take(document)
-    broken = {_written(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
-    whole = plain_values.fixed({key: value for key, value in document.items() if key not in broken}, before)
-    return whole | {key: before[key] for key in broken if key in before}
+    values, rejected, _ = _read_values(document)
+    broken = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
+    mended = plain_values.fixed({key: value for key, value in document.items() if key not in broken}, before)
+    return mended | {key: before[key] for key in broken if key in before}
 
 
 def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, float, float]:
@@ -382,8 +382,8 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     names = [name for row in TABLE for name in (row.name, *row.older)]
     places = {key: postgresql_section.place_of(str(key), ()) for key in document if key not in names}
     misplaced = {key: place for key, place in places.items() if place is not None}
-    values, rejected, _ = _take(document)
-    inner = values.get("postgresql", {})
+    values, rejected, _ = _read_values(document)
+    section = values.get("postgresql", {})
     remote = document.get("standby_cluster")
     remote = remote if isinstance(remote, Mapping) else {}
     known = set(StandbyCluster._fields)
@@ -391,13 +391,13 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
         *postgresql_section.unknown({key: None for key in document if key not in misplaced}, names),
         *(f"{key} has no effect here: it belongs to {place}" for key, place in misplaced.items()),
         *(f"{name} {why}" for name, why in rejected),
-        *_odd_parameters(values),
+        *_parameter_errors(values),
         *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
         *(f"standby_cluster: {why}" for why in postgresql_section.unknown(remote, known)),
-        *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(inner, local=False, settings=names)),
+        *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(section, local=False, settings=names)),
     ]
     if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
-        sentences.extend(_repaired(Settings(**values))[1])
+        sentences.extend(_with_valid_timing(Settings(**values))[1])
     return tuple(sentences)
 
 
@@ -432,37 +432,37 @@ def _plain_in_section(key: str, value: object) -> object:
 def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
     """A sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
-    rejected = (f"{name} {why}" for name, why in _take(document)[1] if BY_NAME[name].kind in _SINGLE)
-    odd = (f"{place} {why}" for place, why in plain_values.errors(document))
+    rejected = (f"{name} {why}" for name, why in _read_values(document)[1] if BY_NAME[name].kind in _SINGLE)
+    malformed = (f"{place} {why}" for place, why in plain_values.errors(document))
     section = json_values.fields(document.get("postgresql"))
     unreadable = (f"postgresql.{key} {why}" for key, why in postgresql_section.unreadable_values(section))
-    return tuple(dict.fromkeys((*odd, *rejected, *unreadable)))
+    return tuple(dict.fromkeys((*malformed, *rejected, *unreadable)))
 
 
-def _nearest(row: Setting, document: Mapping[str, object]) -> object:
+def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> object:
     """The largest allowed number in place of one that is too large; None for any other value."""
     try:
-        too_large = row.kind in MOST and READERS[row.kind](_written(row, document)[1])[0] > MOST[row.kind]
+        too_large = row.kind in MOST and READERS[row.kind](_stored_name_and_value(row, document)[1])[0] > MOST[row.kind]
     except ValueError:
         return None
     return MOST[row.kind] if too_large else None
 
 
-def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
+def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
     """Returns the values by name, the pairs (name, error), and remarks on older names. Null counts as absent."""
     values: dict[str, Any] = {}
     rejected: list[tuple[str, str]] = []
     remarks: list[str] = []
     for row in TABLE:
-        key, value = _written(row, document)
+        key, value = _stored_name_and_value(row, document)
         if key != row.name:
             remarks.append(f"{key} is an older name of {row.name}")
         if value is None:
             continue
-        odd = None if row.name == "postgresql" else next(plain_values.errors(value), None)
+        malformed = None if row.name == "postgresql" else next(plain_values.errors(value), None)
         try:
-            if odd is not None:
-                raise ValueError(odd[1])
+            if malformed is not None:
+                raise ValueError(malformed[1])
             values[row.name], why = READERS[row.kind](value)
         except ValueError as error:
             rejected.append((row.name, str(error)))
@@ -478,12 +478,12 @@ def _take(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[st
     return values, rejected, remarks
 
 
-def _odd_parameters(values: Mapping[str, Any]) -> tuple[str, ...]:
+def _parameter_errors(values: Mapping[str, Any]) -> tuple[str, ...]:
     """The unusable values in the section `postgresql`, where one bad value does not spoil the others."""
     return tuple(f"{place} {why}" for place, why in plain_values.errors(values.get("postgresql"), "postgresql"))
 
 
-def _written(row: Setting, document: Mapping[str, object]) -> tuple[str, object]:
+def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tuple[str, object]:
     """The name under which the setting is written, and its value; its own name and None when it is not."""
     names = (*row.older, row.name) if row.older_wins else (row.name, *row.older)
     for name in names:
@@ -493,11 +493,11 @@ def _written(row: Setting, document: Mapping[str, object]) -> tuple[str, object]
     return row.name, document.get(row.name)
 
 
-def _instead(value: object) -> str:
+def _replacement_note(value: object) -> str:
     return f": {shown(value)} is used" if isinstance(value, (int, float, str)) else ""
 
 
-def _repaired(settings: Settings) -> tuple[Settings, tuple[str, ...]]:
+def _with_valid_timing(settings: Settings) -> tuple[Settings, tuple[str, ...]]:
     """`settings` with repaired timing, and a note if a repair was needed."""
     ttl, loop_wait, retry_timeout = repair(settings.ttl, settings.loop_wait, settings.retry_timeout)
     if (loop_wait, retry_timeout) == (settings.loop_wait, settings.retry_timeout):
