@@ -1,7 +1,7 @@
 """Reads and writes the cluster's documents. Reading is lenient; writing gives exact, compact JSON.
 
 No function here raises on any text. `dcs.cluster_store` knows which key holds which document. The functions for members are
-in `documents.member`, and are exported here too.
+in `member_document`, and are exported here too.
 """
 
 import re
@@ -23,17 +23,17 @@ _LEGACY_FAILOVER_REQUEST = r'([^:{}\[\]"]*):([^:{}\[\]"]*)\Z'
 
 
 def read_leader(text: str) -> MemberName | None:
-    """The holder's name, byte for byte; None for an empty value."""
+    """Returns the holder's name, byte for byte; None for an empty value."""
     return MemberName(text) if text else None
 
 
 def read_initialize(text: str) -> str:
-    """Empty: bootstrap in progress; else the system identifier, or something invalid that the leader overwrites."""
+    """Returns the system identifier, or an empty text during the bootstrap. The leader overwrites an invalid one."""
     return text.strip()
 
 
 def read_config(text: str) -> Mapping[str, object] | None:
-    """The stored settings as written; None when it is no JSON object."""
+    """Returns the stored settings as written; None when it is no JSON object."""
     return json_values.mapping(json_values.load(text))
 
 
@@ -60,7 +60,7 @@ def read_status(text: str) -> Status:
 
 
 def read_optime(text: str) -> Status:
-    """The key `optime/leader`, which stands in for an absent `status`: decimal text."""
+    """Reads the key `optime/leader`, a decimal position that stands in for an absent `/status`."""
     return Status(optime=json_values.position(text) or Lsn(0))
 
 
@@ -80,7 +80,7 @@ def write_status(status: Status) -> str:
 
 
 def read_sync(text: str) -> SyncState:
-    """The synchronous state; not active if it is unreadable, or has no leader or no valid quorum."""
+    """Returns the synchronous state; not active if it is unreadable, or has no leader or no valid quorum."""
     document = json_values.fields(json_values.load(text))
     leader = json_values.text(document.get("leader"))
     quorum = json_values.integer(document["quorum"]) if document.get("quorum") is not None else 0
@@ -94,7 +94,7 @@ def read_sync(text: str) -> SyncState:
 
 
 def write_sync(sync: SyncState) -> str:
-    """The object that Patroni writes; `{}` when not active."""
+    """Returns the object that Patroni writes; `{}` when not active."""
     if not sync.active:
         return "{}"
     standbys = ",".join(sorted(sync.standbys)) or None
@@ -102,8 +102,9 @@ def write_sync(sync: SyncState) -> str:
 
 
 def read_history(text: str) -> History:
-    """Reads `/history` and drops unusable lines. It is `known` only if it is an array that is empty or ends in a usable
-    line.
+    """Reads `/history`, and drops unusable lines.
+
+    The history is `known` only if it is an array that is empty or ends in a usable line.
     """
     value = json_values.load(text)
     if not isinstance(value, list):
@@ -118,7 +119,7 @@ def write_history(history: History) -> str:
 
 
 def read_promotion(document: Mapping[str, object]) -> History:
-    """The last line of `/history` in a member's status or file; not `known` unless it names who was promoted."""
+    """Returns the last line of `/history` in a member's status or file; not `known` unless it names who was promoted."""
     line = _read_history_line(document.get("last_promotion"))
     return History((line,), True) if line is not None and line.leader else History()
 
@@ -139,7 +140,7 @@ def _read_history_line(row: object) -> HistoryLine | None:
 
 
 def _write_history_line(line: HistoryLine) -> list[object]:
-    """The fields of a line: as many as it was stored with, or more if later ones have a value."""
+    """Returns the fields of a line: as many as it was stored with, or more if later ones have a value."""
     row: list[object] = [line.timeline, line.lsn, line.reason, line.timestamp, line.leader]
     needed = 5 if line.leader else 4 if line.timestamp else 3
     return row[: min(5, max(needed, line.fields))]
@@ -155,7 +156,7 @@ def write_timeline_claim(claim: TimelineClaim) -> str:
 
 
 def read_failover_request(text: str) -> FailoverRequest | None:
-    """The request in `failover`, None when there is none. A time that cannot be read becomes `schedule_error`.
+    """Returns the request in `failover`, None when there is none. A time that cannot be read becomes `schedule_error`.
 
     Accepts the old form `leader:candidate`, but does not mistake broken JSON for it.
     """
@@ -184,7 +185,7 @@ def read_failover_request(text: str) -> FailoverRequest | None:
 
 
 def write_failover_request(request: FailoverRequest | None) -> str:
-    """Omits fields without a value. `{}` means that there is no request."""
+    """Returns the document of a request, without empty fields. `{}` means that there is no request."""
     if request is None:
         return "{}"
     at = request.scheduled_at.isoformat() if request.scheduled_at else None
@@ -215,12 +216,12 @@ def read_upgrade(text: str) -> UpgradePlan:
 
 
 def write_upgrade(plan: UpgradePlan) -> str:
-    """Omits empty fields."""
+    """Returns the document of an upgrade, without empty fields."""
     return json_values.dump({_UPGRADE_KEYS.get(name, name): value for name, value in plan._asdict().items() if value})
 
 
 def read_failsafe(text: str) -> Mapping[str, str] | None:
-    """Member name → API URL. A URL of a wrong type becomes empty: its member still counts, but cannot be asked."""
+    """Returns the API URL of each member. One of a wrong type becomes empty: its member counts, but cannot be asked."""
     document = json_values.mapping(json_values.load(text))
     return None if document is None else {name: json_values.text(url) or "" for name, url in document.items()}
 
@@ -233,7 +234,7 @@ def write_failsafe(failsafe: Mapping[str, str]) -> str:
 
 
 def is_object(text: str) -> bool:
-    """Whether the text is a JSON object. An empty text and null stand for an absent one, and are valid too."""
+    """Returns whether the text is a JSON object. An empty text and null stand for an absent one, and are valid too."""
     return text in ("", "null") or json_values.mapping(json_values.load(text)) is not None
 
 
@@ -242,18 +243,18 @@ def is_history(text: str) -> bool:
 
 
 def is_status(text: str) -> bool:
-    """An object or a bare position."""
+    """Returns whether the text is an object or a bare position."""
     value = json_values.load(text)
     return text == "null" or json_values.integer(value) is not None or json_values.mapping(value) is not None
 
 
 def is_failover_request(text: str) -> bool:
-    """An object or the old form `leader:candidate`."""
+    """Returns whether the text is an object, or has the old form `leader:candidate`."""
     return is_object(text) or re.match(_LEGACY_FAILOVER_REQUEST, text) is not None
 
 
 def is_identifier(text: str) -> bool:
-    """Empty while the cluster is being made, else ten digits or more."""
+    """Returns whether the text has ten digits or more, or is empty as during the bootstrap."""
     value = read_initialize(text)
     return not value or (value.isdigit() and len(value) >= 10)
 

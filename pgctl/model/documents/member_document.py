@@ -78,12 +78,12 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
 
 
 def write_member(member: Member) -> str:
-    """The document of `member`: compact, absent fields left out."""
+    """Returns the member's document as compact JSON, without the fields that are absent."""
     return json_values.dump(to_mapping(member))
 
 
 def to_mapping(member: Member) -> dict[str, object]:
-    """The plain value of a member's document, in the order in which Patroni writes it."""
+    """Returns the plain value of a member's document, in the order in which Patroni writes it."""
     written: dict[str, object] = {
         "conn_url": member.conn_url,
         "api_url": member.api_url,
@@ -153,7 +153,7 @@ def _read_settings_copy(value: object) -> SettingsCopy | None:
 
 
 def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
-    """The `scheduled_restart` object; `postmaster_start_time` may be null, the filters are left out when unset."""
+    """Returns the object `scheduled_restart`. `postmaster_start_time` may be null, and unset filters are left out."""
     if restart is None:
         return None
     required_keys = ("schedule", "postmaster_start_time")
@@ -185,6 +185,7 @@ def _url_from_conn_kwargs(value: object) -> str | None:
 
 
 def read_reasons(value: object) -> tuple[PendingParameter, ...]:
+    """Reads `pending_restart_reason`, which has the old and new value of each parameter, and hides secrets."""
     reasons = (
         PendingParameter(
             name, _as_text(change.get("old_value")), _as_text(change.get("new_value")), change.get("waits") is True
@@ -203,10 +204,13 @@ def write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
 
 
 def _as_text(value: object) -> str:
-    return value if isinstance(value, str) else "" if value is None else json_values.dump(value)
+    if value is None:
+        return ""
+    return value if isinstance(value, str) else json_values.dump(value)
 
 
 def read_restart(value: object) -> ScheduledRestart | None:
+    """Reads `scheduled_restart`. Returns None if it has no schedule."""
     document = json_values.fields(value)
     schedule = json_values.text(document.get("schedule"))
     if schedule is None:

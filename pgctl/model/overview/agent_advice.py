@@ -63,7 +63,7 @@ def unit(cluster: Cluster | None, name: str = "", of: str = AGENT) -> str:
 
 
 def find_cause(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:
-    """For an agent that is unreachable, and may still run. Not a restart: it may be unable to start again."""
+    """Returns advice for an unreachable agent. It advises no restart: the agent may run, and fail to start again."""
     if kubectl := _kubectl(cluster):
         return f"look for the cause with `{kubectl} describe pod {name}` and `{kubectl} logs {name}`"
     services = units(cluster, name, answers)
@@ -94,7 +94,7 @@ def patroni_log(cluster: Cluster | None, name: str, answers: Collection[PeerStat
 
 
 def start(cluster: Cluster | None, names: str = "", answers: Collection[PeerStatus] = ()) -> str:
-    """How these members come back; without names, how the cluster gets another one."""
+    """Returns advice on how to start these members, or without names on how to add a member."""
     if kubectl := _kubectl(cluster):
         return f"get the Pod {names} running (`{kubectl} get pods`)" if names else f"add a Pod by `{kubectl} scale`"
     to_start = service(cluster, names, answers)

@@ -25,7 +25,7 @@ NO_WAIT = "Writes will not pause."
 NO_LOSS = "No data will be lost."
 _NOTABLE_WAL = 1024**2
 _MAX_UNCERTAINTY_S = 5.0
-"""Seconds between the bounds of a downtime that still says something about the next one."""
+"""A measured downtime predicts the next one only if its bounds are at most so many seconds apart."""
 
 
 class WritesWait(NamedTuple):
@@ -46,7 +46,7 @@ class Forecast(NamedTuple):
 
 
 def document(scope: str, forecast: Forecast) -> dict[str, object]:
-    """The forecast for programs."""
+    """Returns the forecast for programs."""
     return {
         "cluster": scope,
         "action": forecast.action,
@@ -60,7 +60,7 @@ def document(scope: str, forecast: Forecast) -> dict[str, object]:
 
 
 def measured(event_history: EventHistory, what: EventKind) -> WritesWait:
-    """The write downtime of the last successful events of this kind."""
+    """Returns the write downtime of the last successful events of this kind."""
     downtimes = [
         (event.refused.max_s, event.at[:10])
         for event in sorted(event_history.events, key=lambda event: event.at)
@@ -81,7 +81,7 @@ def measured(event_history: EventHistory, what: EventKind) -> WritesWait:
 def of_switchover(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus], action: str = "switchover"
 ) -> Forecast:
-    """The forecast of a switchover or failover."""
+    """Returns the forecast of a switchover or failover."""
     plan = switchover_steps(cluster, request, statuses)
     steps = (f"At {request.scheduled_at.isoformat(timespec='seconds')}:", *plan) if request.scheduled_at else plan
     lost = _losses_besides_commits(cluster, request, statuses)
@@ -140,7 +140,7 @@ def _losses_besides_commits(
 
 
 def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
-    """The time of the last switchover, unless the next leader must replay much WAL while writes wait."""
+    """Returns the downtime of the last switchover, unless the next leader must replay much WAL while writes wait."""
     best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
     size = replay.backlog(best.lsn, best.replayed)
     name = best.name
@@ -159,7 +159,7 @@ def of_restart(
     *,
     moves: bool = False,
 ) -> Forecast:
-    """The forecast of restarting `members` in this order. `when` and `condition` are phrases that follow a verb, or empty.
+    """Returns the forecast of restarting `members` in this order. `when` and `condition` follow a verb, or are empty.
 
     With `moves` the leader hands over before its server is restarted.
     """
@@ -196,7 +196,7 @@ def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str
 
 
 def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
-    """Warnings about commits that may be lost, and about an earlier request that this one replaces."""
+    """Returns warnings about commits that may be lost, and about an earlier request that this one replaces."""
     lines = []
     earlier = cluster.failover_request
     if earlier is not None and (earlier.scheduled_at or earlier.schedule_error):
@@ -205,19 +205,14 @@ def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
     elif earlier is not None and not request.switchover:
         lines.append(f"this replaces a {'switchover' if earlier.switchover else 'failover'} that is under way")
     name = request.candidate
-    if (
-        name
-        and not request.switchover
-        and cluster.settings.synchronous
-        and cluster.sync.active
-        and not cluster.sync.lists(name)
-    ):
+    is_synchronous_cluster = cluster.settings.synchronous and cluster.sync.active
+    if name and not request.switchover and is_synchronous_cluster and not cluster.sync.lists(name):
         lines.append(f"{name} is not synchronous: transactions that were acknowledged may be lost")
     return tuple(lines)
 
 
 def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
-    """What will happen, and the state of each possible new leader."""
+    """Returns what will happen, and the state of each possible new leader."""
     leader = cluster.leader_name
     opening = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
     ranked = _candidates(cluster, request, statuses)
@@ -252,7 +247,7 @@ def _replay_step(request: FailoverRequest, candidate: PeerStatus | None) -> tupl
 
 
 def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
-    """The member that the request names, else those that could take over, best first. One that is unreachable may return."""
+    """Returns the requested member, or else those that could take over, best first. An unreachable one may return."""
     contest = election.of_answers(cluster, statuses, request)
     ranked = election.ranked(contest, election.candidates(cluster, statuses))
     return tuple(each for each in ranked if request.candidate or election.blocker(contest, each, Assume.RETURNS) is None)
@@ -269,13 +264,14 @@ def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
 
 
 def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
-    """What happens to clients of the poolers that the settings name."""
+    """Returns what happens to clients of the poolers that the settings name."""
     named = cluster.settings.postgresql.get("poolers")
     names = [str(name) for name in named] if isinstance(named, (list, tuple)) and cluster.leader else []
     return (f"Meanwhile these poolers hold their clients: {', '.join(names)}.",) if names else ()
 
 
 def _end_of_rollback_step(cluster: Cluster) -> tuple[str, ...]:
+    """Returns the warning that a change of leader ends the chance to roll back an upgrade, if there is one."""
     plan = cluster.upgrade
     return (f"After that the cluster cannot roll back to PostgreSQL {plan.former}.",) if plan.keeper else ()
 
@@ -299,6 +295,7 @@ def of_reinit(
     data_go_first: Mapping[str, str],
     set_aside: Collection[str] = (),
 ) -> Forecast:
+    """Returns the forecast of cloning `members` again. `unready` and `data_go_first` map names to reasons."""
     names = [member.name for member in members]
     ready = [name for name in names if name not in unready]
     steps = [reinit_step(name, data_go_first.get(name), sets_aside=name in set_aside) for name in ready]

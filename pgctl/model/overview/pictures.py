@@ -120,8 +120,9 @@ def draw(
         cluster = _with_leader_from_answers(cluster, answers)
 
     def is_key_trusted(name: str) -> bool:
-        # If no agent answers, that says more about the caller's place than about the members.
-        may_be_alive = name not in results or results[name].refused or name in listening or not answers
+        was_not_asked = name not in results
+        caller_may_be_cut_off = not answers  # that no agent answers says little about the members
+        may_be_alive = was_not_asked or results[name].refused or name in listening or caller_may_be_cut_off
         return dcs_answers and name in keys and may_be_alive
 
     members: dict[str, MemberPicture] = {}
@@ -163,7 +164,8 @@ def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
     if answer.state and not answer.has_probed:
         return True
     hangs = answer.state == UNKNOWN and (report.looked_age_s or 0.0) <= 2 * cluster.settings.ttl
-    return is_overdue(cluster, answer) and not (report.current_lsn and answer.state == State.RUNNING) and not hangs
+    was_just_queried = bool(report.current_lsn) and answer.state == State.RUNNING
+    return is_overdue(cluster, answer) and not was_just_queried and not hangs
 
 
 def _with_leader_from_answers(last: Cluster, answers: Answers) -> Cluster:
@@ -209,7 +211,7 @@ def _picture_from_key(cluster: Cluster, member: Member, answers: Answers) -> Mem
 
 
 def _streams(cluster: Cluster, member: Member, answers: Answers, *, reports_stream: bool) -> bool | None:
-    """Goes by what the member `says`, and otherwise by pg_stat_replication of its upstream."""
+    """Returns whether a member streams, by its own report or else by its upstream's pg_stat_replication."""
     if reports_stream or member.state != State.RUNNING or member.role == Role.PRIMARY:
         return membership.is_streaming(member)
     if member.name == cluster.leader_name:
@@ -250,7 +252,7 @@ def _has_old_positions(answer: PeerStatus) -> bool:
 
 
 def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
-    """Returns the lag when the leader last wrote `/status`. A standby's key can prove that it has WAL, but not the lack."""
+    """Returns the lag when the leader last wrote `/status`. A key proves which WAL a standby has, not which it lacks."""
     leader_lsn = cluster.status.optime
     received = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
     if member.name == cluster.leader_name or not leader_lsn or not received:

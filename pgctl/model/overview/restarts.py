@@ -28,7 +28,7 @@ IN_THE_PAST = "Cannot schedule restart in the past"
 
 
 def version_error(text: str) -> str | None:
-    """Why a restart's condition is no version: `X.Y` from 10 on, `X.Y.Z` before."""
+    """Returns why a restart's condition is no version: `X.Y` from 10 on, `X.Y.Z` before."""
     if not re.fullmatch(r"\d{1,9}\.\d+(\.\d+)?", text):
         return f"Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: {text}"
     parts = text.split(".")
@@ -39,13 +39,13 @@ def version_error(text: str) -> str | None:
 
 
 def has_failed(member: Member) -> bool:
-    """Whether its server has fallen back to its former settings, or does not start at all."""
+    """Returns whether its server has fallen back to its former settings, or does not start at all."""
     tries_again = member.state == State.STARTING and bool(member.problems)
     return member.failed_start is not None or member.state in FAILED_STATES or tries_again
 
 
 def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:
-    """Why no server is restarted for pending settings, and what to do; None if nothing speaks against it."""
+    """Returns why no server may be restarted for pending settings, and what to do; or None."""
     failed = [member for member in cluster.members if has_failed(member) and member.name != apart_from]
     for member in failed:
         if member.failed_start is not None:
@@ -93,12 +93,12 @@ def limits_to_lower(member: Member | None) -> tuple[str, ...]:
 
 
 def may_lower_limits(member: Member) -> bool:
-    """Whether the member's next restart is to lower a limit, or it does not say what is pending."""
+    """Returns whether the member's next restart is to lower a limit, or it does not say what is pending."""
     return member.pending_restart and (not member.pending_restart_reason or bool(limits_to_lower(member)))
 
 
 def limits_lowered_by_leader(leader: Member | None) -> tuple[str, ...]:
-    """The limits that the leader's restart lowers for the cluster. A standby leader may wait for its own primary."""
+    """Returns the limits that the leader's restart lowers for the cluster. A standby leader may wait for its own primary."""
     return () if leader is None or blocked_limits(leader) else limits_to_lower(leader)
 
 
@@ -136,7 +136,7 @@ def _lowers_limit(change: PendingParameter) -> bool:
 
 
 def are_all_blocked(changes: Iterable[PendingParameter]) -> bool:
-    """Whether there are changes, and a restart would bring none of them now."""
+    """Returns whether there are changes, and a restart would bring none of them now."""
     return {each.waits for each in changes} == {True}
 
 

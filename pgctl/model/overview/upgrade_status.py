@@ -29,7 +29,7 @@ def keeper_state(cluster: Cluster) -> str:
 
 
 def progress(cluster: Cluster) -> str | None:
-    """What each member does for the upgrade, and the replication lag; None if there is neither."""
+    """Returns what each member does for the upgrade, and the replication lag; None if there is neither."""
     parts = [f"{member.name}: {member.upgrade}" for member in cluster.members if member.upgrade is not None]
     if cluster.upgrade.revocable and cluster.upgrade.step != Step.ORDERED and (behind := lag(cluster)) is not None:
         parts.append(f"replication lag {show_bytes(behind)}")
@@ -49,7 +49,7 @@ def lost_primary(cluster: Cluster) -> str | None:
 
 
 def note(cluster: Cluster) -> str | None:
-    """A sentence about an upgrade or a rollback that is under way; None if there is none."""
+    """Returns a sentence about an upgrade or a rollback that is under way; None if there is none."""
     plan = cluster.upgrade
     if (lost := lost_primary(cluster)) is not None or not plan.open:
         return lost

@@ -19,5 +19,6 @@ def unreached_by(observer: str, cluster: Cluster, answers: Mapping[str, PeerStat
             continue
         uptime = answer.report.agent_uptime_s
         has_renewed_key = agent.for_s > cluster.settings.ttl + cluster.settings.loop_wait
-        if has_renewed_key if uptime is None else uptime >= _NOTICED_WITHIN:
+        was_running = has_renewed_key if uptime is None else uptime >= _NOTICED_WITHIN
+        if was_running:
             yield agent

@@ -48,26 +48,28 @@ def tolerance(members: Sequence[EtcdStatus]) -> str:
     """Says how many members may fail, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
     spare = (len(members) - 1) // 2 - len(unreachable)
-    nobody = "no other" if unreachable else "none"
-    may_fail = f"{nobody} may fail" if spare < 1 else "any one may fail" if spare == 1 else f"any {spare} may fail"
+    if spare < 1:
+        may_fail = "no other may fail" if unreachable else "none may fail"
+    else:
+        may_fail = "any one may fail" if spare == 1 else f"any {spare} may fail"
     without = f"{', '.join(unreachable)} {'is' if len(unreachable) == 1 else 'are'} unreachable, " if unreachable else ""
     return f"{len(members)} {'member' if len(members) == 1 else 'members'}, {without}{may_fail}"
 
 
 def describe(members: Sequence[EtcdStatus]) -> str:
-    """How many may fail, with the running versions and the size of the data."""
+    """Returns how many may fail, with the running versions and the size of the data."""
     versions = " and ".join(sorted({member.version for member in members if member.version}))
     data_size = f"; {show_bytes(largest(members))} of data" if largest(members) else ""
     return f"etcd {versions}".rstrip() + f": {tolerance(members)}{data_size}"
 
 
 def largest(members: Sequence[EtcdStatus]) -> int:
-    """The size of the largest database. All members hold the same data, but their free pages differ."""
+    """Returns the size of the largest database. All members hold the same data, but their free pages differ."""
     return max((member.size for member in members), default=0)
 
 
 def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, snapshot: bool = True) -> EtcdHost:
-    """The report of host `name`, which has version `installed`. `snapshot` says whether its etcd has written one.
+    """Returns the report of host `name`, which has version `installed`. `snapshot` says whether its etcd has written one.
 
     Members of etcd may differ by one minor version, and etcd cannot be downgraded.
     """
@@ -97,7 +99,7 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
 
 
 def _major_and_minor(version: str) -> tuple[int, int]:
-    """(3, 4) for 3.4.23; (0, 0) for a text that is not a version."""
+    """Returns (3, 4) for 3.4.23, and (0, 0) for a text that is not a version."""
     return _numbers(version)[:2]
 
 

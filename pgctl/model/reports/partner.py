@@ -58,7 +58,7 @@ class Report(NamedTuple):
     repositories: tuple[str, ...] = ()
     """The hashes of the keys of its first and its second backup repository."""
     highest_timeline: int = 0
-    """The highest one that it knows of in those repositories, of whichever cluster."""
+    """The highest timeline that it knows of in those repositories, of whichever cluster."""
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
     findings: Mapping[str, object] | None = None
@@ -66,7 +66,7 @@ class Report(NamedTuple):
     hazard: str = ""
     """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
     logical_slots: tuple[str, ...] = ()
-    """Those of its server. They do not move to the other site."""
+    """The logical slots of its server. They do not move to the other site."""
     from_repository: str = ""
     """How far its emergency promotion is with the WAL in the backup repositories, and afterwards what was left there."""
 
@@ -85,7 +85,7 @@ class Contact(NamedTuple):
     asked_since: Instant | None = None
     """Since when this agent has asked without an answer."""
     failure: str = ""
-    """Why it got none."""
+    """Why it got no answer."""
     highest: Term | None = None
     """The highest term that any member of the partner has reported."""
     highest_at: Instant | None = None

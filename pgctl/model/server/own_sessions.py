@@ -26,14 +26,14 @@ UNLOGGED = (
 
 
 def statements_after_login(major: int) -> str:
-    """The statements for a session that began with `options()`, on a server that has turned out to be of this version."""
+    """Returns the statements that a session begun with `options()` still needs on a server of this version."""
     return "; ".join(
         f"SET {name} = {value}" for name, value in _SETTINGS.items() if 0 < _FIRST_VERSION.get(name, 0) <= major
     )
 
 
 def options(major: int = 0, *, superuser: bool = False) -> str:
-    """The value of libpq's `options` for a server of this version or later."""
+    """Returns the value of libpq's `options` for a server of this version or later."""
     settings = _SETTINGS | _SUPERUSER_SETTINGS if superuser else _SETTINGS
     supported = {name: value.replace(" ", "\\ ") for name, value in settings.items() if major >= _FIRST_VERSION.get(name, 0)}
     return " ".join(f"-c {name}={value}" for name, value in supported.items())

@@ -1,6 +1,6 @@
 """The state of the local PostgreSQL server at one moment: plain values.
 
-`postgresql.process.probe` reads it, `ha` decides on it, the REST API shows it. Absent means "not known at this moment".
+`postgresql.process.probe` reads it, `ha` decides on it, and the REST API shows it. Absent means "not known at this moment".
 """
 
 from collections.abc import Mapping
@@ -268,7 +268,7 @@ class ServerState:
     redo_lsn: Lsn | None = None
     """Where the last finished checkpoint or restartpoint began, and so where crash recovery would."""
     can_rewind: bool = False
-    """use_pg_rewind, the program is there, and wal_log_hints or checksums are on."""
+    """use_pg_rewind is set, pg_rewind is installed, and wal_log_hints or checksums are on."""
     lost_data: bool = False
     """The server still runs, although its data directory is gone, unreadable or replaced. Its phase is HUNG."""
     held_back: bool = False
@@ -334,11 +334,11 @@ class ServerState:
         return self.phase in (Phase.PRIMARY, Phase.STANDBY) and not self.problem
 
     def reported(self, positions: Positions) -> bool:
-        """Whether the positions are of this start and role of the server."""
+        """Returns whether the positions were read from the same postmaster, in the same role."""
         return (self.phase, self.postmaster and self.postmaster.start_time) == (positions.phase, positions.start_time)
 
     def at(self, positions: Positions) -> "ServerState":
-        """The state with newer positions, if it has reported them."""
+        """Returns the state with these newer positions, unless they are of another postmaster or role."""
         if not self.reported(positions):
             return self
         # A standby may stream a later timeline than it replays.

@@ -64,13 +64,14 @@ def permitted(stored: Document | None, wanted: Document, change: Change) -> Docu
 
 
 def _without_slot_of_pair(document: Document) -> Document:
-    """That slot ends with the pair. A standby cluster that still asked for it could never connect again."""
+    """Removes the pair's slot from `standby_cluster`. The slot ends with the pair, and asking for it would fail."""
     if json_values.fields(document.get("standby_cluster")).get("primary_slot_name") != SLOT:
         return document
     return merge.merge_patch(document, {"standby_cluster": {"primary_slot_name": None}})[0]
 
 
 def _check_owners(pair: Pair, stored: Document, wanted: Document) -> None:
+    """Raises RequestRefused if an operator's write changes a key of the protocol, or of the primary cluster."""
     if not merge.same(stored["pair"], wanted.get("pair")):
         hint = "Keep it as `pgctl show-config` prints it. `pgctl unpair` removes it."
         raise _refusal("the agents keep the setting pair", hint)
@@ -93,6 +94,7 @@ def shared(document: Document) -> dict[str, object]:
 
 
 def _upstream(document: Document) -> Document | None:
+    """Returns the keys of `standby_cluster` that say whom the cluster follows, or None in a primary cluster."""
     section = json_values.fields(document.get("standby_cluster"))
     return {key: section.get(key) for key in _UPSTREAM_KEYS} if section else None
 

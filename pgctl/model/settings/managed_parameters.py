@@ -38,7 +38,7 @@ def _wal_level(value: object) -> str | None:
 
 
 def _keep_size(value: object) -> str | None:
-    """A size, with a bare number in MB as PostgreSQL reads it; at least one segment, or none."""
+    """Returns a size, with a bare number in MB as PostgreSQL reads it; at least one segment, or none."""
     try:
         size = parse_int(value) * 1024**2 if str(value).strip().isdigit() else parse_bytes(str(value))
     except ValueError:
@@ -60,7 +60,7 @@ class ManagedParameter(NamedTuple):
     """A major version of PostgreSQL, and the default from there on."""
 
     def text(self, value: object, major: int = 0) -> str:
-        """The text to write for a configured value; the default if the value is absent or not acceptable."""
+        """Returns the text to write for a configured value; the default if the value is absent or not acceptable."""
         accepted = None if value is None else self.accept(value)
         default = self.newer[1] if self.newer is not None and major >= self.newer[0] else self.default
         return default if accepted is None else accepted
@@ -103,7 +103,7 @@ Source: PostgreSQL 15, 27.4.3 Administrator's Overview.
 
 
 def wal_keep_size(size: object, segments: object) -> str:
-    """The value of wal_keep_size, from itself or else from wal_keep_segments. A segment counts as 16 MB."""
+    """Returns the value of wal_keep_size, from itself or else from wal_keep_segments. A segment counts as 16 MB."""
     if size is None and segments is not None:
         number = _integer_between(1, 2**31 // 16 - 1)(segments)
         return f"{int(number) * 16}MB" if number else WAL_KEEP_SIZE.default

@@ -16,10 +16,13 @@ _USABLE_SHARE = 0.9
 
 
 def too_large(parameters: Mapping[str, object], memory: int) -> Iterator[RejectedParameter]:
-    """The parameters of which each alone takes more than a host with `memory` bytes can give; none if that is 0."""
+    """Yields each parameter that alone takes more than a host with `memory` bytes can give. 0 means unknown."""
     for name, value in parameters.items():
         unit = _BYTES_PER_UNIT.get(name.lower(), 0)
+        if not memory or not unit:
+            continue
         text = str(value).strip()
         with suppress(ValueError):  # the server names a value that is no size
-            if memory and unit and parse_bytes(text) * (1 if text[-1:].isalpha() else unit) > memory * _USABLE_SHARE:
+            size = parse_bytes(text) * (1 if text[-1:].isalpha() else unit)
+            if size > memory * _USABLE_SHARE:
                 yield RejectedParameter(name, text, f"too large for a host with {show_bytes(memory)} of memory")

@@ -111,7 +111,7 @@ class Pair(NamedTuple):
         return has_existed and not self.partner_lost
 
     def may_open(self, timeline: int) -> bool:
-        """Returns whether this cluster may use that number. Both share one archive, so each has every other number."""
+        """Returns whether this cluster may open that timeline. Both share one archive, so they use alternate numbers."""
         return (timeline % 2 == 1) == self.first
 
 
@@ -133,7 +133,7 @@ def read(value: object) -> Pair:
 
 
 def read_term(value: object) -> Term | None:
-    """Returns None unless the value has a number."""
+    """Reads a term. Returns None unless it has a positive number."""
     number = json_values.number(json_values.fields(value).get("number"))
     return json_values.record(Term, value) if number > 0 else None
 

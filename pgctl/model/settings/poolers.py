@@ -21,14 +21,14 @@ class Pooler(NamedTuple):
 
 
 def read(text: object) -> Pooler | None:
-    """`host`, `host:port` or `host:port/database`; None when it is none of them."""
+    """Reads `host`, `host:port` or `host:port/database`. Returns None for anything else."""
     address, slash, database = text.strip().partition("/") if isinstance(text, str) else ("", "", "")
     place = addresses.split(address, PORT)
     return None if place is None or (slash and not database) else Pooler(*place, database)
 
 
 def error(text: object) -> str | None:
-    """What is wrong with an entry; None if nothing is."""
+    """Returns what is wrong with an entry; None if nothing is."""
     if read(text):
         return None
     return f'"{quoting.without_secrets(str(text))}" is not a pooler: write host:port/database, such as 192.0.2.20:6432/app'

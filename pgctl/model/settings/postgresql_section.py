@@ -137,13 +137,15 @@ _HBA_METHODS = frozenset({
 
 
 def replica_methods(value: object) -> tuple[str, ...]:
-    """The names in `create_replica_methods`: a list or comma text, or a mapping of names to the methods' own options."""
-    names = value.split(",") if isinstance(value, str) else value if isinstance(value, (list, tuple, Mapping)) else ()
+    """Returns the names in `create_replica_methods`, which is a list, a text with commas, or a mapping by name."""
+    names = value.split(",") if isinstance(value, str) else value
+    if not isinstance(names, (list, tuple, Mapping)):
+        return ()
     return tuple(name for each in names if each is not None and (name := str(each).strip()))
 
 
 def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
-    """A section with only the server parameters that `after` adds or changes."""
+    """Returns a section with only the server parameters that `after` adds or changes."""
     changed = {}
     for key in PARAMETERS:
         old = before.get(key)
@@ -166,7 +168,7 @@ def parameter_patch(before: Mapping[str, object], after: Mapping[str, object]) -
 
 
 def changed_rules(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
-    """A section with only the lists for pg_hba.conf that `after` adds or changes."""
+    """Returns a section with only the lists for pg_hba.conf that `after` adds or changes."""
     return {key: lines for key, lines in after.items() if str(key).startswith("pg_hba") and lines != before.get(key)}
 
 
@@ -188,6 +190,7 @@ def why_ignored(key: str, name: str, value: object) -> str | None:
 
 
 def _ignored_parameters(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
+    """Yields (key, what is wrong) for each server parameter that has no effect in the cluster's settings."""
     for key in PARAMETERS:
         for name, value in json_values.fields(written.get(key)).items():
             if value is not None and (why := why_ignored(key, str(name).lower(), value)):
@@ -195,12 +198,12 @@ def _ignored_parameters(written: Mapping[str, object]) -> Iterator[tuple[str, st
 
 
 def unknown(written: Mapping[str, object], known: Collection[str]) -> tuple[str, ...]:
-    """A sentence for each key that is not known, with the nearest one that is."""
+    """Returns a sentence for each key that is not known, with the nearest one that is."""
     return tuple(f'unknown key "{key}"{spelling.in_brackets(str(key), known)}' for key in written if key not in known)
 
 
 def place_of(key: str, settings: Collection[str]) -> str | None:
-    """The right place for a key that was written at the wrong level of the cluster's settings; None if unknown."""
+    """Returns the right place for a key that was written at the wrong level of the cluster's settings; None if unknown."""
     if key.lower() in managed_parameters.NAMES or key in parameter_names.NAMES:
         return "postgresql.parameters"
     if key in settings:
@@ -209,7 +212,7 @@ def place_of(key: str, settings: Collection[str]) -> str | None:
 
 
 def shape_error(value: object, shape: str) -> str | None:
-    """What is wrong with a value's shape; None if nothing is. Null deletes a key and fits everywhere."""
+    """Returns what is wrong with a value's shape; None if nothing is. Null deletes a key and fits everywhere."""
     if value is None or isinstance(value, SHAPES[shape]):
         return None
     article = "an" if shape == "options" else "a"
@@ -245,7 +248,7 @@ def _is_duration(text: str) -> bool:
 
 
 def errors(written: Mapping[str, object], *, local: bool, settings: Collection[str] = ()) -> tuple[tuple[str, str], ...]:
-    """(key, what is wrong) for a section of the local file, or (`local` False) of the DCS, in the order written.
+    """Returns (key, what is wrong) for a section of the `local` file, or else of the DCS, in the order written.
 
     `settings` are the names of the cluster's settings, which people often write here by mistake.
     """
@@ -254,11 +257,13 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
     for name, value in written.items():
         key = KEYS.get(name)
         if key is None and (place := place_of(str(name), settings)) is not None:
-            if local and (place != "postgresql.parameters" or str(name).lower() in managed_parameters.NAMES):
+            is_cluster_wide = place != "postgresql.parameters" or str(name).lower() in managed_parameters.NAMES
+            if local and is_cluster_wide:
                 place = "bootstrap.dcs" if place == "the top level" else f"bootstrap.dcs.{place}"
             found.append((name, f"has no effect here: it belongs to {place}"))
         elif key is None:
-            if name not in clone_methods and not (isinstance(value, Mapping) and "command" in value):
+            defines_clone_method = name in clone_methods or (isinstance(value, Mapping) and "command" in value)
+            if not defines_clone_method:
                 found.append((name, f"unknown key{spelling.in_brackets(str(name), KEYS)}"))
         elif key.scope == ("D" if local else "L"):
             where = "in the cluster's settings" if local else "in each member's own file"
@@ -298,12 +303,14 @@ def _quoted(text: str) -> str:
 
 
 def hba_error(line: str) -> str | None:
-    """An obvious error in a line of pg_hba.conf; None if it has none, or is too complex. The server reports the rest.
+    """Returns an obvious error in a line of pg_hba.conf, or None. The server reports those of complex lines.
 
     Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
     """
     words = hba_lines.fields(line)
-    if not words or words[0] in _HBA_INCLUDES or '"' in line or any(re.search(r",(\s|$)", word) for word in words):
+    has_spaced_list = any(re.search(r",(\s|$)", word) for word in words)
+    is_too_complex = '"' in line or has_spaced_list
+    if not words or words[0] in _HBA_INCLUDES or is_too_complex:
         return None
     if words[0] not in _HBA_TYPES:
         return f"{_quoted(words[0])} is not a connection type: use one of {', '.join(_HBA_TYPES)}"

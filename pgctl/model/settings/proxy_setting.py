@@ -52,7 +52,7 @@ class Proxy(NamedTuple):
 
 
 def read(value: object) -> Proxy:
-    """Raises ValueError with the rest of a sentence that begins with the setting's name."""
+    """Reads the setting. Raises ValueError with the rest of a sentence that begins with its name."""
     if not isinstance(value, Mapping) or not isinstance(hosts := value.get("hosts") or {}, Mapping):
         raise ValueError("must be a mapping whose `hosts` maps the names of members to their addresses")
     if unknown := postgresql_section.unknown(value, Proxy._fields):
@@ -73,7 +73,7 @@ def read(value: object) -> Proxy:
 
 
 def address(value: object) -> str:
-    """An IP address in its usual spelling. Raises ValueError as `read` does."""
+    """Returns an IP address in its usual spelling. Raises ValueError as `read` does."""
     try:
         return str(ipaddress.ip_address(ipaddress.ip_address(str(value)).packed))  # without a zone, which is any text
     except ValueError:

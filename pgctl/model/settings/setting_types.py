@@ -1,4 +1,4 @@
-"""The kinds of settings, and a lenient reader for each kind. `settings` gives them their names. Pure.
+"""The kinds of settings, and a lenient reader for each kind. `settings_table` gives them their names. Pure.
 
 A reader returns (value, its error or ""), or raises ValueError if the value cannot be used at all.
 """
@@ -200,7 +200,10 @@ def _read_standby_cluster(value: object) -> tuple[StandbyCluster | None, str]:
             why = f"has a recovery_min_apply_delay that cannot be read: {error}"
             texts["recovery_min_apply_delay"] = None
     host = section.get("host")
-    host = ",".join(map(str, host)) if isinstance(host, list) else None if host in (None, "") else str(host)
+    if isinstance(host, list):
+        host = ",".join(map(str, host))
+    else:
+        host = None if host in (None, "") else str(host)
     names = postgresql_section.replica_methods(methods)
     own_configuration = json_values.flag(section.get("own_configuration"))
     remote = StandbyCluster(host=host, port=port, create_replica_methods=names, own_configuration=own_configuration, **texts)
@@ -271,14 +274,18 @@ def _read_postgresql_section(value: object) -> tuple[Mapping[str, object], str]:
 
 
 def shown(value: object) -> str:
-    """A value as a message shows it."""
+    """Returns a value as a message shows it."""
     if isinstance(value, (Mapping, tuple, list)):
-        return "nothing" if not value else "a mapping" if isinstance(value, Mapping) else "a list"
+        if not value:
+            return "nothing"
+        return "a mapping" if isinstance(value, Mapping) else "a list"
     if isinstance(value, float):
         return f"{value:g}"
     if isinstance(value, str):
         return quoting.without_secrets(value)
-    return "nothing" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+    if isinstance(value, bool):
+        return str(value).lower()
+    return "nothing" if value is None else str(value)
 
 
 _URL = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
@@ -311,7 +318,7 @@ _LOGICAL_SLOT_KEYS = ("database", "plugin")
 
 
 def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object], ...]) -> Iterator[str]:
-    """A sentence for each error in the values of `slots` and `ignore_slots`, before they are stored.
+    """Yields a sentence for each error in the values of `slots` and `ignore_slots`, before they are stored.
 
     An entry passes if every member, pgctl or Patroni, does what it says. So `type: Physical` is refused and not understood:
     a member that runs Patroni would drop that slot. Entries already in the DCS are read leniently, by
@@ -328,6 +335,7 @@ def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object
 
 
 def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator[str]:
+    """Yields a sentence for each key of an entry that is unknown, or has an invalid value."""
     for key, value in entry.items():
         if key == "dbname":  # libpq's word, too unlike ours for a suggestion by spelling
             yield 'unknown key "dbname" (did you mean "database"?)'
@@ -342,7 +350,7 @@ def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator
 
 
 def _missing_key_errors(slot: Mapping[str, object]) -> tuple[str, ...]:
-    """Without a `type`, either of `database` and `plugin` shows that a logical slot is meant."""
+    """Returns what a logical slot lacks. Without a `type`, `database` or `plugin` shows that a logical one is meant."""
     missing = [key for key in _LOGICAL_SLOT_KEYS if not slot.get(key)]
     logical = slot.get("type") == "logical" or (not slot.get("type") and len(missing) < len(_LOGICAL_SLOT_KEYS))
     return (f"a logical slot needs {' and '.join(missing)}",) if logical and missing else ()

@@ -325,7 +325,7 @@ _SINGLE = frozenset({*MOST, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
 def read(
     document: Mapping[str, object] | None, previous: Settings | None = None, kept: Mapping[str, object] = nothing()
 ) -> tuple[Settings, tuple[str, ...]]:
-    """The settings in effect, and a note on each value that is not taken as written.
+    """Returns the settings in effect, and a note on each value that is not taken as written.
 
     Without a document `previous` stays in effect. An unusable value does not affect the others. It is replaced by the
     leader's value in `kept`, else by the one in `previous`, else by the largest allowed number or the default. A value below
@@ -352,14 +352,14 @@ def read(
 
 
 def kept(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
-    """The numbers and words that are in effect instead of the document's unusable values."""
+    """Returns the numbers and words that are in effect instead of the document's unusable values."""
     values, rejected, _ = _read_values(document)
     found = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
     return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
 
 
 def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
-    """The document with each unusable value taken from `before`, or left out if `before` has none."""
+    """Returns the document with each unusable value taken from `before`, or left out if `before` has none."""
     document = plain_numbers(document)
     values, rejected, _ = _read_values(document)
     broken = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
@@ -378,7 +378,7 @@ def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, f
 
 
 def errors(document: Mapping[str, object]) -> tuple[str, ...]:
-    """What is wrong with a document about to be stored, a sentence each, in the order of the table; else nothing."""
+    """Returns a sentence for each error in a document that is about to be stored, in the order of the table."""
     names = [name for row in TABLE for name in (row.name, *row.older)]
     places = {key: postgresql_section.place_of(str(key), ()) for key in document if key not in names}
     misplaced = {key: place for key, place in places.items() if place is not None}
@@ -408,7 +408,7 @@ def of_new_cluster(document: Mapping[str, object]) -> Mapping[str, object]:
 
 
 def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
-    """The document with bare numbers for sizes and durations with a unit, so that every member reads the same.
+    """Returns the document with bare numbers for sizes and durations, so that every member reads the same.
 
     `10MB` becomes 10485760, and `5m` 300. A duration for PostgreSQL gets one of its units instead, so `5m` becomes `5min`.
     An unreadable value stays, and `errors` reports it.
@@ -430,7 +430,7 @@ def _plain_in_section(key: str, value: object) -> object:
 
 
 def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
-    """A sentence for each value that no member can use. Unknown keys are not reported."""
+    """Returns a sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
     rejected = (f"{name} {why}" for name, why in _read_values(document)[1] if BY_NAME[name].kind in _SINGLE)
     malformed = (f"{place} {why}" for place, why in plain_values.errors(document))
@@ -440,7 +440,7 @@ def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
 
 
 def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> object:
-    """The largest allowed number in place of one that is too large; None for any other value."""
+    """Returns the largest allowed number in place of one that is too large; None for any other value."""
     try:
         too_large = row.kind in MOST and READERS[row.kind](_stored_name_and_value(row, document)[1])[0] > MOST[row.kind]
     except ValueError:
@@ -479,12 +479,12 @@ def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[t
 
 
 def _parameter_errors(values: Mapping[str, Any]) -> tuple[str, ...]:
-    """The unusable values in the section `postgresql`, where one bad value does not spoil the others."""
+    """Returns the unusable values in the section `postgresql`, where one bad value does not spoil the others."""
     return tuple(f"{place} {why}" for place, why in plain_values.errors(values.get("postgresql"), "postgresql"))
 
 
 def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tuple[str, object]:
-    """The name under which the setting is written, and its value; its own name and None when it is not."""
+    """Returns the name under which the setting is written, and its value; its own name and None when it is not."""
     names = (*row.older, row.name) if row.older_wins else (row.name, *row.older)
     for name in names:
         value = document.get(name)
@@ -494,11 +494,12 @@ def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tupl
 
 
 def _replacement_note(value: object) -> str:
+    """Returns the end of a note, which says what is used in the place of an unusable value."""
     return f": {shown(value)} is used" if isinstance(value, (int, float, str)) else ""
 
 
 def _with_valid_timing(settings: Settings) -> tuple[Settings, tuple[str, ...]]:
-    """`settings` with repaired timing, and a note if a repair was needed."""
+    """Returns the settings with a timing that `repair` accepts, and a note if that has changed them."""
     ttl, loop_wait, retry_timeout = repair(settings.ttl, settings.loop_wait, settings.retry_timeout)
     if (loop_wait, retry_timeout) == (settings.loop_wait, settings.retry_timeout):
         return settings, ()
