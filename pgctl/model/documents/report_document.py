@@ -21,7 +21,9 @@ from pgctl.model.values.json_codec import Codec, Form, read_flag
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
 
-_TOP, _PATRONI, _OWN = "", "patroni", "pgctl"
+_TOP = ""
+_PATRONI = "patroni"
+_OWN = "pgctl"
 _PLACES = {
     "wal": (_TOP, "xlog"),
     "patroni_version": (_PATRONI, "version"),

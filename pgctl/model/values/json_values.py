@@ -169,7 +169,8 @@ def record(kind: Callable[..., R], value: object, **more: object) -> R:
 
     A field that is missing or has a wrong type gets its default, or else an empty value.
     """
-    document, known = fields(value), more
+    document = fields(value)
+    known = more
     types: Mapping[str, Any] = kind.__annotations__
     for name, type_ in types.items():
         if name not in known and type_ in _READERS:
