@@ -140,7 +140,8 @@ class Notifier:
         return self._read(members, has_current_lsn=published.positions_at >= began)
 
     def _read(self, members: MemberPoller, *, has_current_lsn: bool = False) -> Reading:
-        published, clock = self._services.published_state, self._services.clock
+        published = self._services.published_state
+        clock = self._services.clock
         cluster = published.last_cluster
         poll = members.poll(cluster, self._services.name) if cluster is not None else NO_ANSWERS
         return overview.reading(published.read(), poll, clock.now(), clock.wall(), has_current_lsn=has_current_lsn)

@@ -100,7 +100,8 @@ def request_sync_release(services: Services, driver: Driver, pause: Callable[[],
 
     `pause` waits for a change of the DCS, for a moment at most.
     """
-    settings, begun = driver.settings, services.clock.now()
+    settings = driver.settings
+    begun = services.clock.now()
     until = Instant(begun + sync_release.release_timeout(settings))
     requested = False
     try:

@@ -103,7 +103,8 @@ class Agent:
         settings = first_settings(configuration, platform.kept_settings)
         host = host_of(configuration)
         self.services = services = self._make_services(platform, settings, host)
-        server, store = services.server, services.store
+        server = services.server
+        store = services.store
         self.driver = Driver(services, settings)
         self._notifier = Notifier(services)
         all_handlers = (*handlers.of_core(self._notifier.test), *extensions.handlers)
@@ -137,8 +138,11 @@ class Agent:
 
     def _make_services(self, platform: Platform, settings: Settings, host: MemberConfig) -> Services:
         """Constructs the services that cycles and threads share."""
-        configuration, section = self._configuration, self._configuration.agent
-        clock, server, fence = platform.clock, platform.server, platform.fence
+        configuration = self._configuration
+        section = self._configuration.agent
+        clock = platform.clock
+        server = platform.server
+        fence = platform.fence
         store = ClusterStore(platform.store, section.scope, settings)
         tasks = Tasks(clock, server.failures)
         poolers = PoolerWorker(
@@ -299,7 +303,8 @@ class Agent:
 
     def _reload_server(self) -> tuple[str, ...]:
         """Always reloads the server, for a renewed certificate, say. Returns why it could not start with its files."""
-        server, conf = self.services.server, self.loop.memory.conf
+        server = self.services.server
+        conf = self.loop.memory.conf
         try:
             if conf is not None:
                 self.driver.wait_for(CONFIGURATION, partial(server.check_files, conf))
@@ -311,7 +316,8 @@ class Agent:
 
     def _log_in_again(self, fresh: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
         """Tries the new credentials, then switches to them. Returns the DCS section in use, and why it is the old one."""
-        last, kind = self._configuration.store, fresh.store.kind
+        last = self._configuration.store
+        kind = fresh.store.kind
         if not reload.same_store(fresh.store, last):
             return last, (f"{kind}: {reload.RESTART_AGENT}",)
         try:
@@ -382,7 +388,8 @@ def first_settings(configuration: Configuration, kept: Mapping[str, object] | No
 
 def host_of(configuration: Configuration) -> MemberConfig:
     """What the HA logic needs to know of this host."""
-    postgres, bootstrap = configuration.postgres, configuration.bootstrap
+    postgres = configuration.postgres
+    bootstrap = configuration.bootstrap
     proxy = postgres.proxy_address
     return MemberConfig(
         name=MemberName(configuration.agent.name),

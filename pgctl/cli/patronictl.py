@@ -140,7 +140,8 @@ def _of_members(done: str, *, action: str, scheduled: str = "", already: str = "
 
     def answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
         for result in output.value:
-            member, status = result["member"], result.get("status")
+            member = result["member"]
+            status = result.get("status")
             lines = {"done": done, "scheduled": scheduled, "already so": already}
             if line := lines.get(result["result"]):
                 yield line.format(member)
@@ -161,11 +162,13 @@ def _reinitialized(context: CommandContext, parameters: Parameters, output: Comm
 
 def _flushed(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterable[Table | str]:
     if parameters["words"][-1] == "switchover":
-        done, already = "Success: scheduled switchover deleted", "No pending scheduled switchover"
+        done = "Success: scheduled switchover deleted"
+        already = "No pending scheduled switchover"
     elif parameters["words"][-1] == "reinit":
         return output.pretty
     else:
-        done, already = "Success: flush scheduled restart for member {}", "No scheduled restart for member {}"
+        done = "Success: flush scheduled restart for member {}"
+        already = "No scheduled restart for member {}"
     answer = _of_members(done, already=already, action="flush")
     return answer(context, parameters, output)
 

@@ -49,9 +49,11 @@ def cluster_and_member(
     is one of that name, because scripts rely on that. Otherwise it is a member of the configured cluster. Raises UsageError
     if two different members are named, and the errors of `read_target`.
     """
-    cluster, member = first, second
+    cluster = first
+    member = second
     if first is not None and second is None and _means_member(context, first):
-        cluster, member = None, first
+        cluster = None
+        member = first
     if member is not None and option is not None and member != option:
         raise UsageError(f'two members are named, "{member}" and "{option}"', hint="Name only one of them.")
     return cluster, member or option

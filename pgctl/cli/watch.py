@@ -70,11 +70,13 @@ class _Screen:
     """Keeps the last output on the screen until the next one is complete, also while the DCS does not answer."""
 
     def __init__(self) -> None:
-        self._last, self._last_at = "", ""
+        self._last = ""
+        self._last_at = ""
         messages.write(sys.stdout, "\x1b[2J")
 
     def draw(self, context: CommandContext, draw: Draw) -> Cluster | None:
-        picture, warnings = _Picture(), _Picture()
+        picture = _Picture()
+        warnings = _Picture()
         with redirect_stdout(picture), redirect_stderr(warnings):
             cluster = _print(context, draw)
         now = f"{context.local_time():%H:%M:%S %Z}"

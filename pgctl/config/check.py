@@ -78,7 +78,9 @@ def name_problem(name: str, data_dir: str, machine: ThisMachine) -> Problem | No
 
 def access_problems(configuration: Configuration, *, works: bool = False) -> Iterator[Problem]:
     """Checks passwords and access control. A bad password is an error unless the member already `works`."""
-    rest, ctl, postgres = configuration.rest, configuration.ctl, configuration.postgres
+    rest = configuration.rest
+    ctl = configuration.ctl
+    postgres = configuration.postgres
     passwords = dict(configuration.secrets)
     for name in table.ROLES:
         role: Credentials = getattr(postgres, name)
@@ -181,7 +183,8 @@ def _out_of_place(reader: Reader) -> None:
 
 
 def _on_machine(reader: Reader, configuration: Configuration, machine: ThisMachine, listen_ports: bool) -> None:
-    rest, postgres = configuration.rest, configuration.postgres
+    rest = configuration.rest
+    postgres = configuration.postgres
     if listen_ports:
         listened = [("restapi.listen", rest.listen_host, rest.listen_port)]
         listened += [("postgresql.listen", host, postgres.port) for host in postgres.listen_hosts]

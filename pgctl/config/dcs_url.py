@@ -80,7 +80,8 @@ def _hosts(netloc: str, url: str) -> list[tuple[str, int | None]]:
     hosts: list[tuple[str, int | None]] = []
     for item in netloc.split(","):
         text = f"localhost{item}" if not item or item.startswith(":") and item.count(":") == 1 else item
-        pair, bare = addresses.split(text, 1), addresses.split(text, 2)
+        pair = addresses.split(text, 1)
+        bare = addresses.split(text, 2)
         if pair is None or bare is None:
             raise _wrong(url)
         hosts.append((pair[0], pair[1] if pair == bare else None))

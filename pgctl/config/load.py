@@ -277,7 +277,8 @@ def _mapping(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:
         Problem(each.place, each.warning(source), _QUOTE, error=False) for each in yaml_text.retyped(text) if _is_text(each)
     ]
     for place, _, dropped in reversed(repeated):
-        earlier, last = _with_account(dropped), sections.get(place)
+        earlier = _with_account(dropped)
+        last = sections.get(place)
         if place in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
             sections[place] = last | {key: earlier[key] for key in _ACCOUNTS[place] if key in earlier and key not in last}
     return sections

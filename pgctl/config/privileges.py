@@ -126,7 +126,8 @@ def existing(path: str) -> str:
 
 def controllers(path: str) -> set[int]:
     """The users other than root who can change what `path` leads to, or its content."""
-    place, links = "/", 0
+    place = "/"
+    links = 0
     names = (path if path[:1] == "/" else f"{os.getcwd()}/{path}").split("/")
     found = _writers(place)
     while names:

@@ -121,7 +121,8 @@ class Reader:
     def pair(self, place: str) -> tuple[str, str]:
         """Returns the username and password of an `authentication`. It is a problem if only one is set."""
         self.section(place)
-        username, password = self.text(f"{place}.username"), self.text(f"{place}.password")
+        username = self.text(f"{place}.username")
+        password = self.text(f"{place}.password")
         if bool(username) != bool(password):
             given, other = ("username", "password") if username else ("password", "username")
             self.report(f"{place}.{other}", f"is missing, and {given} is given", "Give both or none.")

@@ -164,7 +164,8 @@ def lay_over(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, An
     """Mappings merge, lists and scalars replace, null deletes. A DCS's address replaces all its address options."""
     kept = dict(below)
     for name in STORES:
-        options, given = below.get(name), above.get(name)
+        options = below.get(name)
+        given = above.get(name)
         if isinstance(options, Mapping) and isinstance(given, Mapping) and not ADDRESSES.isdisjoint(given):
             kept[name] = {key: value for key, value in options.items() if key not in ADDRESSES}
     return merge.merge_patch(kept, above)[0]

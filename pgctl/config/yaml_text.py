@@ -76,7 +76,8 @@ class _Refused(ValueError):
 
     def __init__(self, problem: str, mark: object = None) -> None:
         super().__init__(problem)
-        self.problem, self.problem_mark = problem, mark
+        self.problem = problem
+        self.problem_mark = mark
 
 
 def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool = False) -> Any:
@@ -107,7 +108,8 @@ def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool =
 
 def retyped(text: str) -> list[Retyped]:
     """Returns the values that YAML changes in a text that `load` has accepted."""
-    found, seen = [], set()
+    found = []
+    seen = set()
     todo: list[tuple[str, Any]] = [("", yaml.compose(text, _LOADER))]
     for place, node in todo:
         if node is None or node in seen:

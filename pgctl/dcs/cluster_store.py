@@ -69,7 +69,8 @@ class ClusterStore:
 
     def cluster_in(self, snapshot: Snapshot, *, event_history: bool = True) -> Cluster:
         """Returns the cluster whose keys were read already, as `read` does."""
-        source, last = (dict(snapshot.items), event_history), self._last_parsed
+        source = (dict(snapshot.items), event_history)
+        last = self._last_parsed
         cluster = last[1] if last is not None and last[0] == source else self._parse(snapshot, event_history=event_history)
         self._last_parsed = source, cluster
         self.revision = snapshot.revision
@@ -211,7 +212,8 @@ class ClusterStore:
         if json_values.too_deep(document):
             deep = f"they are nested more than {json_values.DEEPEST} levels deep"
             raise ConfigError("the cluster's settings could not be read again", detail=deep)
-        text, most = cluster_documents.write_config(document), self._store.largest_value
+        text = cluster_documents.write_config(document)
+        most = self._store.largest_value
         if len(text) <= most:
             return text
         size = f"they have {show_bytes(len(text))}, and the DCS accepts {show_bytes(most)}"

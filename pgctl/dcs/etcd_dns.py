@@ -55,7 +55,8 @@ def look_up(domain: str, suffix: str, *, budget: Seconds, clock: Clock) -> tuple
     They are sorted by priority, then by falling weight. Raises NotSent if there are none, or the name servers do not answer
     within `budget`.
     """
-    deadline, failure = clock.now() + budget, ""
+    deadline = clock.now() + budget
+    failure = ""
     for number, service in enumerate(SERVICES):
         name = f"_{service}-{suffix}._tcp.{domain}" if suffix else f"_{service}._tcp.{domain}"
         left = deadline - clock.now()

@@ -40,7 +40,8 @@ def read_options(section: str, options: Mapping[str, object], *, agent: bool = F
     configured = next(
         (options[name] for name in ("proxy", "hosts", "host", "url") if options.get(name) and not by_dns), None
     )
-    scheme, port = str(options.get("protocol") or "http"), str(options.get("port") or _PORT)
+    scheme = str(options.get("protocol") or "http")
+    port = str(options.get("port") or _PORT)
     try:
         parts = [urlsplit(each if "://" in each else f"{scheme}://{each}") for each in json_values.listed(configured)]
         urls = tuple(f"{url.scheme}://{addresses.join(_host(url), url.port or int(port))}" for url in parts)

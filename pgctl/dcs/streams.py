@@ -54,7 +54,8 @@ class Streams:
         `begin` opens a stream of the changes after a revision. `distrust` is called with the server of a broken stream.
         `longest` limits the lines of one stream. Raises StoreUnreachable if streams keep breaking.
         """
-        end, broken = self._clock.now() + budget, ""
+        end = self._clock.now() + budget
+        broken = ""
         for _ in retry.attempts(budget, self._clock):
             url = ""
             try:

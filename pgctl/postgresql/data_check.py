@@ -63,7 +63,8 @@ def _obstacles(data_dir: Path) -> Iterator[Obstacle]:
 def _obstacle(path: Path, data_dir: Path) -> Obstacle | None:
     name = path.relative_to(data_dir)
     shown = os.fsencode(path).decode("utf-8", "replace")
-    may_read, may_write = os.access(path, os.R_OK), os.access(path, os.W_OK)
+    may_read = os.access(path, os.R_OK)
+    may_write = os.access(path, os.W_OK)
     if not (path.is_file() or path.is_dir()):  # it has just been removed, or is a socket or a pipe, which are skipped
         return None
     top = name.parts[0]

@@ -107,7 +107,8 @@ class Instance:
 
     def program(self, name: str) -> str:
         """The path of a PostgreSQL program, or its bare name to be looked up in PATH."""
-        called, directory = self.section.bin_names.get(name, name), self.bin_dir
+        called = self.section.bin_names.get(name, name)
+        directory = self.bin_dir
         return str(Path(directory) / called) if directory else called
 
     def with_programs(self, bin_dir: str) -> "Instance":

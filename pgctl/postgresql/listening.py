@@ -36,7 +36,8 @@ def _words(command: str) -> tuple[str, ...]:
 
 def read(instance: Instance) -> Listening:
     """The configured addresses, replaced by those in the files of a running server."""
-    configured, lines = Listening(instance.section.listen_hosts, instance.section.port), [""]
+    configured = Listening(instance.section.listen_hosts, instance.section.port)
+    lines = [""]
     with suppress(ServerError):
         lines = (files.read_text(instance.pid_file) or "").split("\n")
     if len(lines) <= _SOCKET_LINE or not lines[_PORT_LINE].isdigit():

@@ -75,7 +75,8 @@ def overrides(local: Mapping[str, object], dynamic: Mapping[str, object]) -> tup
         for key, value in local.items()
         if key != "parameters" and key in KEYS and KEYS[key].scope == "B" and dynamic.get(key, value) not in (value, None)
     ]
-    for_all, own = _parameters(_mapping(dynamic, "parameters"), {}), _parameters({}, _mapping(local, "parameters"))
+    for_all = _parameters(_mapping(dynamic, "parameters"), {})
+    own = _parameters({}, _mapping(local, "parameters"))
     return (*keys, *(f"parameters.{name}" for name, value in own.items() if for_all.get(name, value) != value))
 
 
@@ -138,7 +139,8 @@ def arguments(options: object, refused: frozenset[str]) -> tuple[list[str], list
     pairs: list[tuple[str, object]] = []
     for item in [options] if isinstance(options, Mapping) else list(options) if isinstance(options, (list, tuple)) else []:
         pairs += [(str(key), value) for key, value in item.items()] if isinstance(item, Mapping) else [(str(item), None)]
-    accepted, left_out = [], []
+    accepted = []
+    left_out = []
     for name, value in pairs:
         name = name.lstrip("-")
         if name.partition("=")[0] in refused:

@@ -130,7 +130,8 @@ class Admission:
             also=request.also,
         )
         if request.witness:
-            key, text = "", configuration.witness_file(text, request.name)
+            key = ""
+            text = configuration.witness_file(text, request.name)
         return Answer(certificate, ca_certificate, key, text)
 
     def tell_needs(
@@ -172,7 +173,8 @@ class Admission:
 
     def _use_token(self, request: Request) -> None:
         """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
-        now, mark = self._clock.wall(), ca.digest(request.certificate)
+        now = self._clock.wall()
+        mark = ca.digest(request.certificate)
         tokens, revision = self._store.read_tokens(budget=_STORE_WITHIN)
         secret = ca.digest(request.secret)
         token = next((each for each in tokens if each.secret == secret), None)
@@ -232,7 +234,8 @@ def change_file(layout: Layout, change: Callable[[str], str]) -> None:
 
 def name_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
     """Makes `etcd3.hosts` in this member's file follow the hosts that join and leave, once all of them answer."""
-    layout, hosts = layout_of(own), tuple(voter.url.partition("://")[2] for voter in voters)
+    layout = layout_of(own)
+    hosts = tuple(voter.url.partition("://")[2] for voter in voters)
     if own.source != layout.configuration or not voters or any(voter.problem for voter in voters):
         return
     with suppress(PgctlError):

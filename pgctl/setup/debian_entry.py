@@ -51,9 +51,12 @@ def release(data_dir: Path, config_dir: Path, debian: Path = Path(DEBIAN)) -> No
 
 def _move_configuration(main: Path, data_dir: Path) -> None:
     """Copies the files in effect, with what they include. Those of pg_hba.conf and pg_ident.conf become links."""
-    text, values, dropped = files.read_text(main) or "", own_file.values(main), set(_OF_DEBIAN)
+    text = files.read_text(main) or ""
+    values = own_file.values(main)
+    dropped = set(_OF_DEBIAN)
     for kind in ("hba", "ident"):
-        old, new = Path(values.get(f"{kind}_file") or main.with_name(f"pg_{kind}.conf")), data_dir / f"pg_{kind}.conf"
+        old = Path(values.get(f"{kind}_file") or main.with_name(f"pg_{kind}.conf"))
+        new = data_dir / f"pg_{kind}.conf"
         if old.parent == main.parent:
             dropped.add(f"{kind}_file")
             files.write(new, files.read_text(old) or "")

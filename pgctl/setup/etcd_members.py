@@ -194,12 +194,16 @@ def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Sec
 
 
 def _status(answer: CallResult) -> EtcdStatus:
-    name, url, reply = answer.call.name, answer.call.api_url, answer.response
+    name = answer.call.name
+    url = answer.call.api_url
+    reply = answer.response
     if reply is None or reply.status != 200:
         return EtcdStatus(name, url, answer.problem or (f"status {reply.status}" if reply else "no answer"))
     status = answer.document
-    leader, own = messages.number(status.get("leader")), messages.mapping(status.get("header")).get("member_id")
-    version, size = str(status.get("version") or ""), messages.number(status.get("dbSize"))
+    leader = messages.number(status.get("leader"))
+    own = messages.mapping(status.get("header")).get("member_id")
+    version = str(status.get("version") or "")
+    size = messages.number(status.get("dbSize"))
     return EtcdStatus(name, url, "" if leader else "it has no leader", version, size, leader == messages.number(own))
 
 

@@ -70,7 +70,8 @@ def join_etcd(
     own = addresses.join(address, configuration.CLIENT_PORT)
     named = addresses.join(contact.place_of(via)[0], configuration.CLIENT_PORT)
     options["hosts"] = [each for each in dict.fromkeys((*options.get("hosts", ()), named)) if each != own]
-    url, data = configuration.peer_url(address), f"{layout.etcd_data}/member"
+    url = configuration.peer_url(address)
+    data = f"{layout.etcd_data}/member"
     with closing(EtcdMembers(options, clock)) as others:
         with _answering(
             "etcd on the other hosts does not answer this one", "`systemctl status pgctl-etcd` there: does it run?"

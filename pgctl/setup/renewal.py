@@ -34,7 +34,8 @@ def renew(own: Configuration, now: Wall) -> bool:
 
     Raises PgctlError.
     """
-    layout, place = admission.layout_of(own), addresses.host_port(own.rest.url)
+    layout = admission.layout_of(own)
+    place = addresses.host_port(own.rest.url)
     with host.locked(layout):
         if place is None or _is_valid(layout.certificate, now, _BEFORE):
             return False
@@ -66,14 +67,16 @@ def issue(layout: Layout, name: str, names: Sequence[str], now: Wall) -> None:
 
 def signed(layout: Layout, ca_key: str, name: str, names: Sequence[str], now: Wall) -> str:
     """A certificate for the key that this host has now, with the names that it had, and these. Raises PgctlError."""
-    request, trusted = ca.request_for(host.required_text(layout.key), name), host.required_text(layout.ca_certificate)
+    request = ca.request_for(host.required_text(layout.key), name)
+    trusted = host.required_text(layout.ca_certificate)
     first, *also = *ca.names_in(host.text_of(layout.certificate) or ""), *names, name
     return ca.sign(request, trusted, ca_key, name=name, address=first, now=Wall(now - ca.BACKDATED), also=also)
 
 
 def _is_valid(path: str, now: Wall, longer: timedelta) -> bool:
     """Whether the first certificate of a file is valid now, and for that much longer."""
-    text, moment = host.text_of(path) or "", datetime.fromtimestamp(now, UTC)
+    text = host.text_of(path) or ""
+    moment = datetime.fromtimestamp(now, UTC)
     try:
         starts, ends = certificates.starts(text), certificates.ends(text)
     except ValueError as error:

@@ -39,7 +39,8 @@ _UNUSABLE = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x
 
 def new_ca(now: Wall, days: int, name: str = "pgctl") -> tuple[str, str]:
     """A new key, and the self-signed certificate of a CA for it."""
-    key, subject = ec.generate_private_key(ec.SECP256R1()), _subject(name)
+    key = ec.generate_private_key(ec.SECP256R1())
+    subject = _subject(name)
     own = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest
     return _key_text(key), _signed(_as_ca(_builder(subject, key.public_key(), subject, now, days), own, own), key)
 

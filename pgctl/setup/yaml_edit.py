@@ -66,7 +66,8 @@ def _edit(text: str, mapping: yaml.Node | None, path: Sequence[str], value: obje
         return text
     key, node = next((pair for pair in reversed(mapping.value) if pair[0].value == path[0]), (None, None))
     if key is None or node is None:
-        at, indent = _line_end(text, _end(mapping)), " " * mapping.start_mark.column
+        at = _line_end(text, _end(mapping))
+        indent = " " * mapping.start_mark.column
         head = text[:at].removesuffix("\n")
         return f"{head}\n{indent}{inline(path[0])}: {inline(_with({}, path, value)[path[0]])}\n{text[at:]}"
     if path[1:] and isinstance(node, yaml.MappingNode) and not node.flow_style:

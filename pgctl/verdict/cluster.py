@@ -162,7 +162,8 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
             return f"fix what keeps {member.name} from creating the cluster"
     explain = reading.explanation()
     if cluster.settings.pause:
-        start, resume = reading.command("start"), reading.command("resume")
+        start = reading.command("start")
+        resume = reading.command("resume")
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
     if primary := next((answer.name for answer in reading.answers if _is_primary(cluster, answer)), None):
         answer = reading.by_name[primary]
@@ -316,7 +317,8 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             program = agent_advice.service(cluster, name, reading.answers)
             remedy = f"start {program} on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
         elif name in cluster.settings.slots:
-            owner, remedy = "the setting `slots`", reading.command("edit-config", "-s", f"slots.{name}=null")
+            owner = "the setting `slots`"
+            remedy = reading.command("edit-config", "-s", f"slots.{name}=null")
         elif name == pair_setting.SLOT and cluster.settings.pair is not None:
             owner = f"the standby cluster {cluster.settings.pair.partner}"
             remedy = (

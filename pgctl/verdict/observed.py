@@ -47,7 +47,8 @@ def crashes(reading: Reading) -> Iterator[Finding]:
                 "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
                 "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
             )
-            cause, follows = error_messages.show(said, reading.now), (("standby", answer.name), ("leader", answer.name))
+            cause = error_messages.show(said, reading.now)
+            follows = (("standby", answer.name), ("leader", answer.name))
             evidence = "its log says so" if is_logged else f"its agent has counted {series[answer.name]} crashes"
             yield Finding(f"the server of {answer.name} keeps crashing", evidence, remedy, answer.name, None, cause, follows)
 

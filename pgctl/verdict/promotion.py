@@ -32,7 +32,8 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Finding]:
 
 def sole_copy(reading: Reading) -> str | None:
     """Returns the primary's name if synchronous mode is on, and it acknowledges commits that no standby has confirmed."""
-    cluster, leader = reading.cluster, reading.by_name.get(reading.last_leader)
+    cluster = reading.cluster
+    leader = reading.by_name.get(reading.last_leader)
     if cluster is None or leader is None or not leader.primary or not cluster.settings.synchronous:
         return None
     return None if commits.confirming(leader) or commits.standbys_needed(cluster, leader) else leader.name

@@ -45,13 +45,15 @@ def unreached(reading: Reading) -> Iterator[Finding]:
                 evidence = f"{addresses.join(proxy.hosts[name], MEMBER_PORT)} accepts no connection"
                 remedy = f"run `{STATUS}` on its host, and make sure that port {MEMBER_PORT} is open between the hosts"
             else:
-                evidence, remedy = f"proxy.hosts has {', '.join(proxy.hosts)}", "run `pgctl setup --proxy` on its host"
+                evidence = f"proxy.hosts has {', '.join(proxy.hosts)}"
+                remedy = "run `pgctl setup --proxy` on its host"
             yield Finding(f"no proxy reaches the server of {name}", evidence, remedy, name)
 
 
 def entries(reading: Reading) -> Iterator[Finding]:
     """Reports addresses that do not lead to a running primary. That of a lost host is a consequence."""
-    proxy, leader = reading.known.settings.proxy if reading.known else None, reading.statuses.get(reading.last_leader)
+    proxy = reading.known.settings.proxy if reading.known else None
+    leader = reading.statuses.get(reading.last_leader)
     if proxy is None or leader is None or not leader.primary:
         return
     hosts = {address: name for name, address in proxy.hosts.items()}

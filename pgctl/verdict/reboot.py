@@ -27,7 +27,8 @@ ETCD_MEMBERS_UNREAD = "the members of etcd could not be read, so its quorum is u
 
 def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     """A sentence for each reason why the host of that member, or of that etcd member, must stay up."""
-    verdict, cluster = judge.judge(reading), reading.cluster
+    verdict = judge.judge(reading)
+    cluster = reading.cluster
     if reading.is_denied:
         return ("the DCS denies access, so the state of the cluster is unknown",)
     if cluster is None:
@@ -123,7 +124,8 @@ def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterat
 
 
 def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
-    streaming, status = _streaming(reading, cluster), reading.statuses.get(name)
+    streaming = _streaming(reading, cluster)
+    status = reading.statuses.get(name)
     leader = reading.statuses.get(cluster.leader_name or "")
     if leader is None or leader.state != State.RUNNING:
         if status is not None and status.state == State.RUNNING:
@@ -151,7 +153,8 @@ def _missing(cluster: Cluster, name: str) -> list[str]:
 
 
 def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
-    proxy, leader = cluster.settings.proxy, reading.by_name.get(cluster.leader_name or "")
+    proxy = cluster.settings.proxy
+    leader = reading.by_name.get(cluster.leader_name or "")
     if proxy is None or leader is None:
         return
     hosts = proxy.hosts.keys() - (cluster.drains.keys() - {name})

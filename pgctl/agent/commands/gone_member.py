@@ -28,7 +28,8 @@ def forgotten(view: View, name: str) -> Reply | None:
     if not was_read(view) or not view.leads or not view.server.queried:
         return None
     cluster = view.cluster
-    slot, wanted = slot_name(name), wanted_slots.wanted(view, leading=True)
+    slot = slot_name(name)
+    wanted = wanted_slots.wanted(view, leading=True)
     needed = slot in wanted  # by the setting `slots`, or by a member whose name gives the same slot
     there = {each.name for each in view.server.slots if not wanted_slots.ignored(view, each)}
     if not needed and slot in {*cluster.status.retain_slots, *there}:

@@ -83,7 +83,8 @@ class Fence:
         if self._file < 0:
             return False
         instant, pid, directory = fence_record.read_mark(self._file)
-        now, armed = fence_record.now_ns(), self._record.armed
+        now = fence_record.now_ns()
+        armed = self._record.armed
         shown = fence_record.shown_in_time(now, instant, self._called, armed=armed)
         return shown and directory == self._guarded and signals.started(pid) != 0
 

@@ -276,7 +276,8 @@ def guard(run_dir: str, data_dir: str, lock: int, file: int) -> None:
     """Checks, acts and waits until nothing is left to guard."""
     boot = boot_id()
     record = read_record(file, boot) or FenceRecord()
-    fence, agent = ServerStopper(data_dir), Agent(woken_by(SIGCONT))
+    fence = ServerStopper(data_dir)
+    agent = Agent(woken_by(SIGCONT))
     while not replaced(run_dir, lock):
         record = read_record(file, boot) or record
         now = now_ns()

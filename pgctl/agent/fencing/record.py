@@ -40,11 +40,17 @@ class FenceRecord:
         agent_pid: int = 0,
         agent_started: int = 0,
     ) -> None:
-        self.sequence, self.armed, self.deadline, self.margin = sequence, armed, deadline, margin
-        self.alive, self.agent_pid, self.agent_started = alive, agent_pid, agent_started
+        self.sequence = sequence
+        self.armed = armed
+        self.deadline = deadline
+        self.margin = margin
+        self.alive = alive
+        self.agent_pid = agent_pid
+        self.agent_started = agent_started
 
     def pack(self, boot: bytes) -> bytes:
-        lease, agent = (self.armed, self.deadline, self.margin), (self.alive, self.agent_pid, self.agent_started)
+        lease = (self.armed, self.deadline, self.margin)
+        agent = (self.alive, self.agent_pid, self.agent_started)
         return sealed(_RECORD.pack(MAGIC, boot, self.sequence, *lease, *agent))
 
 

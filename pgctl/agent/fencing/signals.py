@@ -57,7 +57,8 @@ def _works_in(pid: int, directory: str) -> bool:
     Compares inodes, because the same path may be another directory in another container. Compares paths if the directory was
     deleted.
     """
-    process, path = f"/proc/{pid}", os.path.realpath(directory)
+    process = f"/proc/{pid}"
+    path = os.path.realpath(directory)
     try:
         if os.readlink(f"{process}/cwd") == f"{path} (deleted)":
             return os.path.samefile(f"{process}/ns/mnt", "/proc/self/ns/mnt")

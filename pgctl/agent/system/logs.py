@@ -98,7 +98,8 @@ def set_up(section: LogSection) -> None:
 
     A logger that an earlier call gave a level and this section does not name inherits again. Raises ConfigError.
     """
-    level, levels = _level("log.level", section.level), _levels(section.loggers)
+    level = _level("log.level", section.level)
+    levels = _levels(section.loggers)
     handler = _handler(section)
     handler.name = _MARK
     handler.setFormatter(_formatter(section))

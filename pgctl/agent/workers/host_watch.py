@@ -94,7 +94,8 @@ class HostWatch:
 
     def turn(self) -> None:
         """Sends the probes that are due, judges, and waits until there is more to send or to judge."""
-        watch, now = self._watch, self._clock.now()
+        watch = self._watch
+        now = self._clock.now()
         kept = {name: host for name, host in self._hosts.items() if host.places == watch.hosts.get(name)}
         self._hosts = {name: kept.get(name) or _Host(places) for name, places in watch.hosts.items()}
         for host in self._hosts.values():

@@ -45,8 +45,10 @@ class LeaseRenewer(threading.Thread):
     def __init__(self, services: SharedServices, fence: Fence, watchdog: Watchdog, settings: Settings) -> None:
         super().__init__(name="lease renewal", daemon=True)
         self._services = services
-        self._lease, self._clock = services.lease, services.clock
-        self._fence, self._watchdog = fence, watchdog
+        self._lease = services.lease
+        self._clock = services.clock
+        self._fence = fence
+        self._watchdog = watchdog
         self._progress = LoopProgress(settings, self._clock.now(), self._clock.now())
         self._took = 0.0
         self._last_renewal = self._status()
@@ -103,7 +105,8 @@ class LeaseRenewer(threading.Thread):
         return self._status()
 
     def _status(self) -> LeaseStatus:
-        progress, lease = self._progress, self._lease.read()
+        progress = self._progress
+        lease = self._lease.read()
         ttl = progress.settings.ttl
         within = self._watchdog.lead_duration(ttl) if lease.held else ttl
         after_readings = self._services.store.renewed_after_readings
@@ -120,7 +123,8 @@ class LeaseRenewer(threading.Thread):
     def renew(self, ttl: float) -> Answer:
         """Sends one renewal. If it is applied, lease and fence get the new deadline."""
         self._last_renewal = status = self._status()
-        token, lasting = self._lease.token(), self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
+        token = self._lease.token()
+        lasting = self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
         margin = settings_table.margin(lasting)
         budget = lease_renewal.budget(status, margin)
         self._move_fence(self._lease.limit(Instant(self._clock.now() + lasting), margin))
@@ -142,7 +146,8 @@ class LeaseRenewer(threading.Thread):
 
     def _ping_watchdog(self, deadline: Instant, ttl: float) -> Instant:
         """Pings the watchdog if leadership rests on the DCS. Returns when leadership ends."""
-        lease, before = self._lease.read(), self._watchdog.open
+        lease = self._lease.read()
+        before = self._watchdog.open
         if not lease.held or lease.failsafe or not before:
             return deadline
         believed = self._watchdog.extend(deadline, ttl)
@@ -157,7 +162,8 @@ class LeaseRenewer(threading.Thread):
 
     def _lost(self, token: int, reason: str) -> None:
         """Handles a lease that the DCS does not know. Wakes the loop only if there was one: a new agent has none."""
-        before, held = self._lease.session, self._lease.read().held
+        before = self._lease.session
+        held = self._lease.read().held
         if self._lease.lose(token):
             if held and not self._lease.read().held:
                 log.warning("the lease is lost: %s", reason)

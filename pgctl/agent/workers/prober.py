@@ -53,7 +53,8 @@ class Prober:
             self._logins, self._write_error = (None, LoginProbe(), None), None
             return ProbeResult(write=self._blocked)
         if probed != (postmaster.pid, postmaster.started):
-            login, failure = LoginProbe(), None
+            login = LoginProbe()
+            failure = None
         found = ProbeResult(failure, self._write_error or self._blocked, "" if failure else login.detail)
         wrong = found.login or found.write or server.phase is Phase.HUNG
         now = self._clock.now()

@@ -114,7 +114,8 @@ class Plan:
 
 def new(directory: str, members: int, dcs: str) -> Plan:
     """A plan with free ports and new passwords. Raises ServerError if a program is missing."""
-    binaries, server = host.find_postgres(), None
+    binaries = host.find_postgres()
+    server = None
     if dcs in KINDS:
         program, needed = KINDS[dcs]
         server = StoreServer(dcs, host.find(program, "Install its server, or use --dcs sqlite."), host.free_ports(needed))

@@ -39,7 +39,9 @@ def run(plan: Plan, commands: Mapping[str, list[str]], ended: threading.Event) -
     Stops all if one has never worked, and keeps failing at its start.
     """
     children: dict[str, Child] = {}
-    rounds, failures, working = Counter[str](), Counter[str](), set[str]()
+    rounds = Counter[str]()
+    failures = Counter[str]()
+    working = set[str]()
     while not ended.is_set():
         for name, command in commands.items():
             if name in children and children[name].poll() is None:

@@ -75,7 +75,8 @@ def ask(question: str, hint: str, *, wraps: bool = True) -> str:
 
 def ask_password() -> str:
     """Asks for a password without echo. Raises UsageError when there is none to read."""
-    question, hint = "Password: ", "Use PGPASSFILE or PGPASSWORD instead."
+    question = "Password: "
+    hint = "Use PGPASSFILE or PGPASSWORD instead."
     if not on_terminal():
         return ask(question, hint)
     try:

@@ -417,7 +417,8 @@ def footer(cluster: Cluster) -> tuple[str, ...]:
 def rollback_state(cluster: Cluster) -> str | None:
     """Describes whether a live upgrade can be rolled back. Returns None if there is nothing to report."""
     plan = cluster.upgrade
-    why, keeps = f": {plan.fault}" if plan.fault else "", f"{plan.keeper} keeps PostgreSQL {plan.former}"
+    why = f": {plan.fault}" if plan.fault else ""
+    keeps = f"{plan.keeper} keeps PostgreSQL {plan.former}"
     if not plan.keeper:
         ended = plan.rollback_step == Step.GIVEN_UP and plan.fault
         return f"There is no rollback to PostgreSQL {plan.former} any more{why}" if ended else None

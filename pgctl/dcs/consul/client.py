@@ -85,7 +85,8 @@ class ConsulClient:
     def wait_for_change(self, prefix: str, since: Revision, budget: Seconds) -> Listing:
         """Reads the keys with the configured consistency, once one changes after `since` or when `budget` ends."""
         wait = f"{max(1, int(budget * 16 / 17 * 1000))}ms"
-        end, how = Instant(self._clock.now() + budget + _ANSWER_MARGIN), self._access.consistency
+        end = Instant(self._clock.now() + budget + _ANSWER_MARGIN)
+        how = self._access.consistency
         return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=how)
 
     def transact(self, operations: Sequence[Operation], *, end: Instant) -> Revision | tuple[str, ...]:

@@ -81,7 +81,8 @@ class ConsulStore(LeasedStore[Sessions]):
         access = consul_options.read_options(section.options)
         self._client = ConsulClient(access, clock)
         self._service = ConsulService(self._client, section, clock)
-        base, name = keys.base_path(section.namespace, section.scope).lstrip("/"), f"{section.scope}-{section.member}"
+        base = keys.base_path(section.namespace, section.scope).lstrip("/")
+        name = f"{section.scope}-{section.member}"
         self._sessions = ConsulLease(self._client, clock, name.strip("-"), access.checks)
         super().__init__(base, self._sessions, clock)
         self._checks = access.checks
@@ -144,7 +145,8 @@ class ConsulStore(LeasedStore[Sessions]):
         A query waits at most fifteen seconds. A frozen agent keeps its connection open, so an unanswered query does not
         prove that nothing changed.
         """
-        comparison, end = store.ReadingComparison(self._last, since, changed), self._end(budget)
+        comparison = store.ReadingComparison(self._last, since, changed)
+        end = self._end(budget)
         while not self._closed.is_set() and (left := end - self._clock.now()) > 0:
             try:
                 listing = self._client.wait_for_change(self._base, since, Seconds(min(left, _LONGEST_QUERY)))

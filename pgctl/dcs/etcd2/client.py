@@ -252,7 +252,8 @@ def _check_comparison(said: Mapping[str, object], status: int) -> None:
     elif code:
         outcome = RequestOutcome.REFUSED if code in _REFUSED_CODES else RequestOutcome.UNKNOWN
     elif status == 404:
-        text, hint = f"there is no v2 API ({text})", _NO_V2
+        text = f"there is no v2 API ({text})"
+        hint = _NO_V2
     raise client_errors.error_for("etcd", text, outcome, hint)
 
 
@@ -275,7 +276,8 @@ class _Client(etcd.Client):  # type: ignore[misc]
         """Returns a successful answer in the form of urllib3 1, or raises one of python-etcd's errors."""
         form = urlencode(dict(params or {}))
         target = self._url + quote(path, safe="/")
-        headers, body = dict(self._own_headers), None
+        headers = dict(self._own_headers)
+        body = None
         if method in ("GET", "DELETE"):
             target += f"?{form}" if form else ""
         else:

@@ -101,7 +101,8 @@ def read_snapshot(reply: Document, prefix: str, leases: Container[int]) -> Snaps
     """The keys below `prefix` in the answer to a range request; those on one of `leases` are ours."""
     items = {}
     for row in rows(reply.get("kvs")):
-        revision, mine = Revision(number(row.get("mod_revision"))), number(row.get("lease")) in leases
+        revision = Revision(number(row.get("mod_revision")))
+        mine = number(row.get("lease")) in leases
         items[unb64(row.get("key")).removeprefix(prefix)] = Item(unb64(row.get("value")), revision, mine)
     return Snapshot(items, header_revision(reply))
 

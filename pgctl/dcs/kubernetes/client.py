@@ -77,7 +77,8 @@ class KubernetesClient:
         self._bypass = json_values.flag(options.get("bypass_api_service"))
         self._logging_in = threading.Lock()
         self._credential: PluginCredential | None = None
-        self._given, self._read_at = self._load(), clock.now()
+        self._given = self._load()
+        self._read_at = clock.now()
         self._connect(self._given)
         if self._access.plugin and self._access.plugin.interactive:
             self._log_in(_PERSON)

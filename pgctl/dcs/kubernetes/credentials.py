@@ -84,14 +84,16 @@ def _by_kubeconfig(options: Section) -> KubernetesAccess:
 
 
 def _headers(user: Entry) -> Mapping[str, str]:
-    token_file, fields = user.file("tokenFile"), user.fields
+    token_file = user.file("tokenFile")
+    fields = user.fields
     if token_file or fields.get("token"):
         return {"authorization": f"Bearer {kubeconfig.text_of(token_file).strip() if token_file else fields['token']}"}
     return basic(str(fields.get("username") or ""), str(fields.get("password") or ""))
 
 
 def _tls(cluster: Entry, user: Entry, cacert: str) -> Tls:
-    cert, key = _pem(user, "client-certificate"), _pem(user, "client-key")
+    cert = _pem(user, "client-certificate")
+    key = _pem(user, "client-key")
     return Tls(
         cacert=cacert,
         verify=not cluster.fields.get("insecure-skip-tls-verify"),
@@ -102,7 +104,8 @@ def _tls(cluster: Entry, user: Entry, cacert: str) -> Tls:
 
 def _pem(entry: Entry, name: str) -> str:
     """Reads PEM text from the entry, or from a file that it names. Raises ConfigError."""
-    value, file = entry.fields.get(f"{name}-data"), entry.file(name)
+    value = entry.fields.get(f"{name}-data")
+    file = entry.file(name)
     try:
         return base64.b64decode(str(value)).decode() if value else kubeconfig.text_of(file) if file else ""
     except ValueError as error:

@@ -62,7 +62,8 @@ def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None
     section = user.fields.get("exec")
     if not section:
         return None
-    command, version = str(section.get("command") or ""), str(section.get("apiVersion") or "")
+    command = str(section.get("command") or "")
+    version = str(section.get("apiVersion") or "")
     mode = str(section.get("interactiveMode") or "IfAvailable")
     if not command or version not in _VERSIONS or mode not in _MODES:
         raise ConfigError(

@@ -207,7 +207,8 @@ def lead_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | 
     with a clock.
     """
     found = before or {}
-    again, text = found.get(keys.LEADER) == name, found.get("transitions", "")
+    again = found.get(keys.LEADER) == name
+    text = found.get("transitions", "")
     acquired = found.get("acquireTime", now) if again else now
     transitions = (int(text) if text.isdigit() else 0) + (before is not None and not again)
     return {

@@ -82,7 +82,8 @@ class KubernetesLease(LeaseTurn):
 
     def owns(self, stored: StoredKey) -> bool:
         """Whether a key, as read, is on the lease."""
-        lease, held = self.granted(), self._held
+        lease = self.granted()
+        held = self._held
         leads = held is not None and held.name == stored.value
         return lease is not None and stored.stamp == lease.id and (leads or not stored.lease_record)
 
@@ -135,7 +136,8 @@ class KubernetesLease(LeaseTurn):
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
         """Renews the leader lock. A process that does not hold it has nothing to send."""
         sent = self._clock.now()
-        end, lease = Instant(sent + budget), self.granted()
+        end = Instant(sent + budget)
+        lease = self.granted()
         if lease is None:
             return LEASE_ENDED
         self._objects.observed.ttl = ttl
@@ -169,7 +171,8 @@ class KubernetesLease(LeaseTurn):
         An unanswered write may arrive late. The server compares versions, so it can take effect only while the object has
         the version on which it was sent.
         """
-        held, metadata = self._held, self._objects.observed.metadata(self._objects.layout.object_of(keys.LEADER))
+        held = self._held
+        metadata = self._objects.observed.metadata(self._objects.layout.object_of(keys.LEADER))
         if held is not None and not self._is_ours() and held.version != (metadata.version if metadata else 0):
             self.forget_lead()
 
@@ -184,7 +187,8 @@ class KubernetesLease(LeaseTurn):
         """Returns the write that acquires the leader lock. It is recorded first, because it may never be answered."""
         self._held = HeldLead(name, metadata.version if metadata else 0, guard)
         before = metadata.annotations if metadata else None
-        now, seconds = self._objects.stamps.time(), math.ceil(lease.ttl)
+        now = self._objects.stamps.time()
+        seconds = math.ceil(lease.ttl)
         return ObjectChange(layouts.lead_annotations(name, lease.id, seconds, now, before), subsets=subsets)
 
     def _renewal(self, ttl: Seconds, subsets: list[object] | None) -> ObjectChange:

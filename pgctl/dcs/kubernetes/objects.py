@@ -130,13 +130,15 @@ class KubernetesObjects:
         Raises StoreUnreachable, OutcomeUnknown.
         """
         ref = self.layout.object_of(key)
-        current, fresh = self.observed.metadata(ref), False
+        current = self.observed.metadata(ref)
+        fresh = False
         for _ in range(_ATTEMPTS):
             change = plan(current) if fresh or current is not None else Rejected("")
             if isinstance(change, Rejected):
                 if fresh:
                     return change
-                current, fresh = self.read(ref, end), True
+                current = self.read(ref, end)
+                fresh = True
                 continue
             try:
                 if current is None:

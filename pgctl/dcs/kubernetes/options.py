@@ -34,13 +34,15 @@ class LabelNames(NamedTuple):
 def pod_labels(names: LabelNames, document: str, *, leads: bool) -> Labels:
     """The labels of the pod with this member document; `leads`: it holds the leader key."""
     member = member_document.read_member("", document)
-    state, role = member.state, member.role
+    state = member.state
+    role = member.role
     plain = value = None
     if leads:
         plain = "primary"
         value = names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value
     elif state == "running" and role and role != "primary" and not member.drained:  # no Service is to lead to it
-        plain, value = role, names.follower_label_value if role == "replica" else role
+        plain = role
+        value = names.follower_label_value if role == "replica" else role
     labels: dict[str, str | None] = dict(
         names.bootstrap_labels if state in _BUILDING else dict.fromkeys(names.bootstrap_labels)
     )

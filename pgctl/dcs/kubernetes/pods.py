@@ -16,7 +16,8 @@ def services(found: Sequence[Document], options: KubernetesOptions) -> Mapping[s
 
 def _leads_to(service: Document, options: KubernetesOptions) -> Iterator[tuple[str, tuple[str, int]]]:
     metadata, spec, layout, names = fields(service.get("metadata")), fields(service.get("spec")), *options[:2]
-    selector, ports = fields(spec.get("selector")), rows(spec.get("ports"))
+    selector = fields(spec.get("selector"))
+    ports = rows(spec.get("ports"))
     port = next((each for each in ports if each.get("name") == "postgresql"), ports[0] if ports else None)
     if port is None:
         return
@@ -38,7 +39,8 @@ def stateful_set(pod: Document) -> str:
 
 def scaled_away(owner: Document, names: Collection[str]) -> frozenset[str]:
     """Those of `names` that are pods of this StatefulSet, and that it is not going to create again."""
-    spec, pattern = fields(owner.get("spec")), rf"{re.escape(str(fields(owner.get('metadata')).get('name')))}-([0-9]+)"
+    spec = fields(owner.get("spec"))
+    pattern = rf"{re.escape(str(fields(owner.get('metadata')).get('name')))}-([0-9]+)"
     if "replicas" not in spec:
         return frozenset()
     first = number(fields(spec.get("ordinals")).get("start"))

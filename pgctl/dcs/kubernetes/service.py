@@ -97,7 +97,8 @@ def endpoint_address(pod: Document, ip: str, service: str) -> Mapping[str, objec
 
     If the pod is not known, it has only the IP address.
     """
-    metadata, spec = fields(pod.get("metadata")), fields(pod.get("spec"))
+    metadata = fields(pod.get("metadata"))
+    spec = fields(pod.get("spec"))
     address: dict[str, object] = {"ip": ip}
     if spec.get("nodeName"):
         address["nodeName"] = spec["nodeName"]
@@ -147,11 +148,13 @@ class LeaderSlice:
                     return
 
     def _write(self, family: str, address: Mapping[str, object] | None, slices: Sequence[Document], end: Instant) -> None:
-        own, missing = f"{self._service}-{family.lower()}", address is not None
+        own = f"{self._service}-{family.lower()}"
+        missing = address is not None
         ours = {"ports": self._ports, "endpoints": [self._endpoint(address)] if address else []}
         for each in slices:
             metadata = fields(each.get("metadata"))
-            name, seen = metadata.get("name"), {"metadata": {"resourceVersion": metadata.get("resourceVersion")}}
+            name = metadata.get("name")
+            seen = {"metadata": {"resourceVersion": metadata.get("resourceVersion")}}
             if name == own:
                 self._call("PATCH", f"/{name}", end, body={**seen, **ours})
                 missing = False

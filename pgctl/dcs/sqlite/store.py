@@ -33,7 +33,8 @@ class SqliteLease(GrantedLease[int]):
         self._file = file
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[int]:
-        sent, number = self._clock.now(), random.getrandbits(62)
+        sent = self._clock.now()
+        number = random.getrandbits(62)
         with self._file.writing(end, durable=False) as connection:
             connection.execute("INSERT INTO leases VALUES (?, ?, ?)", (number, ttl, self._clock.now() + ttl))
         return Grant(number, ttl, Instant(sent + ttl))
@@ -101,7 +102,8 @@ class SqliteStore(LeasedStore[int]):
             return Applied(Revision(written))
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        comparison, end = store.ReadingComparison(self._last, since, changed), self._end(budget)
+        comparison = store.ReadingComparison(self._last, since, changed)
+        end = self._end(budget)
         while not self._closed.is_set() and (now := self._clock.now()) < end:
             found = self._read(Instant(now + _LOOK_WITHIN))
             if not self._closed.is_set():

@@ -81,7 +81,8 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         return Grant(session, ttl, Instant(sent + min(ttl, session.granted_timeout)))
 
     def _renew(self, grant: Grant[ZookeeperSession], ttl: Seconds, end: Instant) -> Seconds | None:
-        session, sent = grant.id, self._clock.now()
+        session = grant.id
+        sent = self._clock.now()
         try:
             session.catch_up(end)
         except StoreUnreachable:

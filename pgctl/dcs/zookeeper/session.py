@@ -118,7 +118,8 @@ class ZookeeperSession(ZookeeperConnection):
 
     def _failure(self, error: Exception, *, written: bool = False) -> StoreUnreachable | OutcomeUnknown:
         """Translates an error of kazoo that is not a negative answer."""
-        name, hint = type(error).__name__, hint_for(error)
+        name = type(error).__name__
+        hint = hint_for(error)
         detail = "timed out" if isinstance(error, KazooTimeoutError) else reason_of(error)
         if self.connect_failure[1] and not hint:  # kazoo reports a connection before the server has accepted the credentials
             detail, hint = self.connect_failure

@@ -123,7 +123,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
 
         ZooKeeper's watches are lost with the connection, so a new connection reads everything again.
         """
-        comparison, end, woken = store.ReadingComparison(self._last, since, changed), self._end(budget), threading.Event()
+        comparison = store.ReadingComparison(self._last, since, changed)
+        end = self._end(budget)
+        woken = threading.Event()
         self._waiting.add(woken)
         try:
             while not self._closed.is_set() and (now := self._clock.now()) < end:

@@ -129,7 +129,8 @@ def _main(instance: Instance, wanted: Mapping[str, str], own: str | None) -> boo
 
 def keep_own_file(instance: Instance) -> None:
     """Renames the operator's postgresql.conf to the base file, once. A file that the agent wrote is not kept."""
-    path, base = paths.main(instance), paths.base(instance)
+    path = paths.main(instance)
+    base = paths.base(instance)
     if paths.included(instance) == base.name and not base.exists():
         text = files.read_text(path) or ""
         files.write(base, "" if text.startswith(config_text.HEAD) else text)
@@ -167,7 +168,8 @@ def keep_hba(instance: Instance) -> None:
 def restore_hba(instance: Instance) -> bool:
     """Replaces our pg_hba.conf with the last one that the server accepted. Returns False if there is no other."""
     path = paths.lines(instance, "hba")
-    last, text = files.read_text(path.with_name(_LAST_HBA)), files.read_text(path) or ""
+    last = files.read_text(path.with_name(_LAST_HBA))
+    text = files.read_text(path) or ""
     if last is None or not text.startswith(config_text.HEAD):
         return False
     return edits.write(path, last)

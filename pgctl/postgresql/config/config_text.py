@@ -43,7 +43,8 @@ def lines_file(lines: Iterable[str]) -> str:
 
 def hba_for_roles(lines: Iterable[str], roles: Iterable[str]) -> tuple[str, ...]:
     """The lines of pg_hba.conf, restricted to these roles."""
-    known, found = set(roles), []
+    known = set(roles)
+    found = []
     for fields in map(hba_lines.fields, lines):
         users = {user.strip('"') for user in hba_lines.names(fields[2])} if len(fields) > 3 else set()
         if users & {*known, "all"} or any(user.startswith("+") for user in users):

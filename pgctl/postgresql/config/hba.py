@@ -72,7 +72,8 @@ def _has(field: str, name: str, keywords: dict[str, bool | None]) -> bool | None
 
 
 def _has_address(field: str, address: str) -> bool | None:
-    network, own = _network(field), _network(address)
+    network = _network(field)
+    own = _network(address)
     return field == "all" or (None if network is None or own is None else own.network_address in network)
 
 

@@ -63,7 +63,9 @@ class LastRun(NamedTuple):
 
     def after_start(self, rows: Iterable[Sequence[str | None]], now: Texts) -> "LastRun":
         """The record of a running server. A row has name, value, source, and a mark if the files have another value."""
-        values, written, overridden = {}, {}, False
+        values = {}
+        written = {}
+        overridden = False
         for name, value, source, differs in ([cell or "" for cell in row] for row in rows if row[0] not in _NEVER):
             values[name] = value
             if name in self.failed and source == "command line" and value == self.values.get(name):

@@ -38,7 +38,8 @@ def method_of(section: BootstrapSection) -> Mapping[str, object] | None:
 
 def create_data(instance: Instance, section: BootstrapSection) -> None:
     """Fills the empty data directory, and marks it as unfinished. Raises ServerError."""
-    method, data_dir = method_of(section), instance.data_dir
+    method = method_of(section)
+    data_dir = instance.data_dir
     outside.clear(data_dir, instance.clock.wall())
     if method is not None:
         with staging.emptied(data_dir):

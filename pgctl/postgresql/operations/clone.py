@@ -303,7 +303,8 @@ def tablespace_mappings(arguments: list[str]) -> tuple[dict[Path, Path], list[st
     A mapped tablespace is staged like any other, or an interrupted clone would leave files that nothing marks as ours. A
     malformed mapping stays among the arguments, for pg_basebackup to explain.
     """
-    mapped, others = {}, []
+    mapped = {}
+    others = []
     for argument in arguments:
         name, *paths = (part.replace("\\=", "=") for part in re.split(r"(?<!\\)=", argument))
         if name == "--tablespace-mapping" and len(paths) == 2 and all(map(os.path.isabs, paths)):
@@ -344,7 +345,8 @@ def _hint(tail: str) -> str:
 
 def _custom(instance: Instance, method: str, section: Mapping[str, object], source: Upstream | None) -> None:
     role = instance.section.replication
-    target, hosts = "", []
+    target = ""
+    hosts = []
     if source is not None:
         role = _replication_role(instance, source)
         keywords = conninfo.upstream_keywords(source, role, instance.options.krbsrvname, version.NEWEST_KNOWN)

@@ -47,10 +47,12 @@ def promote(
     on_open: Callable[[], None],
 ) -> int:
     """See `Server.promote`. Raises ServerError."""
-    postmaster, before = postmasters.find(instance), controldata.read(instance)
+    postmaster = postmasters.find(instance)
+    before = controldata.read(instance)
     if postmaster is None or before is None:
         raise ServerError("the server does not run any more", detail="it was not promoted")
-    current, restore = before.checkpoint_timeline, config_files.restore_command(instance)
+    current = before.checkpoint_timeline
+    restore = config_files.restore_command(instance)
     free = reserved_timelines.free_in_archive(instance, restore, max(timeline, current + 1), deadline)
     names = reserved_timelines.missing_files(instance, current, free)
     to_archive = reserved_timelines.missing_in_archive(instance, names, deadline)

@@ -163,7 +163,8 @@ def take_along(data_dir: Path, suffix: str) -> None:
             link.unlink()
             link.symlink_to(os.path.relpath(path, link.parent))
             continue
-        own, beside = own_tablespace_files(data_dir, path), path.with_name(f"{path.name}.{suffix}")
+        own = own_tablespace_files(data_dir, path)
+        beside = path.with_name(f"{path.name}.{suffix}")
         beside.mkdir(mode=0o700, exist_ok=True)
         for entry in own:
             entry.rename(beside / entry.name)

@@ -96,7 +96,8 @@ def replay(
 
 def _await_end(instance: Instance, host: str) -> None:
     """Waits until an operator has ended the pause at the target, and so the recovery. Raises ServerError."""
-    role, database = instance.section.superuser.username or "postgres", instance.section.database
+    role = instance.section.superuser.username or "postgres"
+    database = instance.section.database
     how = f"psql -h {host} -p {instance.section.port} -U {role} {database} -c 'SELECT pg_wal_replay_resume()'"
     told = False
     while (found := controldata.read(instance)) is None or found.state != "in production":

@@ -36,7 +36,8 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
 
     Raises ServerError, for example if the archive lacks WAL.
     """
-    recovery, data_dir = _settings(instance), instance.data_dir
+    recovery = _settings(instance)
+    data_dir = instance.data_dir
     recovery.setdefault("restore_command", config_files.restore_command(instance))
     if recovery.setdefault("recovery_target_timeline", "latest") == "latest" and conf.timelines is not None:
         cluster_timelines.write_history_files(instance, controldata.read(instance), conf.timelines)

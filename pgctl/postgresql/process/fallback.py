@@ -20,7 +20,8 @@ def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant
 
     A change that has failed is tried again only with `insist`.
     """
-    last, now = last_run.read(instance), last_run.configured(instance)
+    last = last_run.read(instance)
+    now = last_run.configured(instance)
     if last.still_fails(now) and not insist:
         log.warning("the server starts with the values that it last ran with for %s", ", ".join(last.failed))
         return _start(instance, conf, deadline, _arguments(instance, last, last.failed, standby=conf.standby))

@@ -141,19 +141,22 @@ class ShutdownWatch:
     """Ends each of these walsenders if the shutdown checkpoint has not begun in its time, counted from the first call."""
 
     def __init__(self, instance: Instance, receivers: Mapping[int, Receiver]) -> None:
-        self._instance, self._receivers = instance, receivers
+        self._instance = instance
+        self._receivers = receivers
         self._begun: Instant | None = None
         self._due = Instant(0)
 
     def __call__(self) -> tuple[str, ...]:
         """Names those that it has signalled now. To be called again and again while the server stops."""
-        instance, now = self._instance, self._instance.clock.now()
+        instance = self._instance
+        now = self._instance.clock.now()
         self._begun = self._begun or now
         late = {pid: each.who for pid, each in self._receivers.items() if now >= self._begun + each.patience}
         if not late or now < self._due:
             return ()
         self._due = instance.after(_AGAIN)
-        postmaster, control = postmasters.find(instance), controldata.read_if_possible(instance)
+        postmaster = postmasters.find(instance)
+        control = controldata.read_if_possible(instance)
         waits = control is not None and control.state in _BEFORE_CHECKPOINT
         left = postmasters.children(postmaster.pid) if postmaster is not None and waits else []
         self._receivers = {pid: each for pid, each in self._receivers.items() if pid in left}
@@ -170,14 +173,16 @@ class LastWalWatch:
     """
 
     def __init__(self, instance: Instance, patience: float) -> None:
-        self._instance, self._patience = instance, patience
+        self._instance = instance
+        self._patience = patience
         self._due = Instant(0)
         self._begun: Instant | None = None
         self._safe_at: Instant | None = None
 
     def __call__(self) -> tuple[str, ...]:
         """Names those that it has signalled now. To be called again and again while the server stops."""
-        instance, now = self._instance, self._instance.clock.now()
+        instance = self._instance
+        now = self._instance.clock.now()
         self._begun = self._begun or now
         if now < self._due:
             return ()

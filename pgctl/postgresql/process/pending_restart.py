@@ -28,7 +28,8 @@ def parameters(
     """
     if not rows and not limits:
         return ()
-    control, managed = controldata.read(instance), start.managed_parameters(instance, ServerConfig(standby=standby))
+    control = controldata.read(instance)
+    managed = start.managed_parameters(instance, ServerConfig(standby=standby))
     configured = start.managed_parameters(instance, ServerConfig(standby=False))
     found = {}
     for name, shown, written, running in rows:

@@ -222,7 +222,8 @@ class ServesLately:
     """
 
     def __init__(self, pid_file: Path, clock: Clock) -> None:
-        self._pid_file, self._clock = pid_file, clock
+        self._pid_file = pid_file
+        self._clock = clock
         self._last: tuple[Postmaster | None, bool] = (None, False)
         self._until = Instant(0)
         self._reading: Call[bool] | None = None
@@ -361,7 +362,8 @@ def drain(instance: Instance) -> None:
     """
     if (postmaster := find(instance)) is None or (fd := open_fd(postmaster)) is None:
         return
-    begun, until = instance.clock.now(), instance.after(_LOGIN_WITHIN)
+    begun = instance.clock.now()
+    until = instance.after(_LOGIN_WITHIN)
     try:
         _send(fd, SIGNALS[StopMode.SMART])
         while instance.clock.now() < until and not exited(fd, _SLICE_MS):

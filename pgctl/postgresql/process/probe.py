@@ -139,7 +139,8 @@ class Probe:
 
         Any thread may call this.
         """
-        seen, phase = self._seen, phase_from_files(instance)
+        seen = self._seen
+        phase = phase_from_files(instance)
         replaced = phase is Phase.DOWN and seen is not None and postmasters.works_elsewhere(instance, seen.pid)
         if phase not in _NO_DATA and not replaced:
             return None
@@ -235,7 +236,8 @@ class Probe:
 
     def _unanswered(self, by_signal: Phase, postmaster: Postmaster, problem: str) -> ServerState:
         """The state of a server that is up but did not answer the query."""
-        control, last = controldata.read_if_possible(self._instance), self._last
+        control = controldata.read_if_possible(self._instance)
+        last = self._last
         phase = without_session.role(control, by_signal)
         if last is None or last.postmaster is None or (last.postmaster.pid, last.phase) != (postmaster.pid, phase):
             last = replace(self._from_files(phase, postmaster), control=None)
@@ -305,7 +307,8 @@ class Probe:
         return by_files or int(row["control_timeline"] or row["checkpoint_timeline"])
 
     def _can_rewind(self, hints: bool) -> bool:
-        program, path = self._instance.program("pg_rewind"), self._instance.environment.get("PATH")
+        program = self._instance.program("pg_rewind")
+        path = self._instance.environment.get("PATH")
         return self._instance.options.use_pg_rewind and hints and shutil.which(program, path=path) is not None
 
     def _disconnect(self) -> None:

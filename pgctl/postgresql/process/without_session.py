@@ -92,7 +92,8 @@ def bring_up_to_date(
     instance: Instance, last: ServerState, phase: Phase, control: ControlData | None, postmaster: Postmaster
 ) -> ServerState:
     """Updates `last`, a state of the same postmaster, from the server's files and process titles."""
-    streamed, timeline = _streamed(postmaster), segments.newest_timeline(instance) or last.timeline
+    streamed = _streamed(postmaster)
+    timeline = segments.newest_timeline(instance) or last.timeline
     if phase is Phase.PRIMARY:
         return replace(
             last,

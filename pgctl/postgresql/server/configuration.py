@@ -62,7 +62,8 @@ class Configuration:
 
         Rejected parameters are left out, if these options have been checked.
         """
-        local, dynamic = self.bare.section.local, self.dynamic if conf is None else conf.postgresql
+        local = self.bare.section.local
+        dynamic = self.dynamic if conf is None else conf.postgresql
         last_local, last_dynamic, configured = self._merged
         if local is not last_local or dynamic is not last_dynamic:
             configured = pg_options.merge(local, dynamic)
@@ -72,7 +73,8 @@ class Configuration:
 
     def instance(self, conf: ServerConfig | None = None) -> Instance:
         """The instance with these options."""
-        bare, options = self.bare, self.options(conf)
+        bare = self.bare
+        options = self.options(conf)
         last_bare, instance = self._last_instance
         if bare is not last_bare or options is not instance.options:
             instance = replace(bare, options=options)
@@ -118,7 +120,8 @@ class Configuration:
 
     def _unfit(self, new: Options) -> tuple[RejectedParameter, ...]:
         """What the server would take and this member could not live with, unless the local section overrides it."""
-        section, own = self.bare.section, pg_options.merge(self.bare.section.local, nothing())
+        section = self.bare.section
+        own = pg_options.merge(self.bare.section.local, nothing())
         sizes = {name: value for name, value in new.parameters.items() if name not in own.parameters}
         sets = (sizes, *new.role_parameters.values())
         locked_out = () if own.pg_hba else lockout.locked_out(section, self.options(), new)

@@ -397,7 +397,8 @@ class Server:
     def await_start(self, *, deadline: Instant) -> None:
         """Waits until a server that `start` has left starting accepts connections. Raises ServerError."""
         self._state.problem = ""
-        instance, postmaster = self._instance, postmasters.find(self._instance)
+        instance = self._instance
+        postmaster = postmasters.find(self._instance)
         if postmaster is None or not start.ready(instance, postmaster.pid, None, deadline, None):
             raise start.failure(instance, Tail(), postmaster.pid if postmaster else 0)
 
@@ -553,7 +554,8 @@ class Server:
 
         Raises ServerError; the data directory is then stopped and renamed to `<data_dir>.failed`.
         """
-        begun, custom = files.unfinished(self._instance.data_dir).exists(), bootstrap.method_of(section) is not None
+        begun = files.unfinished(self._instance.data_dir).exists()
+        custom = bootstrap.method_of(section) is not None
         if not begun:
             self.require(Operation.BOOTSTRAP)
         self._configuration.check_parameters(conf, again=True)

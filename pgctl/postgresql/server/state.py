@@ -53,7 +53,9 @@ class StateReader:
 
     def _read(self, instance: Instance, budget: Seconds) -> ServerState:
         deadline = instance.after(budget)
-        found, own, data_dir = self.probe.state(instance, budget), self._configuration, instance.data_dir
+        found = self.probe.state(instance, budget)
+        own = self._configuration
+        data_dir = instance.data_dir
         if found.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
             return found
         if found.phase in (Phase.STANDBY, Phase.PRIMARY):

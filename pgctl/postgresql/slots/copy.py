@@ -118,7 +118,8 @@ def _directory(instance: Instance) -> Path:
 
 def _write(instance: Instance, state: SlotFile) -> None:
     """Raises ServerError."""
-    directory, mode = _directory(instance), files.mode_below(instance.data_dir)
+    directory = _directory(instance)
+    mode = files.mode_below(instance.data_dir)
     temporary = directory / f"{state.name}.tmp"
     with files.writing(directory):
         temporary.mkdir(mode=0o700 if mode == 0o600 else 0o750, exist_ok=True)

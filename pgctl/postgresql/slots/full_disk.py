@@ -33,7 +33,8 @@ def free_wal(instance: Instance, expendable: Collection[str]) -> None:
     """Gives up the WAL of these slots, the oldest first, until the disk is no longer full. A failure is only logged."""
     if not expendable or not _is_full(instance):
         return
-    control, size = controldata.read_if_possible(instance), segments.size(instance)
+    control = controldata.read_if_possible(instance)
+    size = segments.size(instance)
     if control is None or not control.redo_wal_file or not size or (instance.data_dir / "backup_label").exists():
         return
     redo = segments.start_of(control.redo_wal_file, size)

@@ -54,7 +54,8 @@ def _passed(leaders: Slot, own: Slot) -> bool:
 
 def _synchronize(instance: Instance, conn: Connection, names: list[str]) -> None:
     """Raises ServerError unless all are synchronized and persistent afterwards."""
-    why, until = "the server found no consistent snapshot for them yet", instance.clock.now()
+    why = "the server found no consistent snapshot for them yet"
+    until = instance.clock.now()
     try:
         conn.rows(_SYNC, None, instance.after(_WITHIN))
     except QueryFailed as error:  # also when the server's own worker is at it

@@ -137,7 +137,8 @@ def read_positions(conn: connection.Connection, deadline: Instant) -> Positions:
 
 def positions(state: Mapping[str, Any]) -> Positions:
     """The WAL positions in a result of `_LOOK`."""
-    replayed, received = position(state["replayed"]), position(state["received"])
+    replayed = position(state["replayed"])
+    received = position(state["received"])
     furthest = max(filter(None, (received, replayed)), default=None)
     return Positions(
         phase=Phase.STANDBY if state["recovery"] else Phase.PRIMARY,

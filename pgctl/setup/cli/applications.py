@@ -69,7 +69,8 @@ def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -
 
     `name` has passed `check`. Raises SqlError.
     """
-    password, quoted = None, sql_names.quoted(name)
+    password = None
+    quoted = sql_names.quoted(name)
     with session.Session.own(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
         if not opened.run(_ROLE.format(name=name)).rows:
             password = secrets.token_urlsafe(18)

@@ -146,7 +146,9 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
     A delayed standby counts as up before it streams, because it first replays the WAL of its clone, which takes its delay.
     With `must_stream` it is not enough to be the leader, which in a standby cluster may receive nothing.
     """
-    deadline, seen, reached = context.clock.now() + _UP_WITHIN, "", set[object]()
+    deadline = context.clock.now() + _UP_WITHIN
+    seen = ""
+    reached = set[object]()
     failure = ""
     saw_bootstrap = False  # an earlier attempt may have failed for a reason that is gone
     while context.clock.now() < deadline:

@@ -125,7 +125,8 @@ def install(context: CommandContext, wanted: Wanted, *, ask: bool = False) -> No
 
     With options, every member checks its host before anything changes, and the command waits until all have followed.
     """
-    cluster, text = context.read_cluster(event_history=False), host.required_text(hosts.LAYOUT.configuration)
+    cluster = context.read_cluster(event_history=False)
+    text = host.required_text(hosts.LAYOUT.configuration)
     if wanted.proxy is False:
         _take_back(context, cluster, ask=ask)
         return

@@ -117,7 +117,8 @@ def _superuser_section(own: Mapping[str, object]) -> Mapping[str, object]:
 def _superuser(own: Mapping[str, object]) -> tuple[str, str]:
     """Name and password. While the password is being changed, that is the one which this host's server accepts."""
     role = _superuser_section(own)
-    name, previous = str(role.get("username") or "postgres"), role.get("previous_password")
+    name = str(role.get("username") or "postgres")
+    previous = role.get("previous_password")
     if previous:
         login = session.Login(name, str(previous), "postgres")
         with suppress(session.SqlError), session.Session("localhost", configuration.port_of(own), login):

@@ -36,7 +36,9 @@ class Rotation:
 
     def __init__(self, context: CommandContext, secret: Secret) -> None:
         """Asks every member how far it is, and changes nothing."""
-        self._context, self._secret, self._mark = context, secret, ""
+        self._context = context
+        self._secret = secret
+        self._mark = ""
         self.cluster = context.read_cluster()
         self.members = {str(each.name): each for each in _of_both_sites(self.cluster)}
         _check(self.cluster, secret)
@@ -96,7 +98,8 @@ class Rotation:
         if passwords.progress(text).mark != self._mark:
             raise PgctlError(f"{hosts.LAYOUT.configuration} does not have the new passwords")
         roles = {each.username: each for each in passwords.accounts(text) if each.is_role}
-        own, tls = self._context.configuration().superuser[0], session.host_certificate(self._context)
+        own = self._context.configuration().superuser[0]
+        tls = session.host_certificate(self._context)
         new = session.Login(own, roles[own].password, "postgres", tls)
         either = session.Login(own, roles[own].previous or roles[own].password, "postgres", tls, fallback=new)
         with session.Session.own(*_place(self.cluster.leader_member), either, "postgres") as opened:

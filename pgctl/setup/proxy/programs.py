@@ -109,7 +109,8 @@ def users_file(layout: Layout) -> str:
 
 
 def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
-    own, ca = proxy.hosts[site.name], f"verify required ca-file {layout.ca_certificate}"
+    own = proxy.hosts[site.name]
+    ca = f"verify required ca-file {layout.ca_certificate}"
 
     def bind(port: int) -> str:
         return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if site.has_ipv6 else "")

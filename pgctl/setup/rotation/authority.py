@@ -31,7 +31,8 @@ def read(layout: Layout) -> Progress:
 
 def previous(layout: Layout) -> tuple[str, ...]:
     """The trusted CA that has cross-signed the present one. Others in `ca.crt` are the user's, and stay."""
-    trusted, key = host.required_text(layout.ca_certificate), host.required_text(layout.ca_key)
+    trusted = host.required_text(layout.ca_certificate)
+    key = host.required_text(layout.ca_key)
     *links, anchor = ca.chain(trusted, key)
     others = (each for each in certificates.split(trusted) if each != anchor)
     return tuple(each for each in others if links and ca.is_issued_by(links[-1], each))

@@ -30,7 +30,8 @@ def new(now: Wall) -> tuple[str, str]:
 
 def check(key: str, given: str, now: Wall) -> None:
     """Raises PgctlError unless this key and these certificates are those of a CA that can sign for the hosts."""
-    found, moment = certificates.split(given), datetime.fromtimestamp(now, UTC)
+    found = certificates.split(given)
+    moment = datetime.fromtimestamp(now, UTC)
     if not found:
         raise ConfigError("--cert has no certificate in PEM", hint="Convert one in DER by `openssl x509 -inform der`.")
     if "ENCRYPTED" in key or "PRIVATE KEY-----" not in key:
@@ -43,7 +44,8 @@ def check(key: str, given: str, now: Wall) -> None:
             raise ConfigError(f'"{name}" may not sign certificates', hint="Ask for one with CA:TRUE and keyCertSign.")
         if not x509.is_issued_by(each, issuer):
             raise ConfigError(f'the issuer of "{name}" does not follow it in --cert', hint=_ORDER)
-        start, end = certificates.starts(each)[0], certificates.ends(each)[0]
+        start = certificates.starts(each)[0]
+        end = certificates.ends(each)[0]
         if not start <= moment < end - _LASTS:
             hint = f"It must be valid now, and for {_LASTS.days} more days."
             raise ConfigError(f'"{name}" is valid from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M} UTC', hint=hint)
@@ -51,7 +53,8 @@ def check(key: str, given: str, now: Wall) -> None:
 
 def successor(key: str, given: str, ca_certificate: str, ca_key: str, now: Wall) -> str:
     """The new `ca.key`, from a CA that has passed `check` and the present two files. Raises PgctlError."""
-    found, start = certificates.split(given), Wall(now - ca.BACKDATED)
+    found = certificates.split(given)
+    start = Wall(now - ca.BACKDATED)
     crossed = x509.cross_sign(found[-1], ca.chain(ca_certificate, ca_key)[-1], ca_key, start)
     as_it_is = len(found) == 1 and x509.levels(found[0]) == math.inf  # a limit would keep it from signing its own successor
     anchor = found[0] if as_it_is else x509.cross_sign(found[0], found[0], key, start)

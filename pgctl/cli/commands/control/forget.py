@@ -34,7 +34,8 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     agent and its server first: the command refuses a member that still runs. It ends when the leader keeps nothing for
     the member any more.
     """
-    etcd, etcd_hosts = context.own_etcd, own_hosts.etcd_hosts()
+    etcd = context.own_etcd
+    etcd_hosts = own_hosts.etcd_hosts()
     witnesses = etcd_hosts.names(context, etcd) & set(words[-1:]) if etcd else set()
     cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | witnesses)
     if etcd and names and witnesses.issuperset(names) and witnesses.isdisjoint(known_names(cluster, words)):
@@ -88,7 +89,8 @@ def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name:
 
 def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
     """Returns the names of current and former members, and the `words` whose slot is retained. A slot's name may differ."""
-    slots, proxy = cluster.status.retain_slots, cluster.settings.proxy
+    slots = cluster.status.retain_slots
+    proxy = cluster.settings.proxy
     with_slot = (word for word in words if slot_name(word) in slots)
     return target.registered(cluster).union(proxy.hosts if proxy else (), cluster.drains, with_slot)
 

@@ -164,7 +164,8 @@ def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
 
 def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str | None]:
     """Follows the change. Returns the last reading, and what has not happened in time."""
-    phases, waiting_for = partial(describe_phases, cluster, change), partial(find_missing, cluster, change)
+    phases = partial(describe_phases, cluster, change)
+    waiting_for = partial(find_missing, cluster, change)
     following = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
     stop_timeout = _STOP_TIMEOUT if change.section is not None else 0
     deadline = context.deadline(2 * cluster.settings.ttl + 30 + stop_timeout)

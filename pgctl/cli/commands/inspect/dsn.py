@@ -133,7 +133,8 @@ def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bo
 
 def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = False) -> Destination:
     """Returns the way to the primary, or to a standby if the client only `reads`. Raises PgctlError if there is none."""
-    proxy, tls = cluster.settings.proxy, _has_tls(cluster)
+    proxy = cluster.settings.proxy
+    tls = _has_tls(cluster)
     pair = cluster.settings.pair
     partner_lacks_proxies = pair is not None and bool(pair.leader) and not pair.proxy.hosts and not host
     if proxy is None or not proxy.hosts or partner_lacks_proxies:
@@ -181,7 +182,8 @@ def render(hosts: Sequence[tuple[str, int]], dsn_format: str, session_attrs: str
     if dsn_format == "uri":
         listed = ",".join(addresses.join(quote(host, safe=":[]."), port) for host, port in hosts)
         return f"postgresql://{listed}/?target_session_attrs={session_attrs}\n"
-    names, ports = ",".join(host for host, _ in hosts), ",".join(str(port) for _, port in hosts)
+    names = ",".join(host for host, _ in hosts)
+    ports = ",".join(str(port) for _, port in hosts)
     if dsn_format == "json":
         return formats.format_output(formats.CommandOutput(value={"host": names, "port": ports}), formats.Format.JSON)
     return f"host={names} port={ports}\n"

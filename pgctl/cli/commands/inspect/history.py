@@ -120,7 +120,9 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
     lost = {event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost}
     rows = [(line, lost.get(timeline)) for line, timeline in promotions]
     columns = (*_COLUMNS, _LOST) if any(loss for _, loss in rows) else _COLUMNS
-    pretty, tsv, value = [], [], []
+    pretty = []
+    tsv = []
+    value = []
     for line, loss in rows:
         said = (line.reason, line.timestamp, line.leader)
         pretty.append((str(line.timeline), lsns.show(line.lsn), *said, str(loss or ""))[: len(columns)])

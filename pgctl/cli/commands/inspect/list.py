@@ -74,7 +74,8 @@ def show(
 
     With an `interval` it also shows the latest events, if the terminal has room for them.
     """
-    for_people, stamp = watch.for_people(context), _now(context) if timestamp else ""
+    for_people = watch.for_people(context)
+    stamp = _now(context) if timestamp else ""
     now = context.clock.wall()
     render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people, now=now)
     try:

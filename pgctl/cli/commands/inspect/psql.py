@@ -37,7 +37,8 @@ def psql(
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     found = context.read_keys(cluster)
     servers = sorted(target.server_addresses(found, member, role), key=lambda server: server[0] != found.leader_name)
-    hosts, ports = ",".join(host for _, host, _ in servers), ",".join(str(port) for _, _, port in servers)
+    hosts = ",".join(host for _, host, _ in servers)
+    ports = ",".join(str(port) for _, _, port in servers)
     if login.fallback or privileges.dropped():
         login = _working(login, servers)
     given = (("--username", login.username), ("--dbname", login.database))

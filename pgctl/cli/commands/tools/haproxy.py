@@ -95,7 +95,8 @@ def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
 
     It is made from the members that the DCS knows now, with a listener for writing and one for reading.
     """
-    found, section = context.read_keys(cluster), context.configuration().ctl
+    found = context.read_keys(cluster)
+    section = context.configuration().ctl
     servers = select_servers(found, section)
     for member in found.members:
         if member.name not in servers:
@@ -110,7 +111,8 @@ def select_servers(cluster: Cluster, section: CtlSection) -> dict[str, str]:
     found: dict[str, str] = {}
     taken = {_PRIMARY}
     for member in sorted(cluster.members, key=lambda member: member.name):
-        server, api = _place(member.conn_url), _place(member.api_url)
+        server = _place(member.conn_url)
+        api = _place(member.api_url)
         if server is None or api is None:
             continue
         name = _unique(word(member.name), taken)

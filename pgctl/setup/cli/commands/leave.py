@@ -60,7 +60,8 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
         hosts.require_root()
     hosts.use_file_of_agent(context)
     member = first_host.read_member(text) if configuration.section(text, "postgresql") else None
-    name, tells = configuration.names(text)[1], bool(text) and not local
+    name = configuration.names(text)[1]
+    tells = bool(text) and not local
     cluster = _read(context) if tells else None
     others = [each.name for each in membership.with_silent(cluster) if each.name != name] if cluster else []
     has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
@@ -286,7 +287,8 @@ def _forget(context: CommandContext, name: str) -> None:
 
 def _leave_etcd(context: CommandContext, text: str, name: str) -> None:
     """Removes this host's etcd member, through the others. Raises PgctlError."""
-    section, url = configuration.section(text, "etcd3"), configuration.own_peer_url(host.text_of(hosts.LAYOUT.etcd) or "")
+    section = configuration.section(text, "etcd3")
+    url = configuration.own_peer_url(host.text_of(hosts.LAYOUT.etcd) or "")
     with closing(EtcdMembers(section, context.clock)) as etcd:
         members = etcd.list()
     own = etcd_members.of_host(members, url)

@@ -47,7 +47,8 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
             "this host is not an etcd member",
             hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd.",
         )
-    name, own = configuration.names(text)[1], configuration.own_store_host(host.text_of(layout.etcd) or "")
+    name = configuration.names(text)[1]
+    own = configuration.own_store_host(host.text_of(layout.etcd) or "")
     section = configuration.section(text, "etcd3")
     _check_lost(context, section)
     known = _others(context, {**section, "hosts": [own]}, name)
@@ -88,7 +89,8 @@ def _await_primary(context: CommandContext, name: str) -> str:
 
     The DCS still has the keys of the lost hosts, so only the answer of an agent counts. Raises PgctlError.
     """
-    deadline, why = context.deadline(_PRIMARY_WITHIN), ""
+    deadline = context.deadline(_PRIMARY_WITHIN)
+    why = ""
     while context.clock.now() < deadline:
         with suppress(StoreUnreachable):
             cluster = context.read_cluster(event_history=False)

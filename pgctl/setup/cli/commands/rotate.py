@@ -78,7 +78,8 @@ def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool)
 
 
 def _passwords(context: CommandContext, text: str, *, yes: bool) -> None:
-    change, found = Rotation(context, Secret.PASSWORDS), tuple(passwords.accounts(text))
+    change = Rotation(context, Secret.PASSWORDS)
+    found = tuple(passwords.accounts(text))
     if not any(each.place == passwords.SUPERUSER for each in found):
         raise ConfigError(f"{LAYOUT.configuration} has no name and password of the superuser", hint=_BY_HAND)
     roles, api = (", ".join({each.username: 0 for each in found if each.is_role == role}) for role in (True, False))
@@ -134,11 +135,13 @@ def _mention_access_files(context: CommandContext, fate: str) -> None:
 def _witness(context: CommandContext, text: str, member: str, token: str) -> None:
     """Gets a certificate as at its join, but only from a member that its old CA vouches for."""
     (fingerprint, secret), name = next_host.read_token(token), configuration.names(text)[1]
-    store, own = configuration.section(text, "etcd3"), configuration.own_store_host(host.required_text(LAYOUT.etcd))
+    store = configuration.section(text, "etcd3")
+    own = configuration.own_store_host(host.required_text(LAYOUT.etcd))
     for each in etcd_members.read_voting_members(store, context.clock, Seconds(5.0)):
         if each.problem and each.name != name:
             raise RequestRefused(f"etcd on {each.name} is unreachable, so this one may not restart", detail=each.problem)
-    anchor, asked = contact.find_ca(member, fingerprint), host.required_text(LAYOUT.request)
+    anchor = contact.find_ca(member, fingerprint)
+    asked = host.required_text(LAYOUT.request)
     request = Request(secret, name, contact.place_of(own)[0], asked, context.clock.wall(), True, host.own_addresses())
     answer = contact.ask(member, request, LAYOUT.ca_certificate, context.clock)
     context.if_interrupted = hosts.CONTINUE

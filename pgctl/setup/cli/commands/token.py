@@ -60,7 +60,8 @@ def _for_standby_cluster(context: CommandContext) -> str:
 
 def _render(context: CommandContext, tokens: tuple[JoinToken, ...]) -> CommandOutput:
     """Lists all tokens, including used and expired ones, which show which hosts have joined."""
-    now, rows = context.clock.wall(), []
+    now = context.clock.wall()
+    rows = []
     for each in tokens:
         state = f"used by {each.used_by}" if each.used_by else "expired" if now >= each.expires else "open"
         rows.append((each.id, times.to_text(times.local_time(each.expires)), state))
