@@ -34,18 +34,18 @@ def turns(mode: CrossSite, home: Site, sites: Sequence[Site]) -> list[int]:
         case CrossSite.PREFER_REMOTE:
             return [2 if site is None else 1 if site == home else 0 for site in sites]
         case CrossSite.BALANCED:
-            return _in_rounds(home, sites)
+            return _balanced_order(home, sites)
         case _:
             assert_never(mode)
 
 
-def _in_rounds(home: str, sites: Sequence[Site]) -> list[int]:
+def _balanced_order(home: str, sites: Sequence[Site]) -> list[int]:
     """Each round has one standby of each other site, and then one of `home`. Those without a site come after all rounds."""
-    taken = Counter[Site]()
+    standbys_per_site = Counter[Site]()
     numbers = []
     for site in sites:
-        round_number = len(sites) if site is None else taken[site]
-        taken[site] += 1
+        round_number = len(sites) if site is None else standbys_per_site[site]
+        standbys_per_site[site] += 1
         numbers.append(2 * round_number + (site == home))
     return numbers
 

@@ -10,8 +10,8 @@ PROVEN_ON = frozenset({"etcd3"})
 def obstacle(cluster: Cluster) -> str | None:
     """Why a lost primary is replaced only when its lease has ended; None if fast failover is in effect."""
     settings = cluster.settings
-    unable = ", ".join(each.name for each in cluster.members if not each.fast_failover_on)
-    unproven = ", ".join(sorted({each.fast_failover_on for each in cluster.members} - {"", *PROVEN_ON}))
+    unready_members = ", ".join(each.name for each in cluster.members if not each.fast_failover_on)
+    unproven_dcs = ", ".join(sorted({each.fast_failover_on for each in cluster.members} - {"", *PROVEN_ON}))
     reasons = (
         (not settings.fast_failover, "fast_failover is off"),
         (not settings.host_silence_timeout, "host_silence_timeout is 0"),
@@ -19,8 +19,8 @@ def obstacle(cluster: Cluster) -> str | None:
         (not settings.synchronous, "replication is asynchronous"),
         (settings.synchronous_mode is SyncMode.QUORUM or cluster.sync.quorum > 0, "it does not work with quorum commit"),
         (cluster.local_commits, f"{cluster.local_commits} lowers synchronous_commit, so that commits do not wait"),
-        (unproven, f"it needs etcd3 as the DCS, not {unproven}"),
-        (unable, f"it is not applied yet on {unable}, or not supported there, as by Patroni"),
+        (unproven_dcs, f"it needs etcd3 as the DCS, not {unproven_dcs}"),
+        (unready_members, f"it is not applied yet on {unready_members}, or not supported there, as by Patroni"),
         (cluster.upgrade.open, "a major upgrade is under way"),
         (not cluster.sync.standbys, "there is no synchronous standby"),
     )

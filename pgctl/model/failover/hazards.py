@@ -74,9 +74,9 @@ def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None
     """How its C library or ICU differs from the leader's, after the member's name in a sentence."""
     if leader is None:
         return None
-    for locale, own in (member.report.collations or {}).items():
-        if (leaders := (leader.report.collations or {}).get(locale, own)) != own:
-            return f"has collation version {own} for {locale}, and {leader.name} has {leaders}"
+    for locale, version in (member.report.collations or {}).items():
+        if (leader_version := (leader.report.collations or {}).get(locale, version)) != version:
+            return f"has collation version {version} for {locale}, and {leader.name} has {leader_version}"
     return None
 
 

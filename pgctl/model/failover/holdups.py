@@ -26,7 +26,7 @@ SESSIONS_END_WITHIN = 5.0
 """Seconds for a terminated session to go."""
 _SHORT_STEPS = 30.0
 """Seconds for open transactions and the poolers before a stop, and for forcing it."""
-_NAMED = 3
+_MAX_CLIENTS_SHOWN = 3
 
 
 def is_worth_repeating(durations: Sequence[float]) -> bool:
@@ -67,8 +67,8 @@ def of_server(server: ServerState) -> tuple[str, ...]:
 
 def show(clients: Sequence[str]) -> str:
     """Returns the first few clients as a list for a sentence, and how many more there are."""
-    more = len(clients) - _NAMED
-    return ", ".join(clients[:_NAMED]) + (f" and {more} more" if more > 0 else "")
+    more = len(clients) - _MAX_CLIENTS_SHOWN
+    return ", ".join(clients[:_MAX_CLIENTS_SHOWN]) + (f" and {more} more" if more > 0 else "")
 
 
 def forecast(leader: PeerStatus | None, candidate: PeerStatus | None) -> tuple[str, ...]:

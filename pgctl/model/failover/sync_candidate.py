@@ -16,8 +16,8 @@ def named(cluster: Cluster, request: FailoverRequest | None) -> Member | None:
     """Returns the standby to which the present leader of a synchronous cluster is to switch over, if any."""
     if request is None or not request.switchover or request.restored_to or not cluster.synchronous:
         return None
-    meant = request.leader == cluster.leader_name and request.candidate != request.leader
-    return cluster.member(request.candidate or "") if meant else None
+    is_for_this_leader = request.leader == cluster.leader_name and request.candidate != request.leader
+    return cluster.member(request.candidate or "") if is_for_this_leader else None
 
 
 def pending(cluster: Cluster, request: FailoverRequest | None) -> bool:

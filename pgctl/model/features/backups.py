@@ -179,7 +179,7 @@ class BackupState(NamedTuple):
         )
 
 
-_RUNS = ("last_backup", "running", "last_attempt", "testing", "last_test")
+_RUN_FIELDS = ("last_backup", "running", "last_attempt", "testing", "last_test")
 
 
 def read(text: str) -> BackupState:
@@ -191,7 +191,7 @@ def read(text: str) -> BackupState:
 def read_repository(value: object) -> RepositoryState:
     """Reads the fields of one repository. Never raises."""
     document = json_values.fields(value)
-    runs = {name: json_values.record(Run, document[name]) for name in _RUNS if json_values.mapping(document.get(name))}
+    runs = {name: json_values.record(Run, document[name]) for name in _RUN_FIELDS if json_values.mapping(document.get(name))}
     lines = (line.partition(": ") for line in json_values.texts(document.get("member_errors")))
     return json_values.record(RepositoryState, document, member_errors={name: why for name, _, why in lines}, **runs)
 
@@ -215,8 +215,8 @@ def pgbackrest_needed(installed: str, major: int) -> str | None:
 
 def is_older(installed: str, needed: str) -> bool:
     """Compares two versions of pgBackRest."""
-    return _numbers(installed) < _numbers(needed)
+    return _version_numbers(installed) < _version_numbers(needed)
 
 
-def _numbers(version: str) -> list[int]:
+def _version_numbers(version: str) -> list[int]:
     return [json_values.number(part.removesuffix("dev")) for part in version.split(".")]

@@ -13,9 +13,9 @@ from pgctl.primitives.units import Wall
 
 LIFETIME = 3600.0
 """Seconds in which a token can be used."""
-_KEPT = 86400.0
+_KEPT_AFTER_EXPIRY = 86400.0
 """Seconds for which an expired token is kept, so that a host that presents it learns why it is refused."""
-_HALF = 32
+_HALF_LENGTH = 32
 
 
 class JoinToken(NamedTuple):
@@ -37,13 +37,13 @@ class JoinToken(NamedTuple):
 
 def write_token(fingerprint: str, secret: str) -> str:
     """`fingerprint` is the SHA-256 of the CA's certificate. Half of it is as hard to guess as the secret."""
-    return fingerprint.lower()[:_HALF] + secret
+    return fingerprint.lower()[:_HALF_LENGTH] + secret
 
 
 def read_token(token: str) -> tuple[str, str] | None:
     """Splits a token into the half fingerprint and the secret; None if the text is not a complete token."""
     text = token.strip().lower()
-    return (text[:_HALF], text[_HALF:]) if re.fullmatch(f"[0-9a-f]{{{2 * _HALF}}}", text) else None
+    return (text[:_HALF_LENGTH], text[_HALF_LENGTH:]) if re.fullmatch(f"[0-9a-f]{{{2 * _HALF_LENGTH}}}", text) else None
 
 
 def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
@@ -58,7 +58,7 @@ def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
 
 def replaced(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:
     """The tokens with the present state of `token`, without those that expired long ago."""
-    others = (each for each in tokens if each.secret != token.secret and now < each.expires + _KEPT)
+    others = (each for each in tokens if each.secret != token.secret and now < each.expires + _KEPT_AFTER_EXPIRY)
     return (*others, token)
 
 

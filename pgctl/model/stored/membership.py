@@ -60,12 +60,14 @@ def silent(cluster: Cluster) -> dict[str, str]:
     synchronous = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.settings.synchronous else ()
     urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
     slots = {slot_name(member.name) for member in cluster.members}
-    if ownerless := [slot for slot in cluster.status.retain_slots if slot not in slots]:
+    if slots_without_member := [slot for slot in cluster.status.retain_slots if slot not in slots]:
         named = (name for event in cluster.event_history.events for name in (event.member, event.source, event.target))
         leaders = (line.leader for line in cluster.history.lines)
-        past = {slot_name(name): name for name in (*named, *cluster.event_history.reported.members, *leaders, *urls) if name}
-        for slot in ownerless:
-            urls.setdefault(past.get(slot, slot), "")
+        names_by_slot = {
+            slot_name(name): name for name in (*named, *cluster.event_history.reported.members, *leaders, *urls) if name
+        }
+        for slot in slots_without_member:
+            urls.setdefault(names_by_slot.get(slot, slot), "")
     return {name: url for name, url in urls.items() if name and name.lower() not in registered}
 
 

@@ -13,7 +13,7 @@ from pgctl.model.settings import settings_table
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 
-_LONGEST = 200
+_MAX_NAMES_LENGTH = 200
 """Characters of the list of changed settings that are stored."""
 
 
@@ -21,17 +21,17 @@ def digest(config: Mapping[str, object] | None) -> str:
     """Returns a hash of the settings, without `pause`."""
     if config is None:
         return ""
-    text = json_values.dump(_sorted({key: value for key, value in config.items() if key != "pause"}))
+    text = json_values.dump(_with_sorted_keys({key: value for key, value in config.items() if key != "pause"}))
     return hashlib.sha256(text.encode(errors="replace")).hexdigest()[:12]
 
 
-def _sorted(value: object) -> object:
-    return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, Mapping) else value
+def _with_sorted_keys(value: object) -> object:
+    return {key: _with_sorted_keys(value[key]) for key in sorted(value)} if isinstance(value, Mapping) else value
 
 
 def changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> str:
     """Returns the settings that differ, as an event stores them."""
-    return ", ".join(events.changes(before, after))[:_LONGEST]
+    return ", ".join(events.changes(before, after))[:_MAX_NAMES_LENGTH]
 
 
 def recorded(event_history: EventHistory, before: Cluster, written: Mapping[str, object], at: str, by: str) -> EventHistory:

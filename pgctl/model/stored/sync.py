@@ -19,8 +19,8 @@ PLACEHOLDER = "__patroni_strict_sync_replica_placeholder__"
 LONGEST_NAME = 63
 """The bytes that PostgreSQL keeps of an application_name, which identifies a standby."""
 
-_VALUE = r"(?is)\s*(?:(ANY|FIRST)?\s*(\d+)\s*\((.*)\)|(.*?))\s*\Z"
-_NAME = r'"((?:[^"]|"")*)"|([^\s,"]+)'
+_SYNC_NAMES_PATTERN = r"(?is)\s*(?:(ANY|FIRST)?\s*(\d+)\s*\((.*)\)|(.*?))\s*\Z"
+_NAME_PATTERN = r'"((?:[^"]|"")*)"|([^\s,"]+)'
 
 
 def name_error(name: str) -> str | None:
@@ -57,8 +57,10 @@ def is_shown_as(name: str, application_name: str) -> bool:
     PostgreSQL truncates the name, and replaces other bytes than ASCII by `?` or, from version 16 on, by `\\xNN`.
     """
     kept = name.encode(errors="replace")[:LONGEST_NAME]
-    spelt = ("".join(chr(byte) if 32 <= byte < 127 else other.format(byte) for byte in kept) for other in ("?", "\\x{:02x}"))
-    return application_name in (name, *(each[:LONGEST_NAME] for each in spelt))
+    spellings = (
+        "".join(chr(byte) if 32 <= byte < 127 else escape.format(byte) for byte in kept) for escape in ("?", "\\x{:02x}")
+    )
+    return application_name in (name, *(each[:LONGEST_NAME] for each in spellings))
 
 
 class SyncState(NamedTuple):
@@ -96,10 +98,12 @@ class SyncNames(NamedTuple):
 
 def parse_sync_names(text: str) -> SyncNames:
     """Parses synchronous_standby_names. `*` names no particular standby, so it is read as the placeholder."""
-    match = re.match(_VALUE, text)
+    match = re.match(_SYNC_NAMES_PATTERN, text)
     assert match is not None, "the last alternative matches any text"
     method, count, in_brackets, bare = match.groups()
-    names = frozenset(inside.replace('""', '"') or plain for inside, plain in re.findall(_NAME, in_brackets or bare or ""))
+    names = frozenset(
+        inside.replace('""', '"') or plain for inside, plain in re.findall(_NAME_PATTERN, in_brackets or bare or "")
+    )
     names = frozenset({PLACEHOLDER}) if "*" in names else names
     quorum = (method or "").upper() == "ANY"
     return SyncNames(names, min(int(count or 1), len(names)), quorum) if names else SyncNames()
@@ -107,7 +111,7 @@ def parse_sync_names(text: str) -> SyncNames:
 
 def standbys_needed(text: str) -> int:
     """Returns how many standbys must confirm a commit by this synchronous_standby_names, even if it names fewer."""
-    match = re.match(_VALUE, text)
+    match = re.match(_SYNC_NAMES_PATTERN, text)
     return int(match[2] or 1) if match and text.strip() else 0
 
 

@@ -88,9 +88,9 @@ def _without_gaps(
 ) -> list[HistoryLine]:
     """Adds a line for each skipped number, because Patroni takes the last line's timeline plus one as the cluster's."""
     complete: list[HistoryLine] = []
-    ends = [*(line.timeline for line in lines[1:]), timeline]
-    for line, end in zip(lines, ends, strict=False):
+    next_timelines = [*(line.timeline for line in lines[1:]), timeline]
+    for line, next_timeline in zip(lines, next_timelines, strict=False):
         complete.append(line)
-        skipped = ((number, line.lsn) for number in range(line.timeline + 1, end))
-        complete += [known.get(place) or HistoryLine(*place, SKIPPED_REASON) for place in skipped]
+        skipped = ((number, line.lsn) for number in range(line.timeline + 1, next_timeline))
+        complete += [known.get(switch) or HistoryLine(*switch, SKIPPED_REASON) for switch in skipped]
     return complete

@@ -17,7 +17,7 @@ SLOW_REPLAY = 10e6
 """The range of PostgreSQL's replay speed on ordinary hosts, in bytes a second."""
 GAINS_WITHIN = 10.0
 """Seconds. A standby whose backlog has not become smaller for so long does not catch up."""
-_BRIEFLY = 0.3
+_NEGLIGIBLE_REPLAY_S = 0.3
 """Seconds of replay that are not worth waiting for."""
 _PART_OF_A_RECORD = 64 * 1024
 """Bytes. Replay stands before a record of which only a part has arrived."""
@@ -64,7 +64,7 @@ class CatchUp(NamedTuple):
     def is_done(self) -> bool:
         """The standby has replayed all that it had a moment ago. Bytes say little, as a few may need many reads."""
         best, previous, latest = self
-        stands_still = latest.replayed == best.replayed and latest.at - best.at > _BRIEFLY
+        stands_still = latest.replayed == best.replayed and latest.at - best.at > _NEGLIGIBLE_REPLAY_S
         return latest.replayed >= previous.received or (stands_still and latest.backlog < _PART_OF_A_RECORD)
 
     @property
