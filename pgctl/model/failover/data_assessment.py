@@ -35,7 +35,7 @@ class Assessment(NamedTuple):
 
 
 def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Assessment:
-    """The assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
+    """Returns the assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
     written = (leader.lsn if leader else 0) or cluster.status.optime
     may_be_behind = not member.reachable or member.lacks(written)
     lag = lsns.lag(written, received(member, leader)) if may_be_behind else 0
@@ -68,13 +68,13 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
 
 
 def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
-    """Whether data with this system identifier is known not to be the cluster's."""
+    """Returns whether data with this system identifier is known not to be the cluster's."""
     known = cluster.known_identifier
     return bool(known and identifier) and known != identifier
 
 
 def received(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
-    """How far the member's WAL goes at least. Its answer is up to a loop_wait old, so its primary may know more."""
+    """Returns how far the member's WAL goes at least. Its answer is up to a loop_wait old, so its primary may know more."""
     senders = leader.senders_to(member.name) if leader else ()
     return max([member.lsn or Lsn(0), *(sender.flush_lsn or Lsn(0) for sender in senders)])
 

@@ -212,7 +212,7 @@ def _against_site(case: _Case, site: str) -> Iterator[Rejection]:
 
 
 def _why_stays_asynchronous(case: _Case) -> str | None:
-    """Why the candidate is not synchronous, and will not be made so."""
+    """Returns why the candidate is not synchronous, and will not be made so."""
     member = sync_candidate.named(case.cluster, case.request)
     if member is None or case.cluster.sync.is_standby(member.name):
         return None
@@ -223,7 +223,7 @@ def _why_stays_asynchronous(case: _Case) -> str | None:
 
 
 def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
-    """The reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
+    """Returns the reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
     request = case.request
     cluster = case.cluster
     impossible = f"{case.action} is not possible"

@@ -8,7 +8,7 @@ PROVEN_ON = frozenset({"etcd3"})
 
 
 def obstacle(cluster: Cluster) -> str | None:
-    """Why a lost primary is replaced only when its lease has ended; None if fast failover is in effect."""
+    """Returns why a lost primary is replaced only when its lease has ended; None if fast failover is in effect."""
     settings = cluster.settings
     unready_members = ", ".join(each.name for each in cluster.members if not each.fast_failover_on)
     unproven_dcs = ", ".join(sorted({each.fast_failover_on for each in cluster.members} - {"", *PROVEN_ON}))

@@ -36,12 +36,12 @@ _TEXTS: dict[str, str] = {
 
 
 def describe(hazard: str) -> str:
-    """To follow the member's name in a sentence. A later release may publish other hazards."""
+    """Returns the hazard in words that follow the member's name. A later release may publish other hazards."""
     return _TEXTS.get(hazard, f"reports the hazard {hazard}")
 
 
 def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Hazard | None:
-    """The first hazard that the two answers show."""
+    """Returns the first hazard that the two answers show."""
     if no_proxy_reaches(cluster, member, leader):
         return Hazard.PROXY
     if failures := _failed_unlike_primary(member, leader):
@@ -63,7 +63,7 @@ def of_standby_cluster(cluster: Cluster) -> Hazard | None:
 
 
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
-    """Whether clients could not reach it: by the settings, or by the probe of its own agent or the leader's."""
+    """Returns whether clients could not reach it: by the settings, or by the probe of its own agent or the leader's."""
     proxy = cluster.settings.proxy
     probes = (each.report.proxy for each in (member, leader) if each is not None)
     probed = member.hazard == Hazard.PROXY or any(probe is not None and member.name in probe.unreached for probe in probes)
@@ -71,7 +71,7 @@ def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | 
 
 
 def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None:
-    """How its C library or ICU differs from the leader's, after the member's name in a sentence."""
+    """Returns how its C library or ICU differs from the leader's, after the member's name in a sentence."""
     if leader is None:
         return None
     for locale, version in (member.report.collations or {}).items():
@@ -81,7 +81,7 @@ def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None
 
 
 def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
-    """The hazard that the answers show, or else the one that the member has published, to follow its name in a sentence."""
+    """Describes the hazard that the answers show, or else the published one, in words that follow the member's name."""
     hazard = find(cluster, member, leader) or member.hazard
     if hazard == Hazard.COLLATION and (differs := other_collation(member, leader)):
         return f"{differs}, so indexes on text could be corrupted"

@@ -40,12 +40,12 @@ def is_worth_repeating(durations: Sequence[float]) -> bool:
 
 
 def longest_stop(settings: Settings) -> float:
-    """Seconds from the request of a switchover until the primary is down, beside the time of steps that make progress."""
+    """Returns the seconds from the request of a switchover until the primary is down. Steps that progress add to it."""
     return CHECKPOINT_WITHIN + _SHORT_STEPS + settings.stop_timeout
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
-    """Seconds from the request of a restart until its result. A longer `start_timeout` also counts for the checkpoint."""
+    """Returns the seconds that a restart may take. A longer `start_timeout` also counts for the checkpoint."""
     return longest_stop(settings) + max(0.0, start_timeout - CHECKPOINT_WITHIN) + max(start_timeout or 300, settings.ttl)
 
 

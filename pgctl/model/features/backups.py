@@ -112,7 +112,7 @@ class RepositoryState(NamedTuple):
     overdue: str = ""
     """Which run is long overdue, or has stopped making progress."""
     highest_timeline: int = 0
-    """The highest one in the repository, of whichever cluster. The next promotion takes a higher number."""
+    """The highest timeline in the repository, of whichever cluster. The next promotion takes a higher number."""
     owner: str = ""
     former_owner: str = ""
     """The id under which this cluster records its timelines there, and that of the cluster which it has succeeded."""
@@ -171,7 +171,7 @@ class BackupState(NamedTuple):
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """Those of both repositories."""
+        """The problems of both repositories."""
         return tuple(
             Problem(problem.kind, ordinal.about(problem.text), ordinal)
             for ordinal in Ordinal
@@ -197,7 +197,7 @@ def read_repository(value: object) -> RepositoryState:
 
 
 def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
-    """The plain value of the document, or of a part of it, without empty fields."""
+    """Returns the plain value of the document, or of a part of it, without empty fields."""
     if isinstance(value, BackupState):
         second = to_mapping(value.second)
         return to_mapping(value.first) | ({"second": second} if second else {})
@@ -208,13 +208,13 @@ def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
 
 
 def pgbackrest_needed(installed: str, major: int) -> str | None:
-    """The version of pgBackRest that this major version of PostgreSQL needs, if `installed`, such as 2.45, is older."""
+    """Returns the version of pgBackRest that this PostgreSQL needs, or None if the `installed` one is recent enough."""
     needed = _FIRST_PGBACKREST.get(min(major, max(_FIRST_PGBACKREST)))
     return needed if needed is not None and is_older(installed, needed) else None
 
 
 def is_older(installed: str, needed: str) -> bool:
-    """Compares two versions of pgBackRest."""
+    """Returns whether the installed version of pgBackRest is older than the needed one."""
     return _version_numbers(installed) < _version_numbers(needed)
 
 

@@ -157,7 +157,7 @@ class UpgradePlan(NamedTuple):
         return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
 
     def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
-        """Whether that member's server, with such data, is closed to clients although it is out of recovery."""
+        """Returns whether that member's server, with such data, is closed to clients although it is out of recovery."""
         if self.keeper == member and identifier == self.old:
             return True
         if not self.open or self.method != LIVE or self.new_primary != member:
@@ -167,15 +167,15 @@ class UpgradePlan(NamedTuple):
         return identifier == self.new and leader == self.leader  # the old leader is about to release the lock
 
     def stops_for_pg_upgrade(self, member: str) -> bool:
-        """Whether that member stops its server to upgrade it in place."""
+        """Returns whether that member stops its server to upgrade it in place."""
         return self.open and self.method == IN_PLACE and self.leader == member and self.step != Step.ORDERED
 
     def awaits_commit(self, identifier: str | None) -> bool:
-        """Whether such data was upgraded in place, and is about to become the cluster's."""
+        """Returns whether such data was upgraded in place, and is about to become the cluster's."""
         return self.open and self.method == IN_PLACE and self.step == Step.UPGRADING and self.new == identifier
 
     def keeps_slot(self, slot: str) -> bool:
-        """Whether a server of another version gets its changes through this slot."""
+        """Returns whether a server of another version gets its changes through this slot."""
         return self.method == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)
 
     def reversed(self, step: Step) -> "UpgradePlan":
@@ -192,7 +192,7 @@ class UpgradePlan(NamedTuple):
         )
 
     def abandoned(self, why: str) -> "UpgradePlan | None":
-        """The plan once the old version's data is to stay the cluster's; None if that is settled already.
+        """Returns the plan once the old version's data is to stay the cluster's; None if that is settled already.
 
         A live upgrade only gets an error: its leader has yet to remove what it keeps for the new version.
         """
@@ -201,5 +201,5 @@ class UpgradePlan(NamedTuple):
         return self.failed(why) if self.method == LIVE else self._replace(step=Step.GIVEN_UP, fault=why[:_LONGEST_REASON])
 
     def failed(self, why: str) -> "UpgradePlan":
-        """The plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
+        """Returns the plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
         return (self.reversed(Step.DONE) if self.returns else self)._replace(fault=why[:_LONGEST_REASON])

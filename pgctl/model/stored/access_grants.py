@@ -46,7 +46,7 @@ def is_token(text: str) -> bool:
 
 
 def is_name(text: str) -> bool:
-    """Whether the name fits into the header `From`, with which an agent hands a request on."""
+    """Returns whether the name fits into the header `From`, with which an agent hands a request on."""
     return re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._@+-]{0,63}", text) is not None
 
 

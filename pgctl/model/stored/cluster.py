@@ -79,7 +79,7 @@ class Cluster(NamedTuple):
     drains: Drains = MappingProxyType({})
 
     def member(self, name: str) -> Member | None:
-        """The member called `name`, or None."""
+        """Returns the member called `name`, or None."""
         return next((member for member in self.members if member.name == name), None)
 
     def member_of_pair(self, name: str) -> Member | None:

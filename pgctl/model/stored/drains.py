@@ -17,7 +17,7 @@ _LAST_MOMENT = 2**36
 
 
 class Drain(NamedTuple):
-    """The times are seconds since 1970."""
+    """The mark of one drained member. The times are seconds since 1970."""
 
     by: str = ""
     at: float = 0
@@ -73,7 +73,7 @@ def moment(seconds: float) -> datetime:
 
 
 def read(text: str) -> Drains:
-    """Reads the key, and raises on no text."""
+    """Reads the key. No text makes it raise an error."""
     marks = json_values.fields(json_values.load(text))
     return {name: json_values.record(Drain, mark) for name, mark in sorted(marks.items()) if json_values.fields(mark)}
 

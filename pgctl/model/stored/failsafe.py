@@ -43,12 +43,13 @@ class Promise:
     """The sender of `ping` has resigned, which has brought `until` forward."""
 
     def end(self, settings: Settings) -> Instant:
+        """Returns when the promise ends. One that a reboot has made unknown counts only in failsafe mode."""
         if self.ping is not None:
             return self.until
         return Instant(self.until + settings.ttl) if settings.failsafe_mode else Instant(0)
 
     def unknown_for(self, settings: Settings, now: Instant) -> float:
-        """Seconds for which this member may not take over, because it does not remember its promises."""
+        """Returns the seconds for which this member may not take over, because it does not remember its promises."""
         return max(0.0, self.end(settings) - now) if self.ping is None else 0.0
 
 
@@ -87,13 +88,13 @@ def read_offer(candidate: str, header: str | None) -> Offer | None:
 
 
 def write(ping: Ping) -> dict[str, object]:
-    """The body of the request."""
+    """Returns the body of the request."""
     document = {"name": ping.name, "conn_url": ping.conn_url, "api_url": ping.api_url, "slots": dict(ping.slots)}
     return {**document, "pgctl": {"ttl": ping.ttl}}
 
 
 def read(body: Mapping[str, object]) -> Ping | None:
-    """The ping in a body; None if it does not name its sender. Unusable slots and numbers are dropped."""
+    """Returns the ping in a body; None if it does not name its sender. Unusable slots and numbers are dropped."""
     name, conn_url, api_url = (json_values.name(body.get(key)) for key in ("name", "conn_url", "api_url"))
     if not name or not conn_url or not api_url:
         return None

@@ -36,7 +36,7 @@ class JoinToken(NamedTuple):
 
 
 def write_token(fingerprint: str, secret: str) -> str:
-    """`fingerprint` is the SHA-256 of the CA's certificate. Half of it is as hard to guess as the secret."""
+    """Returns the token's text. `fingerprint` is the CA's SHA-256, half of which is as hard to guess as the secret."""
     return fingerprint.lower()[:_HALF_LENGTH] + secret
 
 
@@ -47,7 +47,7 @@ def read_token(token: str) -> tuple[str, str] | None:
 
 
 def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
-    """Why this token does not admit the host with this request; None if it does."""
+    """Returns why this token does not admit the host with this request; None if it does."""
     another = "Make another one there: pgctl token new"
     if token is None:
         return f"this token is not known: it was copied wrongly, was revoked, or expired days ago. {another}"
@@ -57,13 +57,13 @@ def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
 
 
 def replaced(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:
-    """The tokens with the present state of `token`, without those that expired long ago."""
+    """Returns the tokens with the present state of `token`, without those that expired long ago."""
     others = (each for each in tokens if each.secret != token.secret and now < each.expires + _KEPT_AFTER_EXPIRY)
     return (*others, token)
 
 
 def read_tokens(text: str) -> tuple[JoinToken, ...]:
-    """The valid tokens of the document; other items are dropped."""
+    """Returns the valid tokens of the document; other items are dropped."""
     listed = json_values.fields(json_values.load(text)).get("tokens")
     found = (json_values.record(JoinToken, row) for row in json_values.rows(listed))
     return tuple(token for token in found if token.secret)

@@ -13,28 +13,28 @@ _LEADING = (Role.PRIMARY, Role.STANDBY_LEADER)
 
 
 def is_leading(member: Member | None) -> bool:
-    """Whether its server runs as a primary, or as the leader of a standby cluster."""
+    """Returns whether its server runs as a primary, or as the leader of a standby cluster."""
     return member is not None and member.state == State.RUNNING and member.role in _LEADING
 
 
 def is_streaming(member: Member | None) -> bool:
-    """Whether its server runs and receives WAL from its upstream."""
+    """Returns whether its server runs and receives WAL from its upstream."""
     return member is not None and member.state == State.RUNNING and member.replication_state == "streaming"
 
 
 def reports_stream(version: str) -> bool:
-    """Whether that release of Patroni publishes `replication_state`."""
+    """Returns whether that release of Patroni publishes `replication_state`."""
     return tuple(map(json_values.number, version.split("."))) >= (3, 0, 4)
 
 
 def omits_stream(member: Member) -> bool:
-    """Whether it may stream although its key does not say so."""
+    """Returns whether it may stream although its key does not say so."""
     is_standby = member.state == State.RUNNING and member.role != Role.PRIMARY
     return is_standby and not member.replication_state and member.version is not None and not reports_stream(member.version)
 
 
 def all_stream(cluster: Cluster, names: Collection[str]) -> bool:
-    """Whether a primary runs, and all other members of `names` stream on its timeline."""
+    """Returns whether a primary runs, and all other members of `names` stream on its timeline."""
     leader = cluster.leader_member
     if leader is None or not is_leading(leader) or leader.timeline is None:
         return False
@@ -43,20 +43,20 @@ def all_stream(cluster: Cluster, names: Collection[str]) -> bool:
 
 
 def archive_problems(cluster: Cluster) -> tuple[str, ...]:
-    """The problems of the archive. The cluster works, but could not be restored to a recent point in time."""
+    """Returns the problems of the archive. The cluster works, but could not be restored to a recent point in time."""
     leader = cluster.leader_member
     own = leader.archive_problems if leader is not None else ()
     return (*own, *(problem.text for problem in cluster.backup.problems))
 
 
 def silent(cluster: Cluster) -> dict[str, str]:
-    """Name → API URL (or "") of the members that have no key but are still known.
+    """Returns the API URL, or "", of each member that has no key but is still known.
 
     Such a member holds the leader key, is synchronous, is in the failsafe topology, or has a retained slot. A former leader
     counts only while its slot is kept; without one it left on purpose.
     """
     registered = {member.name.lower() for member in cluster.members}
-    failsafe = cluster.failsafe or {} if cluster.settings.failsafe_mode else {}
+    failsafe = (cluster.failsafe or {}) if cluster.settings.failsafe_mode else {}
     synchronous = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.settings.synchronous else ()
     urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
     slots = {slot_name(member.name) for member in cluster.members}
@@ -72,7 +72,7 @@ def silent(cluster: Cluster) -> dict[str, str]:
 
 
 def last_leader(cluster: Cluster) -> str:
-    """The leader, or the last one if there is none; empty if the DCS does not say."""
+    """Returns the leader, or the last one if there is none; empty if the DCS does not say."""
     promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
     # A leader writes its claim and `/sync` before its promotion, and may lose the DCS before it reports that.
     claim = cluster.timeline_claim

@@ -24,7 +24,7 @@ _NAME_PATTERN = r'"((?:[^"]|"")*)"|([^\s,"]+)'
 
 
 def name_error(name: str) -> str | None:
-    """Why a member of this name can never be synchronous; None if it can.
+    """Returns why a member of this name can never be synchronous; None if it can.
 
     PostgreSQL replaces all characters but printable ASCII in an application_name. Source: PostgreSQL 15, 20.8.
     """
@@ -36,17 +36,17 @@ def name_error(name: str) -> str | None:
 
 
 def waits_for_standby(synchronous_commit: object) -> bool:
-    """Whether commits wait for synchronous standbys at this level, in any of PostgreSQL's spellings."""
+    """Returns whether commits wait for synchronous standbys at this level, in any of PostgreSQL's spellings."""
     return str(synchronous_commit).strip().lower() not in ("local", "off", "false", "no", "0")
 
 
 def truncated_name(name: str) -> str:
-    """As much of a member's name as PostgreSQL keeps, and compares."""
+    """Returns as much of a member's name as PostgreSQL keeps and compares."""
     return name.encode(errors="replace")[:LONGEST_NAME].decode(errors="ignore")
 
 
 def name_collision(name: str, others: Iterable[str]) -> str | None:
-    """The first of the others that PostgreSQL cannot tell from this member; None if there is none."""
+    """Returns the first of the others that PostgreSQL cannot tell from this member; None if there is none."""
     return next((other for other in others if other != name and truncated_name(other) == truncated_name(name)), None)
 
 
@@ -75,7 +75,7 @@ class SyncState(NamedTuple):
         return bool(self.leader)
 
     def lists(self, name: str) -> bool:
-        """Whether `name` is leader or standby here; names compare without case."""
+        """Returns whether `name` is leader or standby here; names compare without case."""
         return self.leads(name) or self.is_standby(name)
 
     def leads(self, name: str) -> bool:
@@ -116,7 +116,7 @@ def standbys_needed(text: str) -> int:
 
 
 def show_sync_names(value: SyncNames) -> str:
-    """The text of the parameter: sorted, cut, quoted; empty removes it."""
+    """Returns the text of the parameter, with the names sorted, truncated and quoted. An empty text removes it."""
     listed = ",".join(quoted(truncated_name(name)) for name in sorted(value.names))
     if not value.names:
         return ""

@@ -34,7 +34,7 @@ def backlog_steps(received: Lsn | None, replayed: Lsn | None) -> int:
 
 
 def forecast(size: int) -> str:
-    """The time to replay `size` bytes, in words."""
+    """Returns the time to replay `size` bytes, in words."""
     return f"{show_duration(size / FAST_REPLAY)} to {show_duration(size / SLOW_REPLAY)}"
 
 

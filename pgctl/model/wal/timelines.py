@@ -59,7 +59,7 @@ def parse(timeline: int, text: str) -> TimelineHistory:
 
 
 def show(history: TimelineHistory) -> str:
-    """The text of its history file."""
+    """Returns the text of its history file."""
     return "".join(f"{each.timeline}\t{lsns.show(each.lsn)}\t{each.reason}\n" for each in history.switches)
 
 
@@ -78,7 +78,7 @@ def lineage(history: TimelineHistory) -> list[TimelineHistory]:
 
 
 def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:
-    """The LSN at which this history left `timeline`; None if that is not an ancestor."""
+    """Returns the LSN at which this history left `timeline`; None if that is not an ancestor."""
     for switch in history.switches:
         if switch.timeline == timeline:
             return switch.lsn
@@ -86,7 +86,7 @@ def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:
 
 
 def agree(one: TimelineHistory, other: TimelineHistory) -> bool:
-    """Whether both histories have the same switch point for each timeline that both list.
+    """Returns whether both histories have the same switch point for each timeline that both list.
 
     Two servers that were promoted separately can have opened the same timeline number.
     """
@@ -127,7 +127,7 @@ def diverged_ranges(own: TimelineHistory, other: TimelineHistory) -> tuple[WalRa
 
 
 def can_follow(history: TimelineHistory, timeline: int, end: Lsn) -> bool:
-    """Whether a server on `timeline` whose last WAL record ends at `end` may stream from a primary with `history`.
+    """Returns whether a server on `timeline` whose last WAL record ends at `end` may stream from a primary with `history`.
 
     `end` is the replayed position of a standby, or the end of the last checkpoint record of a stopped primary.
     """
