@@ -76,7 +76,13 @@ _CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_
 _LESS_WAL = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
 _TEMPORARY = {*_LESS_WAL, Reason.UNREACHABLE, Reason.PROMISED}
 
-_ONLY_ITS_PROMOTION = {Reason.NOFAILOVER, Reason.WATCHDOG, Reason.REPLAY_HANGS, Reason.NOT_IN_FAILSAFE, Reason.PARTITIONED}
+_AGAINST_PROMOTION_ONLY = {
+    Reason.NOFAILOVER,
+    Reason.WATCHDOG,
+    Reason.REPLAY_HANGS,
+    Reason.NOT_IN_FAILSAFE,
+    Reason.PARTITIONED,
+}
 
 
 class Assume(Enum):
@@ -96,7 +102,7 @@ class Assume(Enum):
     """The member's data is accepted as it is, whether its server runs or not."""
     RECOVERS = frozenset(_TEMPORARY)
     """Every blocker has ended that can end while there is no leader."""
-    STAYS_STANDBY = frozenset(_TEMPORARY | _ONLY_ITS_PROMOTION)
+    STAYS_STANDBY = frozenset(_TEMPORARY | _AGAINST_PROMOTION_ONLY)
     """Only the member's WAL is wanted, and not its promotion."""
 
 
@@ -115,7 +121,11 @@ class Blocker(NamedTuple):
 def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTHING) -> Blocker | None:
     """Returns the first reason why that member cannot become the primary, or None if it is eligible."""
     data = data_assessment.judge(election.cluster, member, election.leader)
-    blockers = (*_of_member(election, member, data), *_of_replication(election, member, data), *_of_harm(election, member))
+    blockers = (
+        *_of_member(election, member, data),
+        *_replication_blockers(election, member, data),
+        *_harm_blockers(election, member),
+    )
     return next((each for each in blockers if each.reason not in assume.value), None)
 
 
@@ -138,12 +148,12 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
-    wal = (timeline, _stands_in(cluster, member), data_assessment.received(member, election.leader))
+    wal = (timeline, _replaces_standby_with_hazard(cluster, member), data_assessment.received(member, election.leader))
     readiness = (not member.hazard, -len(member.unready_slots), -replay.backlog_steps(member.lsn, member.replayed))
     # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
     preference = (0, 0) if member.name == election.former_leader else _preference(cluster, member)
     # A leader that stops on request sends the rest of its WAL to every candidate.
-    gets_all_wal = election.request is not None and _is_led(election, member)
+    gets_all_wal = election.request is not None and _has_other_leader(election, member)
     return (*readiness, *wal, *preference) if gets_all_wal else (*wal, *readiness, *preference)
 
 
@@ -155,7 +165,7 @@ def _preference(cluster: Cluster, member: PeerStatus) -> tuple[int, int]:
     return (is_local, priority) if cluster.settings.site_before_priority else (priority, is_local)
 
 
-def _stands_in(cluster: Cluster, member: PeerStatus) -> bool:
+def _replaces_standby_with_hazard(cluster: Cluster, member: PeerStatus) -> bool:
     """Returns whether the member goes before a synchronous standby that has a hazard, even if that one has more WAL.
 
     It may do so if `/sync` says that both have every commit.
@@ -287,7 +297,7 @@ def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iter
     if member.dcs_unseen_for > cluster.settings.ttl:
         yield Blocker(Reason.PARTITIONED, "cannot reach the DCS")
     if (leader := _leader_in_failsafe_mode(election)) is not None:
-        yield from _of_failsafe_handover(election, leader, member)
+        yield from _failsafe_handover_blockers(election, leader, member)
     elif member.failsafe is True and not election.promises_over:
         yield Blocker(Reason.PROMISED, "has promised a leader in failsafe mode not to take over for a while")
     if member.primary:
@@ -304,7 +314,7 @@ def _leader_in_failsafe_mode(election: Election) -> PeerStatus | None:
     return leader if election.request is not None and leader is not None and leader.failsafe is True else None
 
 
-def _of_failsafe_handover(election: Election, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
+def _failsafe_handover_blockers(election: Election, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
     """Yields what keeps that leader from handing over to the member. Without the DCS it cannot follow the new primary."""
     cluster = election.cluster
     if not leader.knows_failsafe_handover or not member.knows_failsafe_handover:
@@ -319,29 +329,29 @@ def _of_failsafe_handover(election: Election, leader: PeerStatus, member: PeerSt
         yield Blocker(Reason.PROMISED, f"would have no synchronous standby in strict mode while {leader.name} lacks the DCS")
 
 
-def _of_replication(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+def _replication_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """Yields what could lose commits, or keep the new primary from accepting them."""
     if election.request is not None and election.request.restored_to:
         return
     if not _accepts_losses(election):
-        yield from _of_commits(election, member, data)
+        yield from _commit_loss_blockers(election, member, data)
     allowed_lag = _allowed_lag(election, member)
     if allowed_lag is not None and data.lag > allowed_lag:
         limit = "more than maximum_lag_on_failover" if allowed_lag else "and no WAL may be lost"
         yield Blocker(Reason.LAG, f"is {show_bytes(data.lag)} behind, {limit}")
-    yield from _of_timeline(election, member, data)
+    yield from _timeline_blockers(election, member, data)
     if (primary := _switching_primary(election)) is not None:
-        yield from _of_streaming(election.cluster, primary, member)
+        yield from _streaming_blockers(election.cluster, primary, member)
 
 
-def _of_commits(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+def _commit_loss_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """Yields the blockers that only a manual failover overrides."""
     cluster = election.cluster
     settings = cluster.settings
     is_vouched_for = election.made_synchronous or _leader_in_failsafe_mode(election) is not None
     counts_as_listed = is_vouched_for or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
     # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
-    must_be_listed = _is_led(election, member) or settings.synchronous_mode is SyncMode.ON
+    must_be_listed = _has_other_leader(election, member) or settings.synchronous_mode is SyncMode.ON
     if cluster.synchronous and must_be_listed and not counts_as_listed:
         is_ruled_out = not sync_eligibility.site_allows(cluster, member.name)
         because = f", because synchronous_cross_site is {settings.synchronous_cross_site}" if is_ruled_out else ""
@@ -354,11 +364,13 @@ def _of_commits(election: Election, member: PeerStatus, data: Assessment) -> Ite
         yield Blocker(Reason.STALE, data.evidence)
 
 
-def _of_timeline(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+def _timeline_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """Yields a blocker if the member is on an old timeline, or on an unknown one."""
     settings = election.cluster.settings
     # A manual failover may give up a whole timeline, if its only host is lost.
-    may_give_up_timeline = _accepts_losses(election) and not _is_led(election, member) and not settings.check_timeline
+    may_give_up_timeline = (
+        _accepts_losses(election) and not _has_other_leader(election, member) and not settings.check_timeline
+    )
     if data.on_old_timeline and not may_give_up_timeline:
         yield Blocker(Reason.TIMELINE, data.evidence)
     timeline_is_unknown = member.reachable and member.timeline is None and settings.standby_cluster is None
@@ -366,10 +378,10 @@ def _of_timeline(election: Election, member: PeerStatus, data: Assessment) -> It
         yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
 
 
-def _of_harm(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+def _harm_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
     """Yields what a promotion would harm. Only a leader that could stay refuses for that: otherwise writes matter more."""
     request = election.request
-    if request is None or not request.switchover or not _is_led(election, member):
+    if request is None or not request.switchover or not _has_other_leader(election, member):
         return
     if member.hazard and not request.allow_hazard:
         hazard = hazards.of_promotion(election.cluster, member, election.leader)
@@ -387,7 +399,7 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
     cluster = election.cluster
     sync = cluster.sync
     is_requested = election.request is not None
-    if is_requested and _is_led(election, member):
+    if is_requested and _has_other_leader(election, member):
         return cluster.settings.maximum_lag_on_failover  # writes wait until it has the rest
     if is_requested or election.planned:
         return None if _accepts_losses(election) or cluster.settings.standby_cluster is not None else 0
@@ -411,7 +423,7 @@ def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
     return any(source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in complete)
 
 
-def _of_streaming(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
+def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
     """Yields a blocker if the member does not stream. A primary that stops sends its last WAL only to connected standbys."""
     stored = cluster.member(member.name)
     if member.state in (State.STOPPING, State.RESTARTING):
@@ -434,7 +446,7 @@ def _switching_primary(election: Election) -> PeerStatus | None:
     return leader if is_switchover and leader is not None and leader.primary else None
 
 
-def _is_led(election: Election, member: PeerStatus) -> bool:
+def _has_other_leader(election: Election, member: PeerStatus) -> bool:
     """Returns whether another member holds the leader lock, and would release it for this one."""
     return election.cluster.leader_name not in (None, member.name)
 

@@ -161,8 +161,8 @@ def _against_any_request(case: _Case) -> Iterator[Rejection]:
     """Yields the reasons that apply to a request whether it is scheduled or immediate."""
     request = case.request
     paused = case.cluster.settings.pause
-    at = case.request.scheduled_at
-    zoneless = request.schedule_lacks_zone or (at is not None and at.tzinfo is None)
+    scheduled_at = case.request.scheduled_at
+    zoneless = request.schedule_lacks_zone or (scheduled_at is not None and scheduled_at.tzinfo is None)
     if case.failover and not request.candidate:
         text = "Failover could be performed only to a specific candidate"
         yield Rejection(400, text, _other_members_hint(case), "a failover needs a candidate")
@@ -176,7 +176,7 @@ def _against_any_request(case: _Case) -> Iterator[Rejection]:
     if zoneless:
         text = "Timezone information is mandatory for the scheduled switchover"
         yield Rejection(400, text, "Add an offset, such as +00:00.")
-    if at is not None and not zoneless and at < case.now:
+    if scheduled_at is not None and not zoneless and scheduled_at < case.now:
         now = case.now.isoformat(timespec="seconds")
         yield Rejection(422, "Cannot schedule switchover in the past", f"It is {now} now.")
     if request.schedule_error and not zoneless:
@@ -187,8 +187,8 @@ def _against_any_request(case: _Case) -> Iterator[Rejection]:
             400, "Switchover is possible only to a specific candidate in a paused state", _other_members_hint(case)
         )
     if request.switchover and request.leader == request.candidate:
-        own = f"{request.candidate} is the leader already"
-        yield Rejection(400, "Switchover target and source are the same", _other_members_hint(case), own)
+        own_text = f"{request.candidate} is the leader already"
+        yield Rejection(400, "Switchover target and source are the same", _other_members_hint(case), own_text)
     if request.site is not None and request.switchover and not case.failover:
         yield from _against_site(case, request.site)
     if conflict := request_conflicts.against_change_of_leader(case.cluster, request, case.now):
@@ -230,12 +230,12 @@ def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
     listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
         yield Rejection(412, "leader name does not match", _leader_hint(case), f"{request.leader} is not the leader")
-    if request.switchover and case.needs_listed_candidate and (own := _why_stays_asynchronous(case)):
-        yield Rejection(412, "candidate name does not match with sync_standby", _sync_standbys_hint(case), own)
+    if request.switchover and case.needs_listed_candidate and (own_text := _why_stays_asynchronous(case)):
+        yield Rejection(412, "candidate name does not match with sync_standby", _sync_standbys_hint(case), own_text)
     if request.candidate and not cluster.member(request.candidate):
-        known = request.candidate in membership.silent(cluster)
-        own = f"{request.candidate} is unreachable" if known else f"{request.candidate} is not a member"
-        yield Rejection(412, "candidate does not exists", _other_members_hint(case), own)
+        is_silent_member = request.candidate in membership.silent(cluster)
+        own_text = f"{request.candidate} is unreachable" if is_silent_member else f"{request.candidate} is not a member"
+        yield Rejection(412, "candidate does not exists", _other_members_hint(case), own_text)
     if case.needs_listed_candidate and not request.candidate and not listed:
         yield Rejection(
             412, f"{impossible}: can not find sync_standby", _sync_standbys_hint(case), "no standby is synchronous"

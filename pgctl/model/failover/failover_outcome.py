@@ -84,14 +84,16 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     cluster = election.cluster
     leader = election.leader
     leader_position = max(cluster.status.optime, (leader and leader.lsn) or 0)
-    standbys = [_settled(election, member) for member in members if member.name != cluster.leader_name]
+    standbys = [_status_at_election(election, member) for member in members if member.name != cluster.leader_name]
     # The members will know only the position that the leader last wrote into the DCS.
     leaderless = election._replace(cluster=cluster._replace(leader=None), leader=leader and replace(leader, lsn=None))
     at_first = [standing(leaderless, member, standbys) for member in elections.ranked(leaderless, standbys)]
     after_fetching = [_after_fetching(leaderless, place, standbys) for place in at_first]
     winner = next((place for place in after_fetching if place.blocker is None and place.elected), None)
     if winner is None:
-        return Outcome({place.member.name: place.blocker or _lacking_votes(leaderless, place) for place in after_fetching})
+        return Outcome(
+            {place.member.name: place.blocker or _missing_votes_blocker(leaderless, place) for place in after_fetching}
+        )
 
     name = winner.member.name
     blockers = {place.member.name: place.blocker for place in after_fetching}
@@ -144,7 +146,7 @@ def _answers_and_counts(cluster: Cluster, member: PeerStatus) -> bool:
     return member.reachable and (not cluster.synchronous or cluster.sync.lists(member.name))
 
 
-def _lacking_votes(election: Election, place: Standing) -> Blocker:
+def _missing_votes_blocker(election: Election, place: Standing) -> Blocker:
     """Returns the blocker of a member that is eligible, but not elected."""
     sync = election.cluster.sync
     extra = 0 if sync.lists(place.member.name) else 1  # it needs one more in place of its own
@@ -159,7 +161,7 @@ def primary_retired(cluster: Cluster, members: Collection[PeerStatus]) -> bool:
     return any(member.reachable or (member.has_probed and member.state in down_states) for member in former_leaders)
 
 
-def _settled(election: Election, member: PeerStatus) -> PeerStatus:
+def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
     """Returns the status that a member will have in the election.
 
     A standby that streams from a leader has at least the WAL that the leader knows it to have flushed.

@@ -68,10 +68,10 @@ def show(errors: Iterable[ErrorMessage], now: datetime) -> str:
 
 
 def _lines(error: ErrorMessage, now: datetime) -> Iterator[str]:
-    when = f"at {_time(error.last, now)}"
+    when = f"at {_show_time(error.last, now)}"
     if error.times > 1:
-        ended = f" until {_time(error.last, now)}" if now.timestamp() - error.last > _RECENT else ""
-        when = f"since {_time(error.first, now)}{ended}, {error.times} times"
+        ended = f" until {_show_time(error.last, now)}" if now.timestamp() - error.last > _RECENT else ""
+        when = f"since {_show_time(error.first, now)}{ended}, {error.times} times"
     yield f"{when}: {quoting.clean(error.message)}"
     if error.detail:
         yield f"DETAIL: {quoting.clean(error.detail)}"
@@ -79,7 +79,7 @@ def _lines(error: ErrorMessage, now: datetime) -> Iterator[str]:
         yield f"HINT: {quoting.clean(error.hint)}"
 
 
-def _time(seconds: float, now: datetime) -> str:
+def _show_time(seconds: float, now: datetime) -> str:
     moment = datetime.fromtimestamp(min(seconds, _LATEST_TIME), UTC)
     day = "" if moment.date() == now.astimezone(UTC).date() else f"{moment:%b} {moment.day} "
     return f"{day}{moment:%H:%M:%S} UTC"

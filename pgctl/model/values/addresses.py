@@ -19,8 +19,8 @@ def split(address: str, port: int) -> tuple[str, int] | None:
     address = address.strip()
     if _IPV6.match(address):
         host, _, last = address.rpartition(":")
-        ported = re.match(_PORT, last) and _IPV6.match(host) and (host.count(":") == 7 or "::" in host)
-        return (host, int(last)) if ported else (address, port)
+        ends_in_port = re.match(_PORT, last) and _IPV6.match(host) and (host.count(":") == 7 or "::" in host)
+        return (host, int(last)) if ends_in_port else (address, port)
     match = _ADDRESS.match(address)
     if match is None:
         return None

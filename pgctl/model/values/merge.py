@@ -19,14 +19,14 @@ def merge_patch(stored: Mapping[str, object], patch: Mapping[str, object]) -> tu
     merged = dict(stored)
     changed = False
     for key, value in patch.items():
-        known = merged.get(key)
+        present = merged.get(key)
         if value is None:
             changed = changed or key in merged
             merged.pop(key, None)
-        elif isinstance(value, Mapping) and isinstance(known, Mapping):
-            merged[key], inner = merge_patch(known, value)
-            changed = changed or inner
-        elif key not in merged or not same(known, value):
+        elif isinstance(value, Mapping) and isinstance(present, Mapping):
+            merged[key], inner_changed = merge_patch(present, value)
+            changed = changed or inner_changed
+        elif key not in merged or not same(present, value):
             merged[key] = without_nulls(value)
             changed = True
     return merged, changed

@@ -8,7 +8,7 @@ import math
 import re
 from collections.abc import Iterator, Mapping
 
-_ODD = "[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffd\ufffe\uffff]"
+_INVALID_CHARACTER = "[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffd\ufffe\uffff]"
 """Control characters except tab and newline, halves of surrogate pairs, and the marks of undecodable text."""
 _NUMBER = r"(?a)\s*[-+]?(\d+\.?\d*([eE][-+]?\d+)?|[Ii]nfinity|NaN)\s*[A-Za-z]*\s*\Z"
 _LARGEST = 2**64
@@ -17,8 +17,8 @@ _LARGEST = 2**64
 def error(value: object) -> str | None:
     """What is wrong with a text or a number; None if nothing is."""
     if isinstance(value, str):
-        if odd := re.search(_ODD, value):
-            return f"has the character {odd[0]!a}, which is not valid text"
+        if invalid := re.search(_INVALID_CHARACTER, value):
+            return f"has the character {invalid[0]!a}, which is not valid text"
         number = re.match(_NUMBER, value) if len(value) < 5000 else None
         return None if number is None or math.isfinite(float(number[1])) else f"is {value.strip():.20}, which is no number"
     if isinstance(value, float) and not math.isfinite(value):
@@ -46,13 +46,13 @@ def fixed(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str
     """`value` with each unusable leaf taken from `before`, or left out if `before` has none."""
     result: dict[str, object] = {}
     for name, inner in value.items():
-        known = before.get(name)
+        previous = before.get(name)
         if error(str(name)) is not None:
             continue
         if isinstance(inner, Mapping):
-            result[name] = fixed(inner, known if isinstance(known, Mapping) else {})
+            result[name] = fixed(inner, previous if isinstance(previous, Mapping) else {})
         elif next(errors(inner), None) is None:
             result[name] = inner
-        elif known is not None:
-            result[name] = known
+        elif previous is not None:
+            result[name] = previous
     return result
