@@ -11,7 +11,7 @@ _PRIORITY_TAGS = {"nofailover": "failover_priority", "nosync": "sync_priority"}
 
 
 def read(written: Mapping[str, object]) -> Tags:
-    """The tags in effect. `published` omits a flag that is off, unless the matching priority is given."""
+    """Returns the tags in effect. `published` omits a flag that is off, unless the matching priority is given."""
     nofailover, failover_priority = _flag_and_priority(written, "nofailover")
     nosync, sync_priority = _flag_and_priority(written, "nosync")
     return Tags(
@@ -29,7 +29,7 @@ def read(written: Mapping[str, object]) -> Tags:
 
 
 def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
-    """A sentence for each flag that is given together with its priority, or that another tag makes ineffective."""
+    """Returns a sentence for each flag that is given together with its priority, or that another tag makes ineffective."""
     both_given = tuple(
         f"{flag} and {priority} are both given: {flag} wins"
         for flag, priority in _PRIORITY_TAGS.items()
@@ -63,7 +63,7 @@ def _flag(value: object) -> bool:
 
 
 def _flag_and_priority(written: Mapping[str, object], flag: str) -> tuple[bool, int]:
-    """A flag and its priority. The flag wins if it is given; otherwise a priority of 0 or less sets it."""
+    """Returns a flag and its priority. The flag wins if it is given; otherwise a priority of 0 or less sets it."""
     try:
         number = parse_int(written.get(_PRIORITY_TAGS[flag]))
     except (ValueError, OverflowError):

@@ -80,9 +80,9 @@ def received(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
 
 
 def lost_wal(cluster: Cluster, member: PeerStatus) -> int:
-    """Bytes that a synchronous standby had confirmed to the last leader, and no longer has.
+    """Returns the bytes that a synchronous standby had confirmed to the last leader, and no longer has.
 
-    Only once that leader is gone: until then the DCS may simply be more recent than the member's answer.
+    This is 0 until that leader is gone, because until then the DCS may simply be more recent than the member's answer.
     """
     if cluster.leader is not None or not cluster.synchronous or not cluster.sync.is_standby(member.name):
         return 0

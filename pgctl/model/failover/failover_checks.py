@@ -41,7 +41,7 @@ class _Case:
     failover: bool
     """Whether a failover was requested. A failover that names a leader is still judged as a switchover."""
     patroni_leads: bool
-    """Then no candidate is made synchronous."""
+    """The leader runs Patroni, which makes no candidate synchronous."""
 
     @property
     def action(self) -> str:
@@ -53,7 +53,7 @@ class _Case:
 
     @property
     def needs_listed_candidate(self) -> bool:
-        """Synchronous mode without quorum: only listed members may be promoted by a switchover."""
+        """Whether a switchover may promote only a member that `/sync` lists, as in synchronous mode without quorum."""
         settings = self.cluster.settings
         wanted = settings.synchronous and settings.synchronous_mode is SyncMode.ON
         # A leader that keeps no synchronous standbys has cleared the list: then any standby is as good as another.
@@ -75,7 +75,7 @@ def rejections(
     failover: bool | None = None,
     final: bool = False,
 ) -> tuple[Rejection, ...]:
-    """All reasons to refuse `request`, the most basic first.
+    """Returns all reasons to refuse `request`, the most basic first.
 
     `now` has a time zone. `statuses` are the members' answers by name; if it is None, they were not asked and only the DCS
     counts. `failover` says whether a failover was requested; if it is None, the request decides. A leader waits a moment for
@@ -99,7 +99,7 @@ def against_scheduled(cluster: Cluster, now: datetime, statuses: Mapping[str, Pe
 
 
 def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
-    """A sentence for each member with a hazard that the request could make the leader, also one that is not published."""
+    """Returns a sentence for each member with a hazard, published or not, that the request could make the leader."""
     trial_election = election.of_answers(cluster, statuses, request)
     members = election.candidates(cluster, statuses)
     names = (request.candidate,) if request.candidate else election.eligible(trial_election, members)
@@ -223,7 +223,7 @@ def _why_stays_asynchronous(case: _Case) -> str | None:
 
 
 def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
-    """Returns the reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
+    """Yields the reasons to refuse an immediate request. A scheduled one gets these checks when it is due."""
     request = case.request
     cluster = case.cluster
     impossible = f"{case.action} is not possible"

@@ -66,9 +66,8 @@ def obstacle(cluster: Cluster, member: Member) -> str | None:
     if own := _own_obstacle(member):
         return own
     upstream = member.tags.replicatefrom or member.name
-    cascades = upstream not in (member.name, cluster.leader_name, *cluster.drains) and membership.is_streaming(
-        cluster.member(upstream)
-    )
+    prefers_other_standby = upstream not in (member.name, cluster.leader_name, *cluster.drains)
+    cascades = prefers_other_standby and membership.is_streaming(cluster.member(upstream))
     return f"streams from {upstream} by its tag replicatefrom" if cascades else None
 
 

@@ -207,7 +207,7 @@ def has_failover_slots(version: int) -> bool:
 
 
 def logical_slot_method(version: int, *, synchronized: bool) -> LogicalSlotMethod:
-    """Returns the best method of this server_version_num; `synchronized`: PostgreSQL's own may be used.
+    """Returns the best method for this server_version_num. If `synchronized`, PostgreSQL's own may be used.
 
     From 16 on a standby can decode, and so create logical slots.
     """

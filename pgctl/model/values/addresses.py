@@ -12,7 +12,7 @@ _IPV6 = re.compile(r"[0-9A-Fa-f.]*:[0-9A-Fa-f.:]*:[0-9A-Fa-f.:]*(%\w+)?\Z")
 
 
 def split(address: str, port: int) -> tuple[str, int] | None:
-    """`host:port`, `[::1]:port`, `host` or a bare IPv6 address as a pair, with `port` where none is given.
+    """Splits `host:port`, `[::1]:port`, `host` or a bare IPv6 address into host and port. `port` is the default.
 
     `::1:5432` is read as an address and a port: the last group has four digits or more, and the rest is a whole address.
     """
@@ -30,7 +30,9 @@ def split(address: str, port: int) -> tuple[str, int] | None:
 
 def split_connect_string(hosts: object) -> tuple[list[str], str]:
     """Splits ZooKeeper's `a:2181,b:2181/path`, or a list of the same, into the servers and their optional path."""
-    text = ",".join(map(str, hosts)) if isinstance(hosts, list) else hosts if isinstance(hosts, str) else ""
+    if isinstance(hosts, list):
+        hosts = ",".join(map(str, hosts))
+    text = hosts if isinstance(hosts, str) else ""
     listed, _, path = text.partition("/")
     servers = [server.strip() for server in listed.rstrip(", ").split(",")] if listed.strip() else []
     names = [name for name in path.strip().split("/") if name]
@@ -38,12 +40,12 @@ def split_connect_string(hosts: object) -> tuple[list[str], str]:
 
 
 def join(host: str, port: int | str) -> str:
-    """`host:port`, an IPv6 address in brackets."""
+    """Returns `host:port`, with an IPv6 address in brackets."""
     return f"[{host}]:{port}" if ":" in host and not host.startswith("[") else f"{host}:{port}"
 
 
 def host_port(conn_url: str) -> tuple[str, int] | None:
-    """Host and port of `conn_url`: IPv6 without brackets, port 5432 by default. None unless it names one host."""
+    """Returns the host, without brackets, and the port of `conn_url`; None unless it names exactly one host."""
     try:
         netloc = urlsplit(conn_url).netloc
     except ValueError:
@@ -52,10 +54,10 @@ def host_port(conn_url: str) -> tuple[str, int] | None:
 
 
 def from_here(listens: Sequence[str]) -> str:
-    """The host name by which a local program reaches a server that listens on these addresses."""
+    """Returns the host name by which a local program reaches a server that listens on these addresses."""
     return "localhost" if not listens or any(host in _LOOPBACK for host in listens) else listens[0]
 
 
 def postgres_url(host: str, port: int, database: str = "postgres") -> str:
-    """`postgres://HOST:PORT/DB`, without credentials."""
+    """Returns `postgres://HOST:PORT/DB`, without credentials."""
     return f"postgres://{join(host, port)}/{database}"

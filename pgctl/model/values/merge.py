@@ -11,7 +11,7 @@ SLOTS = ("slots", "permanent_slots", "permanent_replication_slots")
 
 
 def merge_patch(stored: Mapping[str, object], patch: Mapping[str, object]) -> tuple[dict[str, object], bool]:
-    """`stored` with `patch` applied, and whether anything changed.
+    """Returns `stored` with `patch` applied, and whether anything has changed.
 
     A null removes its key at any depth, and is not stored even inside a new object (a Patroni member would store it);
     objects merge; all else replaces. A scalar with the same text form as the stored one is left as it is.
@@ -43,14 +43,14 @@ def patch_settings(stored: Mapping[str, object], patch: Mapping[str, object]) ->
 
 
 def without_nulls(value: object) -> object:
-    """`value` with null members of objects dropped, at any depth of objects."""
+    """Returns the value without the null members of its objects, at any depth."""
     if not isinstance(value, Mapping):
         return value
     return {key: without_nulls(inner) for key, inner in value.items() if inner is not None}
 
 
 def same(one: object, other: object) -> bool:
-    """Equality by the text form of leaves: 30 equals "30", and true equals "True" but not "true"."""
+    """Returns whether two values are equal as text: 30 equals "30", and true equals "True" but not "true"."""
     if isinstance(one, Mapping) and isinstance(other, Mapping):
         return one.keys() == other.keys() and all(same(value, other[key]) for key, value in one.items())
     if _is_list(one) and _is_list(other):

@@ -15,7 +15,7 @@ _LARGEST = 2**64
 
 
 def error(value: object) -> str | None:
-    """What is wrong with a text or a number; None if nothing is."""
+    """Returns what is wrong with a text or a number; None if nothing is."""
     if isinstance(value, str):
         if invalid := re.search(_INVALID_CHARACTER, value):
             return f"has the character {invalid[0]!a}, which is not valid text"
@@ -27,7 +27,7 @@ def error(value: object) -> str | None:
 
 
 def errors(value: object, place: str = "") -> Iterator[tuple[str, str]]:
-    """(place, what is wrong) for each unusable leaf and name below `value`."""
+    """Yields (place, what is wrong) for each unusable leaf and name below `value`."""
     if isinstance(value, Mapping):
         for name, inner in value.items():
             where = f"{place}.{name}" if place else str(name)
@@ -43,7 +43,7 @@ def errors(value: object, place: str = "") -> Iterator[tuple[str, str]]:
 
 
 def fixed(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
-    """`value` with each unusable leaf taken from `before`, or left out if `before` has none."""
+    """Returns `value` with each unusable leaf taken from `before`, or left out if `before` has none."""
     result: dict[str, object] = {}
     for name, inner in value.items():
         previous = before.get(name)

@@ -2,5 +2,5 @@
 
 
 def quoted(name: str) -> str:
-    """The name in double quotes."""
+    """Returns the name in double quotes."""
     return '"' + name.replace('"', '""') + '"'
