@@ -122,7 +122,7 @@ def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTH
     """Returns the first reason why that member cannot become the primary, or None if it is eligible."""
     data = data_assessment.judge(election.cluster, member, election.leader)
     blockers = (
-        *_of_member(election, member, data),
+        *_member_blockers(election, member, data),
         *_replication_blockers(election, member, data),
         *_harm_blockers(election, member),
     )
@@ -272,7 +272,7 @@ def stored_status(member: Member) -> PeerStatus:
     )
 
 
-def _of_member(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
+def _member_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """Yields what keeps a member out, however much WAL it has."""
     cluster = election.cluster
     recovery_target = election.request.restored_to if election.request else ""
