@@ -112,6 +112,7 @@ class Truth(NamedTuple):
     is_paused: bool = False
     is_lease_broken: bool = False
     """The DCS has ended the leader's lease early, within the last ttl. It then says that a primary has stopped that runs."""
+    has_drain: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,9 @@
 from collections import defaultdict
 from typing import Any
 
+from pgctl.dcs import keys
 from pgctl.model.server.server_state import Phase
+from pgctl.model.stored import drains
 from tests.sim import stored
 from tests.sim.agent import LOOP
 from tests.sim.postgres_model import RECORD, Server
@@ -49,7 +51,9 @@ class TruthLog:
         is_broken = any(
             isinstance(each, LeaseEndedEarly) and world.now - each.at < self._ttl for each in world.record.events
         )
-        return Truth(members, self._cycle, self._ttl, _lags(world), etcd_members(world), is_paused, is_broken)
+        marks = world.shared_store.rows.get(keys.DRAINS)
+        has_drain = marks is not None and bool(drains.read(marks.value))
+        return Truth(members, self._cycle, self._ttl, _lags(world), etcd_members(world), is_paused, is_broken, has_drain)
 
     def _state_of(self, node: Any) -> MemberTruth:
         world = self._world

@@ -269,7 +269,7 @@ def _is_sound_and_answers(asked: Questioned, record: Record) -> bool:
     is_open = asked.place.reaches_dcs and not asked.place.closed_ports
     is_reconfigured = any(isinstance(each, ConfigSet) and 0 <= asked.at - each.at <= age for each in record.events)
     drains = (act for act in record.events if isinstance(act, ActBegan) and act.kind == DRAIN)
-    if any(act.at <= asked.at <= act.until + 2 * age for act in drains):
+    if truth.has_drain or any(act.at <= asked.at <= act.until + 2 * age for act in drains):
         return False
     ends = (end for end in record.events if isinstance(end, WritesEnded) and end.at <= asked.at)
     crashed = [end.member for end in ends if end.how == "started over"]
