@@ -84,6 +84,14 @@ def test_standbys_get_a_lowered_limit_after_their_primary():
     assert [each.member for each in events if isinstance(each, ChangeTried)] == ["a", "b", "c"]
 
 
+@pytest.mark.parametrize(
+    "kinds", [(modes.INSTALL_BINARIES, modes.MINOR_UPGRADE), (modes.CHANGE_SIZE, "pgctl restart --pending --switchover")]
+)
+def test_the_former_leader_of_a_standby_cluster_is_restarted_after_its_switchover(kinds):
+    (ran,) = (each for each in play(work(*kinds, mode=Mode.STANDBY)) if isinstance(each, Ran))
+    assert ran.code == 0 and [name for _, name in ran.restart_requests] == ["b", "c", "a"]
+
+
 def test_a_member_whose_host_was_off_during_its_drain_becomes_synchronous_again():
     """If it counted as slow, the standby that may not be promoted would stay the synchronous one for minutes."""
     plan = busy_plan(Act(1, "pgctl drain MEMBER", "b", 8.0), first="a", tags=(("c", "nofailover", True),), after=0.0)

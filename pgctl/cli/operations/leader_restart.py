@@ -1,6 +1,7 @@
 """The leader's turn with `restart --switchover`: another member becomes the leader, and this one comes back as a standby.
 
-The switchover stops and starts that server, so it needs no further restart. A refused switchover leaves it running.
+The switchover stops and starts that server, so it needs no further restart. A refused switchover leaves it running. So does
+pgctl's agent in a standby cluster, where the former leader then has an ordinary turn.
 """
 
 from collections.abc import Mapping, Sequence
@@ -69,6 +70,13 @@ class RestartBySwitchover(RestartServer):
         if moved.code is ExitCode.DONE and name in moved.late:
             text = f"{ApiAnswer.RESTART_FAILED}: {moved.detail}"
             return Turn.of(MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
+        has_kept_running = request.keys.settings.standby_cluster is not None and not request.before.by_name[name].patroni
+        if (
+            moved.code is ExitCode.DONE
+            and has_kept_running
+            and (wait := seen.wait("standby", f"{name} is a standby now", 1.0))
+        ):
+            return Again(wait)
         if moved.code is ExitCode.DONE:
             downtime = _write_downtime(request.keys, seen.keys)
             is_final = downtime.min_s == downtime.max_s
