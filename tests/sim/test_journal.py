@@ -47,8 +47,11 @@ def test_a_rebooted_standby_says_why_it_stopped():
     assert "was stopped because its agent was shutting down" in text
 
 
+WAITS_FOR_ONLY_STANDBY = replace(only("reboot", Mode.STRICT, lasts=20.0), members=("a", "b"))
+
+
 def test_a_long_wait_for_the_only_standby_is_downtime():
-    text = played(replace(only("reboot", Mode.STRICT, lasts=20.0), members=("a", "b")), "told downtimes are true")
+    text = played(WAITS_FOR_ONLY_STANDBY, "told downtimes are true")
     assert re.search(r"The primary moved .* Writes paused for (about )?\d\d s", text)
 
 
@@ -80,7 +83,7 @@ def as_failure(events, event, add=own_events._add):
     [
         ((events, "stamp", lambda wall, stamp=events.stamp: stamp(wall + 2)), only("restart"), "events happened as told"),
         ((leader_change, "cause", lambda _, event: f"{event.source} was lost"), only("cut store"), "told causes are true"),
-        ((downtime, "needs_standbys", lambda view: False), only("reboot", Mode.STRICT), "told downtimes are true"),
+        ((downtime, "needs_standbys", lambda view: False), WAITS_FOR_ONLY_STANDBY, "told downtimes are true"),
         ((LocalServer, "own_wal", lambda *_: LostWal(8, 1)), LOSES_COMMITS, "told losses are true"),
         ((leader_change, "_own_account", lambda *_: None), only("cut store"), "a plain fault is explained"),
         ((downtime, "ended_at", lambda *_: None), only("lose host"), "a plain fault is explained"),
