@@ -135,7 +135,8 @@ def _outage_so_far(view: View) -> Outage:
     remembered = view.recall(Outage)
     job = view.job
     server = view.server
-    cut_off = job.cut_off if job is not None else None
+    was_primary = remembered.served or remembered.failed_probe  # the stop of a standby refuses no writes
+    cut_off = job.cut_off if job is not None and was_primary else None
     # If this agent's job has stopped a primary that was serving, the beginning is known exactly.
     if job is not None and cut_off is not None and remembered.served and view.began(remembered.refused_since) >= job.started:
         return Outage(cut_off, cut_off)
