@@ -30,6 +30,8 @@ def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | Non
             return StopServers(_primaries(seen.keys))
         case [_, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
             return StopServers(_others(seen.keys, primaries))
+        case [_, primaries, standbys] if running := _running_again(seen, (*primaries, *standbys)):
+            return StopServers(running)
     return None
 
 
@@ -53,6 +55,13 @@ def _primaries(cluster: Cluster) -> list[Member]:
 
 def _others(cluster: Cluster, asked: Results) -> list[Member]:
     return [each for each in cluster.members if all(each.name != result.member for result in asked)]
+
+
+def _running_again(seen: Observation, results: Results) -> list[Member]:
+    """Returns the members whose servers were stopped and have been started since, as by somebody's switchover."""
+    stopped = {result.member for result in results if result.outcome in SUCCESSFUL}
+    up = (State.RUNNING, State.STARTING)
+    return [each for each in seen.keys.members if each.name in stopped and seen.answer(each.name).state in up]
 
 
 def _not_running(members: Sequence[Member]) -> list[Member]:

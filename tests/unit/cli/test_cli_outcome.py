@@ -1,5 +1,7 @@
 """A command exits with 0 only when it has seen the cluster serve again."""
 
+from functools import partial
+
 import pytest
 
 from pgctl.cli.operations import outcome, switchover_course
@@ -123,3 +125,22 @@ def test_a_standby_of_patroni_that_still_replays_is_awaited(prod, while_waiting)
     while_waiting(lambda: prod.member("b"))
     assert prod.run("restart", "b", "--force").exit_code == 0
     assert prod.get("members/b")["replication_state"] == "streaming"
+
+
+def test_stop_stops_a_server_again_that_a_switchover_has_started_meanwhile(prod):
+    prod.put("config", {"pause": True})
+    stopped = []
+
+    def stop(name, body):
+        if not body.get("dry_run"):
+            stopped.append(name)
+            prod.member(name, pause=True, state="stopped")
+            if name == "c":
+                prod.member("a", pause=True)
+        return 200, "stopped"
+
+    for name in "abc":
+        prod.member(name, "primary" if name == "a" else "replica", pause=True)
+        prod.agent(name).answers["POST", "/stop"] = partial(stop, name)
+    assert [row["member"] for row in prod.rows("stop", "--force")] == ["a", "b", "c"]
+    assert (stopped[0], stopped[-1], prod.get("members/a")["state"]) == ("a", "a", "stopped")

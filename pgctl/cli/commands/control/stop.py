@@ -36,7 +36,8 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
         forecast.confirm(context, found, f"Stop all servers of {found.scope}? Applications lose their connections.")
     context.if_interrupted = stop_and_start.AFTER_PARTIAL_STOP
     runner = Runner(context, found)
-    results = [result for step in runner.run(stop_and_start.next_stop) for result in step]
+    last_results = {result.member: result for step in runner.run(stop_and_start.next_stop) for result in step}
+    results = list(last_results.values())
     if member_operations.exit_code(results) is not ExitCode.DONE:
         context.warn(f"{found.scope} is in maintenance mode. {context.if_interrupted}")
     silent = membership.silent(runner.seen.keys)
