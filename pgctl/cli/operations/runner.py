@@ -85,12 +85,12 @@ class Runner:
 
     def _carry_out(self, step: Step[R]) -> R | Again:
         context = self._context
+        self._note_withdrawal(step, None)
         requested, not_begun = step.titles()
         if requested:
             context.sent_requests[:] = [requested]
             context.not_begun = not_begun
             context.print_status(f"waiting for the {requested}" + (f", then for the {not_begun}" if not_begun else ""))
-        self._note_withdrawal(step, None)
         sent_at = context.clock.now()
         sent = step.send(context, self.seen)
         answers = () if isinstance(sent, PendingCall) else sent
