@@ -96,11 +96,11 @@ def test_the_probe_uses_the_socket_only_while_it_is_admitted_there(alpha: Member
 
 
 def test_a_server_that_keeps_only_the_agent_waiting_is_not_hung(alpha: Member, monkeypatch: pytest.MonkeyPatch) -> None:
-    def read_state_of_stopped_backend(conn, deadline):
+    def read_state_of_stopped_backend(conn, *more):
         os.kill(conn.backend_pid, signal.SIGSTOP)
         stopped.callback(os.kill, conn.backend_pid, signal.SIGCONT)
         alpha.sql("CREATE TABLE public.written ()")
-        return read_state(conn, deadline)
+        return read_state(conn, *more)
 
     alpha.look()
     with session(alpha) as holder:

@@ -108,7 +108,10 @@ def test_a_patch_applied_twice_changes_nothing_more(stored: dict[str, object], p
     assert changed or merge.same(once, stored)
 
 
-@given(st.builds(Status, LSNS, st.dictionaries(NAMES, LSNS), st.sets(NAMES).map(lambda found: tuple(sorted(found)))))
+SORTED_NAMES = st.sets(NAMES).map(lambda found: tuple(sorted(found)))
+
+
+@given(st.builds(Status, LSNS, st.dictionaries(NAMES, LSNS), SORTED_NAMES, current_site=st.none() | NAMES))
 def test_status_reads_back(status: Status) -> None:
     assert cluster_documents.read_status(cluster_documents.write_status(status)) == status
 

@@ -42,7 +42,7 @@ def later_request_overwrites(monkeypatch):
 
 def schedule_is_judged_at_once(monkeypatch):
     monkeypatch.setattr(
-        takeover, "failover_requests", SimpleNamespace(**vars(failover_requests) | {"wait_for": lambda view: 0.0})
+        takeover, "failover_requests", SimpleNamespace(**vars(failover_requests) | {"seconds_until_due": lambda view: 0.0})
     )
 
 
