@@ -24,9 +24,14 @@ def tasks(services: SharedServices) -> list[Task]:
         return []
 
     def poll() -> None:
-        if (cluster := published.last_view.cluster) is not None:
-            published.dcs = placement.locator(services.store.servers(budget=_WITHIN))(cluster)
-            published.dcs_polled_at = services.clock.now()
+        if (cluster := published.last_view.cluster) is None:
+            return
+        try:
+            servers = services.store.servers(budget=_WITHIN)
+        except RuntimeError:  # each server is asked in a thread of its own
+            servers = DcsServers(unknown="the agent is at its limit of threads")
+        published.dcs = placement.locator(servers)(cluster)
+        published.dcs_polled_at = services.clock.now()
 
     def renew() -> None:
         if services.clock.now() - published.dcs_polled_at > _GOOD_FOR or published.dcs.unknown:
