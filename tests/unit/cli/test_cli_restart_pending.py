@@ -361,3 +361,10 @@ def test_the_dry_run_says_that_the_primary_would_not_go_first(all_pending):
         all_pending.agent(name).close()
     result = all_pending.run("restart", "--pending", "--dry-run")
     assert result.exit_code == 1 and "a will be skipped." in result.stdout and "Writes will not pause." in result.stdout
+
+
+@pytest.mark.parametrize(("end", "code"), [("running", 0), ("stopped", 1)])
+def test_a_run_that_finds_the_last_restart_under_way_ends_with_it(prod, while_waiting, end, code):
+    prod.member("a", "primary", state="restarting")
+    while_waiting(lambda: prod.member("a", "primary", state=end))
+    assert (prod.run(*CRON).exit_code, prod.get("members/a")["state"]) == (code, end)

@@ -11,10 +11,10 @@ import click
 
 from pgctl.cli import options, target
 from pgctl.cli.context import CommandContext
-from pgctl.cli.operations import forecast, member_operations, permission, restart_forecast, rolling_restart
+from pgctl.cli.operations import forecast, member_operations, outcome, permission, restart_forecast, rolling_restart
 from pgctl.cli.operations.fleet_restart import FleetRestart
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, current
+from pgctl.cli.operations.restart_turn import RestartOptions, await_others, current
 from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
@@ -82,6 +82,8 @@ def restart(
         if wanted.pending and (held := restarts.held_by_remote_primary(cluster)):
             context.print_message(f"In {cluster.scope} {held}: {restarts.LOWER_THERE_FIRST}.")
         context.print_output(member_operations.render((), already_printed=True))
+        if wanted.pending and runner.seen.restarted and not dry_run:
+            return outcome.confirm(context, plan.before, runner.seen.restarted)
         return ExitCode.DONE if wanted.pending else ExitCode.FAILED
     down = {} if at else restart_forecast.down_members(context, runner.seen)
     if dry_run:
@@ -106,6 +108,10 @@ def _plan(chosen: Collection[str], wanted: RestartOptions, is_unattended: bool, 
         raise seen.store_error
     plan = RollingRestart.of(seen, [each for each in target.select_members(current(seen)) if each.name in chosen], wanted)
     rolling_restart.check_no_failure(plan.before, plan.members, wanted)
+    if wanted.pending and not plan.members and (others := await_others(seen, wanted)) is not None:
+        if isinstance(others, Wait):  # a server that starts has nothing pending, and has not had its turn yet
+            return others
+        raise RequestRefused(f"nothing is restarted: {others}", hint="`pgctl status` says more.")
     may_mail = is_unattended and plan.members and wanted.scheduled_at is None
     wait = restart_forecast.await_streams(seen) if may_mail else None
     return wait or rolling_restart.await_late_members(seen, wanted) or plan
