@@ -3,7 +3,7 @@
 from pgctl.ha import vacancy
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import crash_recovery, takeover
-from pgctl.ha.replication import remote_primary
+from pgctl.ha.replication import divergence, remote_primary
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.rule import fact
 from pgctl.ha.types.view import ReadView, View, was_read
@@ -137,3 +137,12 @@ def recovery_due(view: View) -> bool:
 def recovery_hopeless(view: View) -> bool:
     """A recovery with a target is never given up: the operator wants that point in time, and will correct the settings."""
     return not _has_target(view) and view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS
+
+
+@fact(
+    "pg_resetwal was run on the leader's data, and no backup was restored here",
+    "the leader's WAL is not known to have been reset, or a backup was restored here",
+)
+def readable_after_reset(view: View) -> bool:
+    """A restored backup may need WAL to become consistent, and must get none from such a leader."""
+    return divergence.upstream_was_reset(view) and not restored(view)

@@ -365,11 +365,6 @@ def diverged(view: View) -> bool:
     return own_data.assessment(view).state is DataState.DIVERGED
 
 
-@fact("pg_resetwal was run on the leader's data", "the leader's WAL is not known to have been reset")
-def leader_was_reset(view: View) -> bool:
-    return divergence.upstream_was_reset(view)
-
-
 @fact(
     "the primary crashed, and only its recovery shows where its WAL ends",
     "the end of the WAL here is known, or does not matter",

@@ -43,16 +43,11 @@ DOWN = (
         [cluster.diverged_from_leader, server.rebuild_allowed, cluster.leader_can_be_cloned],
         data.rebuild,
     ),
-    rule(
-        "down.62",
-        "pg_resetwal was run on the leader's data: start the server for reading, and let it get no WAL",
-        [server.leader_was_reset, ~backup.restored],
-        lead.start_standby,
-    ),
+    # After pg_resetwal on the leader, the server is started for reading. `reset_guard` lets it get no WAL.
     rule(
         "down.65",
         "the data has diverged from the leader's: an operator must reinitialize this member",
-        [cluster.diverged_from_leader],
+        [cluster.diverged_from_leader, ~backup.readable_after_reset],
         data.wait_for_operator,
     ),
     common.release_backup("down.66"),
