@@ -74,7 +74,17 @@ _STATE_PHRASES: dict[str, str] = {
 
 def state_phrase(state: str | None) -> str:
     """Returns the state as it follows a member's name in a sentence: `is stopped`, or `failed to start`."""
-    return _STATE_PHRASES.get(state or "", f"is {state}")
+    return _STATE_PHRASES.get(_without_cause(state or ""), f"is {state}")
+
+
+def is_failed_start(state: str) -> bool:
+    """Returns whether the state says that a start or a restart has failed."""
+    return _without_cause(state) in (State.START_FAILED, State.RESTART_FAILED)
+
+
+def _without_cause(state: str) -> str:
+    """Patroni 3.0 adds the cause to a state, as in `restart failed (start failed)`."""
+    return state.partition(" (")[0]
 
 
 class ProblemKind(StrEnum):

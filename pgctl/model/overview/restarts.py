@@ -6,7 +6,7 @@ import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from pgctl.model.members.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State
+from pgctl.model.members.member import FailedStart, Member, PendingParameter, ScheduledRestart, Stage, State, is_failed_start
 from pgctl.model.settings.managed_parameters import NOT_BELOW_PRIMARY
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -15,8 +15,6 @@ from pgctl.primitives.units import Wall, parse_int
 
 if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
     from pgctl.model.reports.peer_status import PeerStatus
-
-FAILED_STATES = (State.START_FAILED, State.RESTART_FAILED)
 
 IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
 REPLAY_WITHIN = 30.0
@@ -41,7 +39,7 @@ def version_error(text: str) -> str | None:
 def has_failed(member: Member) -> bool:
     """Returns whether its server has fallen back to its former settings, or does not start at all."""
     tries_again = member.state == State.STARTING and bool(member.problems)
-    return member.failed_start is not None or member.state in FAILED_STATES or tries_again
+    return member.failed_start is not None or is_failed_start(member.state) or tries_again
 
 
 def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:

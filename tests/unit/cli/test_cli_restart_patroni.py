@@ -139,3 +139,11 @@ def test_a_leader_that_notices_a_lowered_limit_later_than_its_standby_still_goes
 def test_a_second_turn_is_announced(prod):
     Patroni(prod, {})
     assert "b will be restarted once more if a limit" in prod.run("restart", "--dry-run").stdout
+
+
+def test_a_failed_restart_is_recognized_in_the_words_of_patroni_3_0(all_pending):
+    order = record_order(all_pending)
+    all_pending.member("b", state="restart failed (start failed)")
+    result = all_pending.run(*CRON)
+    assert (result.exit_code, order) == (1, []) and "b does not start" in result.stderr
+    assert "b failed to restart" in all_pending.run("list", "--check").output

@@ -14,8 +14,7 @@ from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.event_history.events import Event
-from pgctl.model.members.member import Member, State, state_phrase
-from pgctl.model.overview import restarts
+from pgctl.model.members.member import Member, State, is_failed_start, state_phrase
 from pgctl.model.overview.forecast import of_reinit, reinit_step
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import Explanation
@@ -245,7 +244,7 @@ def compare(before: Before, now: PeerStatus, explanation: Explanation) -> JobSta
             return RequestOutcome.FAILED, failure or attempt.failed
     if explanation.withheld:
         return RequestOutcome.STARTED, f"waits, because {explanation.withheld}"
-    if now.patroni and now.state in restarts.FAILED_STATES:
+    if now.patroni and is_failed_start(now.state):
         return RequestOutcome.FAILED, f"its server {state_phrase(now.state)}"
     if now.patroni and now.state == State.STARTING:  # it says the same while it tries again and again
         return RequestOutcome.UNKNOWN, now.state
