@@ -181,7 +181,8 @@ def _unreported(reading: Reading) -> Observation:
 
 # --- the table --------------------------------------------------------------------------------------------------------
 
-_READY, _NO_LOSS = Promise.READY, Promise.NO_LOSS
+_READY = Promise.READY
+_NO_LOSS = Promise.NO_LOSS
 _IMPOSSIBLE = "not possible: {why}"
 
 DCS = Condition("dcs", _READY, "the DCS answers", "the DCS", _dcs_answers, "not possible while {why}")

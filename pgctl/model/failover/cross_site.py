@@ -32,7 +32,8 @@ def turns(mode: CrossSite, home: Site, sites: Sequence[Site]) -> list[int]:
         case CrossSite.PREFER_LOCAL:
             return [0 if site == home else 1 for site in sites]
         case CrossSite.PREFER_REMOTE:
-            return [2 if site is None else 1 if site == home else 0 for site in sites]
+            places = {home: 1, None: 2}  # other sites come first, and members without a site last
+            return [places.get(site, 0) for site in sites]
         case CrossSite.BALANCED:
             return _balanced_order(home, sites)
         case _:
