@@ -11,7 +11,7 @@ from enum import Enum
 from functools import partial
 from typing import TypeVar
 
-from pgctl.dcs.lease_turn import LEASE_ENDED
+from pgctl.dcs.leases import LEASE_ENDED
 from pgctl.dcs.store import COMPARISON_FAILED, NO_GUARD, Applied, Item, Listener, Rejected, Snapshot, Store, held_by
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pgctl.dcs.client_errors import LeaseGone, Refusal, RequestOutcome
 from pgctl.dcs.consul import messages
 from pgctl.dcs.consul.client import ConsulClient
-from pgctl.dcs.lease_turn import Grant, GrantedLease
+from pgctl.dcs.leases import Grant, GrantedLease
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_duration

@@ -57,7 +57,7 @@ from pgctl.dcs.consul import options as consul_options
 from pgctl.dcs.consul.client import ConsulClient
 from pgctl.dcs.consul.lease import ConsulLease, Sessions
 from pgctl.dcs.consul.service import ConsulService
-from pgctl.dcs.lease_turn import Grant, LeasedStore
+from pgctl.dcs.leases import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Rejected, Snapshot, WriteResult
 from pgctl.model.reports.dcs_servers import DcsServers, FailoverDelay
 from pgctl.model.stored.cluster import Revision

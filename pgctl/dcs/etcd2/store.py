@@ -27,7 +27,7 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_options, keys, store
 from pgctl.dcs.endpoints import Finder
 from pgctl.dcs.etcd2.client import ComparedWrite, Etcd2Client, Etcd2Node
-from pgctl.dcs.lease_turn import LEASE_ENDED, LeaseTurn
+from pgctl.dcs.leases import LEASE_ENDED, LeaseTurn
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
 from pgctl.dcs.streams import Opened, Streams
 from pgctl.model.reports.dcs_servers import DcsServers

@@ -16,7 +16,7 @@ from pgctl.dcs.endpoints import Finder
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.etcd3.messages import Document
-from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
+from pgctl.dcs.leases import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
 from pgctl.dcs.streams import Opened, Streams
 from pgctl.model.reports.dcs_servers import DcsServers

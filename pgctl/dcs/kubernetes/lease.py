@@ -27,10 +27,10 @@ from dataclasses import dataclass, replace
 from pgctl.dcs import keys, store
 from pgctl.dcs.kubernetes import layout as layouts
 from pgctl.dcs.kubernetes import objects
-from pgctl.dcs.kubernetes.configmap_lead import ConfigMapLead
+from pgctl.dcs.kubernetes.configmap_claim import ConfigMapLead
 from pgctl.dcs.kubernetes.layout import ObjectMetadata, StoredKey
 from pgctl.dcs.kubernetes.objects import KubernetesObjects, ObjectChange
-from pgctl.dcs.lease_turn import LEASE_ENDED, Grant, LeaseTurn
+from pgctl.dcs.leases import LEASE_ENDED, Grant, LeaseTurn
 from pgctl.dcs.store import Applied, Rejected, WriteResult
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock

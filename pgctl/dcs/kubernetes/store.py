@@ -2,7 +2,7 @@
 
 The layout is Patroni's, so both can share a cluster. All keys except members' are on objects of one kind, so one list reads
 them consistently. Members are read afterwards. The leader lock may be on a Lease instead, which is read after what leaders
-write; `configmap_lead` says why that is safe. Nothing expires by itself: `lease` describes how the leader lock is kept, and
+write; `configmap_claim` says why that is safe. Nothing expires by itself: `lease` describes how the leader lock is kept, and
 `observed` has the proof.
 
 This member's pod has labels such as `role=primary`, by which a Service finds it. They are written with its document, and
@@ -20,7 +20,7 @@ from pgctl.dcs.kubernetes import layout as layouts
 from pgctl.dcs.kubernetes import objects, pods, service
 from pgctl.dcs.kubernetes import options as kubernetes_options
 from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal
-from pgctl.dcs.kubernetes.configmap_lead import ConfigMapLead
+from pgctl.dcs.kubernetes.configmap_claim import ConfigMapLead
 from pgctl.dcs.kubernetes.layout import ObjectMetadata, ObjectRef
 from pgctl.dcs.kubernetes.lease import KubernetesLease
 from pgctl.dcs.kubernetes.objects import KubernetesObjects, ObjectChange

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
 from pgctl.dcs.client_errors import LeaseGone
-from pgctl.dcs.lease_turn import Grant, GrantedLease, LeasedStore
+from pgctl.dcs.leases import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.sqlite.file import StoreFile
 from pgctl.dcs.store import Applied, Item, Listener, Snapshot, WriteResult
 from pgctl.model.stored.cluster import Revision

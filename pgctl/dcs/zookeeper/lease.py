@@ -23,7 +23,7 @@ import threading
 from collections.abc import Mapping
 from typing import Any
 
-from pgctl.dcs.lease_turn import Grant, GrantedLease
+from pgctl.dcs.leases import Grant, GrantedLease
 from pgctl.dcs.zookeeper.session import ZookeeperSession
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from pgctl.config.sections import StoreSection
 from pgctl.dcs import keys, store
 from pgctl.dcs.client_errors import LeaseGone
-from pgctl.dcs.lease_turn import Grant, LeasedStore
+from pgctl.dcs.leases import Grant, LeasedStore
 from pgctl.dcs.store import Applied, Item, Listener, Snapshot, WriteResult
 from pgctl.dcs.zookeeper import health, tree
 from pgctl.dcs.zookeeper import options as zookeeper_options

@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.dcs.client_errors import LeaseGone
-from pgctl.dcs.lease_turn import LEASE_ENDED, Grant, GrantedLease
+from pgctl.dcs.leases import LEASE_ENDED, Grant, GrantedLease
 from pgctl.dcs.store import Applied, Rejected
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
