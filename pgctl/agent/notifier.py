@@ -60,15 +60,15 @@ class Notifier:
 
     def _beat(self, url: str) -> None:
         began = self._services.clock.now()
-        if self._leader_beats() or not heartbeat.falls_to(self._services.name, self._read(self._members)):
+        if self._leader_beats() or not heartbeat.should_send(self._services.name, self._read(self._members)):
             self._beat_failure = ""
             return
         try:
             self._request("the heartbeat URL", url)
-            self._beat_at = began + heartbeat.EVERY - POLL_EVERY  # the poll after that is still within the minute
+            self._beat_at = began + heartbeat.INTERVAL_S - POLL_EVERY  # the poll after that is still within the minute
             self._beat_failure = ""
         except PgctlError as error:
-            self._beat_at = began + heartbeat.AGAIN
+            self._beat_at = began + heartbeat.RETRY_INTERVAL_S
             self._beat_failure = str(error)
             log.warning("a heartbeat was not delivered, and will be tried again  why=%s", error)
 
@@ -87,10 +87,10 @@ class Notifier:
         if alert is not None:
             try:
                 self._deliver(target, alert)
-                self._state = alerts.delivered(self._state, alert, services.clock.now())
+                self._state = alerts.after_delivery(self._state, alert, services.clock.now())
                 log.info("sent an alert  event=%s", alert.kind)
             except PgctlError as error:
-                self._state = alerts.failed(self._state, str(error), services.clock.now())
+                self._state = alerts.after_failed_delivery(self._state, str(error), services.clock.now())
                 log.warning("an alert was not delivered, and will be tried again  event=%s why=%s", alert.kind, error)
 
     def test(self) -> Notified:
@@ -102,7 +102,7 @@ class Notifier:
         answers = []
         if target.url or target.command:
             reading = self._read_for_alert(MemberPoller(services.client, services.clock))
-            answers.append(self._deliver(target, alerts.trial(services.name, reading)))
+            answers.append(self._deliver(target, alerts.sample_alert(services.name, reading)))
         if target.heartbeat:
             answers.append(self._request("the heartbeat URL", target.heartbeat))
         self._state = self._state._replace(failure="", retry_at=0.0)
@@ -111,7 +111,7 @@ class Notifier:
         return Notified(answers=tuple(answers))
 
     def _sender_is_calm(self) -> bool:
-        answer = self._ask(alerts.relied_on(self._state))
+        answer = self._ask(alerts.trusted_sender(self._state))
         return answer is not None and alerts.confirms_calm(self._state, answer)
 
     def _leader_beats(self) -> bool:
@@ -175,6 +175,6 @@ class Notifier:
         except (NotSent, NoReply) as error:
             raise PgctlError(f"{what}: {error}") from None
         answer = f"{what} answered {receivers.show_answer(url, response.status, response.text)}"
-        if not receivers.accepted(response.status, response.text):
+        if not receivers.is_delivered(response.status, response.text):
             raise PgctlError(answer)
         return answer

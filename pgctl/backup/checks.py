@@ -8,7 +8,7 @@ from pgctl.model.features.backups import Ordinal, Problem, RepositoryState
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives.units import show_duration
-from pgctl.verdict.checks import Check, Impact, stored
+from pgctl.verdict.checks import Check, Impact, needing_dcs
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
@@ -65,7 +65,7 @@ def repository_remedy(cluster: Cluster, ordinal: Ordinal) -> str:
 
 def _archiver_fails(cluster: Cluster, reading: Reading) -> bool | None:
     """Returns whether the last attempt of the leader's archiver has failed, or None if the leader does not say."""
-    answer = reading.by_name.get(cluster.leader_name or "")
+    answer = reading.answer_by_name.get(cluster.leader_name or "")
     failure = answer.report.archive_failure if answer is not None else None
     return None if failure is None else bool(failure)
 
@@ -156,10 +156,10 @@ def _base_backup(cluster: Cluster, reading: Reading) -> str:
 
 
 CHECKS = (
-    Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", stored(backups),
+    Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", needing_dcs(backups),
           Impact.PROBLEM, after="archive"),
     Check("backup-key", Severity.WARNING, "With an expired signature the repository gets no WAL and no backups.",
-          stored(expiring_keys), Impact.RISK, after="archive"),
-    Check("backup-risk", Severity.WARNING, "Some restores would fail, now or after a failover.", stored(weak_spots),
+          needing_dcs(expiring_keys), Impact.RISK, after="archive"),
+    Check("backup-risk", Severity.WARNING, "Some restores would fail, now or after a failover.", needing_dcs(weak_spots),
           after="archive"),
 )  # fmt: skip

@@ -18,7 +18,7 @@ _CHECK_HOLDS_FOR = 900.0
 
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
-    if reading.known is not None and reading.known.settings.staging_copy:
+    if reading.known_cluster is not None and reading.known_cluster.settings.staging_copy:
         yield "Copy", "this is a staging copy, restored from a backup of another cluster"
     pair = reading.cluster.settings.pair if reading.cluster is not None else None
     if reading.cluster is not None and pair is not None and repository.of_partner(reading.cluster.settings):
@@ -75,11 +75,11 @@ def _tested(state: RepositoryState, now: float) -> str:
 
 def _own(reading: Reading) -> str:
     """What is known of backups that pgctl does not take."""
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     ended = leader.report.last_backup if leader else None
-    if ended is None and reading.known is not None and reading.known.settings.standby_cluster is not None:
+    if ended is None and reading.known_cluster is not None and reading.known_cluster.settings.standby_cluster is not None:
         return "none known; a standby cluster takes none"
-    programs = agent_advice.programs(reading.known, reading.last_leader, reading.answers)
+    programs = agent_advice.programs(reading.known_cluster, reading.last_leader, reading.answers)
     if ended is None and programs == (agent_advice.PATRONI,):
         return "none known; Patroni does not report them"
     if ended is None:

@@ -12,7 +12,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.pair import readiness
 from pgctl.primitives.units import show_bytes, show_duration, show_moment
-from pgctl.verdict.checks import Check, Extension, Impact, stored
+from pgctl.verdict.checks import Check, Extension, Impact, needing_dcs
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
@@ -33,7 +33,7 @@ def _paired(find: Callable[[Reading, Pair, Link], Iterable[Finding]]) -> Callabl
     """Wraps a check so that it runs only if a member has said how it reaches the partner."""
 
     def run(reading: Reading) -> Iterable[Finding]:
-        pair = reading.known.settings.pair if reading.known else None
+        pair = reading.known_cluster.settings.pair if reading.known_cluster else None
         link = link_of(reading, pair) if pair else None
         return find(reading, pair, link) if pair and link else ()
 
@@ -42,7 +42,7 @@ def _paired(find: Callable[[Reading, Pair, Link], Iterable[Finding]]) -> Callabl
 
 def _promoted_partner(reading: Reading) -> Iterator[Finding]:
     """Reports a promotion that only the repository shows. This cluster keeps serving, because it may be a drill."""
-    cluster = reading.known
+    cluster = reading.known_cluster
     pair = cluster.settings.pair if cluster else None
     if cluster and pair and readiness.partner_was_promoted(cluster, link_of(reading, pair)):
         yield Finding(
@@ -66,7 +66,7 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
     elif pair.step is Step.TAKING_OVER and not pair.term.forced:
         problem = f"the last WAL of {pair.partner} has not reached {link.own.member}"
         yield Finding(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
-    elif reading.known and readiness.partner_was_promoted(reading.known, link):
+    elif reading.known_cluster and readiness.partner_was_promoted(reading.known_cluster, link):
         return
     elif pair.is_primary and link.own.cleared_ago is None:
         problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
@@ -75,7 +75,7 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
 
 def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     """Reports a standby cluster that knows of no primary. If the other site is lost, only this one can say so."""
-    if link.own.accepts_writes or reading.known is None or reading.known.settings.standby_cluster is None:
+    if link.own.accepts_writes or reading.known_cluster is None or reading.known_cluster.settings.standby_cluster is None:
         return
     if readiness.is_broken(link):
         if _still_gets_commits(reading, link):
@@ -174,7 +174,7 @@ def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 
 def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
-    cluster = reading.known
+    cluster = reading.known_cluster
     pair = cluster.settings.pair if cluster else None
     if cluster is None or pair is None:
         return
@@ -247,7 +247,7 @@ def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
 
 def _gauges(reading: Reading) -> Iterator[tuple[str, str, float]]:
     """Only the leader has figures of the partner, and a figure that is not known is left out."""
-    pair = reading.known.settings.pair if reading.known else None
+    pair = reading.known_cluster.settings.pair if reading.known_cluster else None
     if pair is None:
         return
     yield "pgctl_pair_primary", "1 if this is the primary cluster of its pair", pair.is_primary
@@ -275,7 +275,7 @@ CHECKS = (
     Check("primary-cluster", _ERROR, "Clients may be unable to write at either site.", _paired(_no_primary_cluster),
           Impact.PROBLEM, after="standby", is_outage=True),
     Check("pair-link", _ERROR, _LOST_WITH_SITE, _paired(_broken_link), Impact.RISK, after="standby"),
-    Check("remote-primary", _ERROR, _LOST_WITH_SITE, stored(_remote_primary), Impact.RISK, after="standby"),
+    Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_remote_primary), Impact.RISK, after="standby"),
     Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _paired(_standby_cluster), Impact.RISK, after="standby"),
     Check("pair-terms", _ERROR, "Settings do not reach the standby cluster, and a switchover to it is refused.",
           _paired(_conflicting_terms), Impact.RISK, after="standby"),

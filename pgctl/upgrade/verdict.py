@@ -17,7 +17,7 @@ def _agents(reading: Reading) -> Iterator[Finding]:
         if (release := outdated.agent(answer)).outdated:
             names_by_release.setdefault(release, []).append(answer.name)
     for release, names in names_by_release.items():
-        restart = reading.update_of_agents()
+        restart = reading.how_to_update_agents()
         remedy = reading.command("upgrade") if reading.can_upgrade else restart
         yield Finding(
             f"{_still_running('agent', sorted(names))} {release}",
@@ -31,7 +31,7 @@ def _servers(reading: Reading) -> Iterator[Finding]:
         yield Finding(
             f"{_still_running('server', names)} binaries that an update has replaced",
             "its program is no longer on the disk",
-            reading.update_of_servers(),
+            reading.command_to_update_servers(),
         )
 
 

@@ -10,14 +10,14 @@ from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
 SETTING = "accepted_findings"
-NEVER = frozenset({
+NEVER_ACCEPTABLE = frozenset({
     "split-brain", "pair-promoted", "checksum",  # writes are lost
     "store", "store-alarm", "leader", "commits", "probe", "pair-waits", "primary-cluster",  # writes fail
 })  # fmt: skip
 
 
 def is_acceptable(finding: Finding) -> bool:
-    return finding.check not in NEVER and not finding.may_be_lost_writes
+    return finding.check not in NEVER_ACCEPTABLE and not finding.may_be_lost_writes
 
 
 def is_accepted(reading: Reading, finding: Finding) -> bool:
@@ -31,11 +31,11 @@ def how_to_accept(reading: Reading, check: str) -> str:
     return f"If the finding is intended, run `{reading.command('edit-config', '-s', f'{SETTING}=[{entries}]')}`"
 
 
-def void_entries(check_ids: Collection[str], reading: Reading) -> Iterator[Finding]:
+def ineffective_entries(check_ids: Collection[str], reading: Reading) -> Iterator[Finding]:
     """Reports the entries that accept nothing, because there is no such check or it cannot be accepted."""
     for entry in reading.picture.cluster.settings.accepted_findings:
         check = entry.partition("/")[0]
-        if check in NEVER:
+        if check in NEVER_ACCEPTABLE:
             why = "lost writes and outages cannot be accepted"
         elif check not in check_ids:
             why = f"there is no such check. {did_you_mean(check, sorted(check_ids)) or ''}".strip()

@@ -127,7 +127,7 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
     return state, Alert(verdict.level, reading.scope, text, record)
 
 
-def relied_on(state: Alerting) -> str | None:
+def trusted_sender(state: Alerting) -> str | None:
     """Returns the member whose answer may spare this one the next `step`. The sender, and a member in doubt, have none."""
     return state.first_member if state.first_member and not state.is_sender and _is_calm(state) else None
 
@@ -145,18 +145,18 @@ def _is_calm(state: Alerting) -> bool:
     return is_on_record and not is_pending and state.reads_dcs and not state.failure
 
 
-def delivered(state: Alerting, alert: Alert, now: float) -> Alerting:
+def after_delivery(state: Alerting, alert: Alert, now: float) -> Alerting:
     """Returns this member's state after the receiver has accepted the alert."""
     return _with_record(state, alert.record, now)
 
 
-def failed(state: Alerting, why: str, now: float) -> Alerting:
+def after_failed_delivery(state: Alerting, why: str, now: float) -> Alerting:
     """Returns this member's state after a failed delivery. The alert stays due, and another member may become the sender."""
     failures = state.failures + 1
     return state._replace(failure=why, retry_at=now + _BACKOFF.after(failures), failures=failures)
 
 
-def trial(me: str, reading: Reading) -> Alert:
+def sample_alert(me: str, reading: Reading) -> Alert:
     """Returns the alert that `pgctl notify --test` sends."""
     return Alert("test", reading.scope, f"This is a test of pgctl's alerts.\n{_text(judge.judge(reading), me)}")
 
@@ -246,7 +246,7 @@ def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
 
 def _with_baseline(state: Alerting, reading: Reading) -> Alerting:
     """Completes the record when the event history is first read. A failover from before that time is not reported."""
-    if state.record.failover is not None or reading.known is None:
+    if state.record.failover is not None or reading.known_cluster is None:
         return state
     failover = _last_failover(reading)
     record = state.record._replace(failover=failover.at if failover else "")
@@ -359,7 +359,7 @@ def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) ->
 
 def _events(reading: Reading) -> tuple[Event, ...]:
     """Returns the event history as it was last read."""
-    return reading.known.event_history.events if reading.known else ()
+    return reading.known_cluster.event_history.events if reading.known_cluster else ()
 
 
 def _last_failover(reading: Reading) -> Event | None:
@@ -383,7 +383,7 @@ def _failover_alert(failover: Event, verdict: Verdict, reported: Record, me: str
     if verdict.level is Level.HEALTHY:
         # The recovery stays unreported, so that it gets an alert of its own once it has lasted.
         record = record._replace(level=reported.level, findings=reported.findings)
-    description = event_text.of_failover(reading.known.event_history, failover) if reading.known else ""
+    description = event_text.of_failover(reading.known_cluster.event_history, failover) if reading.known_cluster else ""
     text = _with_restart_notice(_text(verdict, me, description), reported, reading.scope)
     return Alert("failover", reading.scope, text, record)
 

@@ -34,7 +34,7 @@ def alarms(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         yield Finding(alarm.problem, "the DCS has raised an alarm", alarm.remedy)
 
 
-def leader(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def leader_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the leader's problems, as `list --check` does."""
     name = cluster.leader_name or ""
     for problem in _problems(cluster, reading).get(name, ()):
@@ -58,7 +58,7 @@ def _of_vacancy(cluster: Cluster, reading: Reading, problem: str) -> Finding:
 def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> Finding:
     """Returns a member's problem with its cause. While a job is at work on it, that is an error only if the job stalls."""
     member = cluster.member(name)
-    meaning = reported.behind(member, problem)
+    meaning = reported.meaning_of_cause(member, problem)
     finding = Finding(
         problem,
         _seen(cluster, reading, name),
@@ -67,7 +67,7 @@ def _of_member(cluster: Cluster, reading: Reading, name: str, problem: str) -> F
         risk=meaning.risk if meaning else _risk_of_absence(reading, name),
         may_be_lost_writes=reported.may_be_lost_writes(member, problem),
     )
-    job = (reading.by_name[name].report.job if name in reading.by_name else None) or JobProgress()
+    job = (reading.answer_by_name[name].report.job if name in reading.answer_by_name else None) or JobProgress()
     is_retry = job.for_s < STALLED_AFTER and _failure(cluster, reading, name) is not None
     if member is not None and member.state == State.RESTORED and _failure(cluster, reading, name) is None:
         finding = finding._replace(severity=Severity.WARNING)  # an operator has asked for that
@@ -98,9 +98,9 @@ def _is_in_service(member: Member | None) -> bool:
 def _failure(cluster: Cluster, reading: Reading, name: str) -> ErrorMessage | None:
     """Returns the failure of the job or of the agent that keeps a member out of service."""
     member = cluster.member(name)
-    jobs = reading.failures(name, Subject.JOB) or failures.of_pre_promote(reading, name)
+    jobs = reading.failures(name, Subject.JOB) or failures.pre_promote_failures(reading, name)
     if member is None or not jobs or _is_in_service(member):
-        return reading.refusal(name)
+        return reading.agent_start_failure(name)
     # The agent repeats a job that it needs. An old failure that the member does not report belongs to an earlier trouble.
     is_recent = reading.now.timestamp() - jobs[-1].last < STALLED_AFTER
     return jobs[-1] if is_recent or jobs[-1].message in map(_message, member.problems) else None
@@ -134,7 +134,7 @@ def _problems(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]
 def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns why a member does not serve or stream. What its agent has seen fail outranks the server's log."""
     member = cluster.member(name)
-    answer = reading.by_name.get(name) or PeerStatus(name, False)
+    answer = reading.answer_by_name.get(name) or PeerStatus(name, False)
     if answer.other_agent:
         return answer.problem
     logged = error_messages.of_last_attempt(answer.report.errors_about(Subject.SERVER, Subject.CRASH))
@@ -160,13 +160,13 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
     for member in cluster.members:
         if (failure := _failure(cluster, reading, member.name)) is not None and failure.work == "bootstrap":
             return f"fix what keeps {member.name} from creating the cluster"
-    explain = reading.explanation()
+    explain = reading.explain_command()
     if cluster.settings.pause:
         start = reading.command("start")
         resume = reading.command("resume")
         return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
     if primary := next((answer.name for answer in reading.answers if _is_primary(cluster, answer)), None):
-        answer = reading.by_name[primary]
+        answer = reading.answer_by_name[primary]
         if answer.failsafe is True and answer.knows_failsafe_handover:
             return (
                 f"restore the connection from {primary} to the DCS; until then it continues in failsafe mode. "
@@ -184,7 +184,7 @@ def _without_leader(cluster: Cluster, reading: Reading) -> str:
         back = f"{agent_advice.start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
     else:
         back = f"fix what keeps {' or '.join(complete)} from becoming the leader, which loses nothing"
-    if (takeover := drained.takeover(cluster, reading)) is not None:
+    if (takeover := drained.takeover_advice(cluster, reading)) is not None:
         return f"{back}. Or {takeover}"
     forced = election.of_answers(cluster, reading.statuses, FailoverRequest(None, None))
     names = election.eligible(forced, election.candidates(cluster, reading.statuses))
@@ -205,10 +205,10 @@ def _fix(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None)
     if (failure := _failure(cluster, reading, name)) is not None and failure.hint:
         return failure.hint
     if member is None:
-        if name in reading.by_name and reading.by_name[name].other_agent:
+        if name in reading.answer_by_name and reading.answer_by_name[name].other_agent:
             forget = reading.command("forget", name)
             return f"run `{forget}` if {name} is retired, or `{reading.command('remove')}` if the whole cluster is"
-        if name in reading.by_name and reading.by_name[name].answered:
+        if name in reading.answer_by_name and reading.answer_by_name[name].answered:
             return f"read in {logs} why it cannot reach the DCS"
         lost = f". If the host is permanently lost, run `{reading.command('forget', name)}`"
         patroni_leads = agent_advice.program(cluster, reading.last_leader, reading.answers) == agent_advice.PATRONI
@@ -221,7 +221,7 @@ def _fix(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None)
     is_waiting = member.state == State.RUNNING and not membership.is_streaming(member) and name != cluster.leader_name
     if is_waiting and not any(map(_serves, reading.statuses.values())):
         return f"nothing is needed on {name}, which will follow the next leader by itself"
-    if is_waiting and name in reading.by_name and reading.by_name[name].report.new_binaries:
+    if is_waiting and name in reading.answer_by_name and reading.answer_by_name[name].report.new_binaries:
         return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
     if _cause(cluster, reading, name):
         return failures.KEEPS_TRYING.format(member=name)
@@ -250,7 +250,7 @@ def _serves(status: PeerStatus) -> bool:
 _SENDING = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replication"
 
 
-def standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def standby_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the other members' problems, as `list --check` does."""
     has_upstream = any(_serves(each) and not each.probe_failure for each in reading.statuses.values())
     of_leader = (("leader", ""), *((check, reading.last_leader) for check in ("agent", "probe")))
@@ -266,7 +266,7 @@ def _seen(cluster: Cluster, reading: Reading, name: str) -> str:
     """Returns the evidence: what the member's agent answers now, and what the DCS has."""
     if not name:
         return "no member holds the leader key in the DCS"
-    answer = reading.by_name.get(name)
+    answer = reading.answer_by_name.get(name)
     gone = "its agent has not reported to the DCS for longer than the ttl" + _kept_slot(cluster, name)
     if answer is None or not answer.answered:
         unheard = f"its agent is unreachable: {answer.problem}" if answer else "its key in the DCS says so"
@@ -281,7 +281,7 @@ def _kept_slot(cluster: Cluster, name: str) -> str:
     return f" (its slot is kept for {show_duration(cluster.settings.member_slots_ttl)} after that)"
 
 
-def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def ineligible_standbys(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports standbys that stream but are not eligible."""
     troubled = availability.problems_by_member(reading.picture).keys()
     for name, blocker in sorted(reading.outcome.blockers.items()) if cluster.leader else ():
@@ -290,10 +290,12 @@ def ineligible(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             continue
         if name in troubled or cluster.upgrade.is_upgrade_subscriber(name) or not reading.statuses[name].answered:
             continue
-        yield Finding(f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.explanation(name), name)
+        yield Finding(
+            f"{name} is not eligible for promotion", f"{name} {blocker.text}.", reading.explain_command(name), name
+        )
 
 
-def paused(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def maintenance_mode(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if cluster.settings.pause:
         last = next((event for event in reversed(cluster.event_history.events) if event.what == EventKind.PAUSE), None)
         since = (
@@ -302,7 +304,7 @@ def paused(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         yield Finding("the cluster is in maintenance mode", since, reading.command("resume"))
 
 
-def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def slots_retaining_wal(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports slots that retain more WAL than the leader would keep for itself."""
     of_member = {slot_name(member.name): member.name for member in cluster.members}
     for name, position in sorted(cluster.status.slots.items()):
@@ -311,7 +313,7 @@ def slots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             continue
         if name in of_member:
             owner = f"the member {of_member[name]}"
-            remedy = reading.explanation(of_member[name])
+            remedy = reading.explain_command(of_member[name])
         elif name in cluster.status.retain_slots:
             owner = "a member that is unreachable"
             program = agent_advice.service(cluster, name, reading.answers)
@@ -349,7 +351,7 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         yield Finding("changed parameters wait for a restart", evidence, remedy)
 
 
-def stored_settings(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def settings_errors(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if held := restarts.held_by_remote_primary(cluster):
         yield Finding(held, "PostgreSQL allows no standby less than its primary has", restarts.LOWER_THERE_FIRST)
     for fault in settings_table.errors(settings_table.plain_numbers(cluster.config or {})):

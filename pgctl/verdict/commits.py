@@ -16,7 +16,7 @@ def standbys_needed(cluster: Cluster | None, primary: PeerStatus) -> int:
     return int(bool(cluster.sync.standbys) or cluster.settings.synchronous_mode_strict)
 
 
-def confirming(primary: PeerStatus, states: tuple[str, ...] = ("sync", "quorum")) -> list[str]:
+def confirming_standbys(primary: PeerStatus, states: tuple[str, ...] = ("sync", "quorum")) -> list[str]:
     """Returns the names of the receivers that have one of these states in pg_stat_replication."""
     return [row.application_name for row in primary.report.replication or () if row.sync_state in states]
 
@@ -24,7 +24,7 @@ def confirming(primary: PeerStatus, states: tuple[str, ...] = ("sync", "quorum")
 def why_waiting(cluster: Cluster | None, primary: PeerStatus) -> str | None:
     """Returns a message if commits wait for a missing synchronous standby."""
     needed = standbys_needed(cluster, primary)
-    present = len(confirming(primary))
+    present = len(confirming_standbys(primary))
     if present >= needed:
         return None
     if not present:
@@ -34,15 +34,15 @@ def why_waiting(cluster: Cluster | None, primary: PeerStatus) -> str | None:
 
 def would_wait_without(cluster: Cluster, primary: PeerStatus, *gone: str) -> bool:
     """Returns whether commits depend on these standbys, by a synchronous_standby_names that no agent adjusts."""
-    listed = confirming(primary, ("sync", "quorum", "potential"))
+    listed = confirming_standbys(primary, ("sync", "quorum", "potential"))
     left = [name for name in listed if name not in gone]
     return not cluster.settings.synchronous and len(left) < min(len(listed), standbys_needed(cluster, primary))
 
 
-def waiting(reading: Reading) -> Iterator[Finding]:
+def waiting_commits(reading: Reading) -> Iterator[Finding]:
     """Reports commits that wait although synchronous mode is off, so that no agent will release them."""
     cluster = reading.cluster
-    primary = reading.by_name.get(reading.last_leader)
+    primary = reading.answer_by_name.get(reading.last_leader)
     if cluster and primary and not cluster.settings.synchronous and (problem := why_waiting(cluster, primary)):
         shown = reading.command("query", "-m", primary.name, "-c", "SHOW synchronous_standby_names")
         managed = reading.command("edit-config", "-s", "synchronous_mode=on")

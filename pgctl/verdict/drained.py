@@ -14,7 +14,7 @@ from pgctl.verdict import availability
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
-OF_ABSENCE = frozenset({"standby", "agent", "agent-link", "vote", "proxy", "replay", "unfit"})
+ABSENCE_CHECKS = frozenset({"standby", "agent", "agent-link", "vote", "proxy", "replay", "unfit"})
 """These checks have findings about a member while its host goes down, is down, or comes back."""
 _IN_SERVICE = "It serves and may be promoted, while somebody may think that its host can go down."
 
@@ -28,16 +28,16 @@ def is_expected(reading: Reading, check: str, finding: Finding) -> bool:
     """Returns whether a finding of that check only says what an operator has announced by a drain."""
     absent = may_be_absent(reading)
     if not absent or check != "successor":
-        return check in OF_ABSENCE and finding.member in absent
+        return check in ABSENCE_CHECKS and finding.member in absent
     cluster = reading.picture.cluster
     others = (each for each in membership.with_silent(cluster) if each.name not in (cluster.leader_name, *absent))
     return all(each.tags.nofailover for each in others) and not all(cluster.drains[name].nofailover for name in absent)
 
 
-def forgotten(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def overdue_or_ignored_drains(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the marks that are overdue, and those that have no effect."""
     for name, drain in cluster.drains.items():
-        answer = reading.by_name.get(name)
+        answer = reading.answer_by_name.get(name)
         if answer is not None and answer.answered and answer.patroni:
             problem = f"{name} is marked as drained, but runs Patroni, which ignores that"
             yield Finding(problem, f"it is {drain}", reading.command("undrain", name, "--no-wait"), name, risk=_IN_SERVICE)
@@ -54,11 +54,11 @@ def forgotten(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 
 def lines(reading: Reading) -> Iterator[tuple[str, str]]:
-    if reading.known is not None and reading.known.drains:
-        yield "Drain", "; ".join(f"{name} is {drain}" for name, drain in reading.known.drains.items())
+    if reading.known_cluster is not None and reading.known_cluster.drains:
+        yield "Drain", "; ".join(f"{name} is {drain}" for name, drain in reading.known_cluster.drains.items())
 
 
-def takeover(cluster: Cluster, reading: Reading) -> str | None:
+def takeover_advice(cluster: Cluster, reading: Reading) -> str | None:
     """Returns how a drained member could replace the lost leader, or None if none could."""
     names = [name for name, drain in cluster.drains.items() if not drain.nofailover and name in reading.statuses]
     statuses = {**reading.statuses, **{name: replace(reading.statuses[name], tags=Tags()) for name in names}}

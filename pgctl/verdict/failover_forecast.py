@@ -39,7 +39,7 @@ def failover(reading: Reading) -> Failover:
     text = f"{_describe_candidates(reading)} ({_describe_losses(reading, of_data)})"
     if caveats:
         text += f", but {caveats}"
-    if topics := [result.condition.topic for result in promises.assumed(results)]:
+    if topics := [result.condition.topic for result in promises.unchecked_assumptions(results)]:
         more = len(topics) - _MOST_TOPICS
         text += f"; not checked: {', '.join(topics[:_MOST_TOPICS])}{f' and {more} more' if more > 0 else ''}"
     return Failover(text, reading.outcome.candidates, lossless=all(result.seen is Seen.HOLDS for result in of_data))
@@ -50,7 +50,9 @@ def _describe_candidates(reading: Reading) -> str:
     wal_source = f" with the last WAL of {outcome.source}" if outcome.source else ""
     awaited = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
     ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
-    if unheard := [name for name in outcome.candidates if name in reading.by_name and not reading.by_name[name].answered]:
+    if unheard := [
+        name for name in outcome.candidates if name in reading.answer_by_name and not reading.answer_by_name[name].answered
+    ]:
         ready += (
             f", by what {show_list(unheard)} told the DCS up to {show_duration(reading.picture.cluster.settings.ttl)} ago"
         )

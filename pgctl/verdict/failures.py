@@ -24,7 +24,7 @@ _PROBLEMS = {
 }
 
 
-def of_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -> Iterator[Finding]:
+def failed_work(subject: Subject, reading: Reading, *, recent: bool | None = None) -> Iterator[Finding]:
     """Reports the failures of one kind of work. `recent` selects the recent or the older ones, and None selects all."""
     for answer in reading.answers:
         if answer.state != State.RUNNING and subject is not Subject.SCRIPT:
@@ -49,11 +49,11 @@ def _remedy(reading: Reading, member: str, error: ErrorMessage) -> str:
     return f"{fix} The finding ends with the next success, or with `{reading.command('reload', member)}`"
 
 
-def of_pre_promote(reading: Reading, member: str) -> list[ErrorMessage]:
+def pre_promote_failures(reading: Reading, member: str) -> list[ErrorMessage]:
     """Returns the failures of the member's pre_promote script. They are kept longer than that of the promotion."""
     return [error for error in reading.failures(member, Subject.SCRIPT) if error.work == "pre_promote"]
 
 
-def of_promotion(reading: Reading, member: str) -> str | None:
+def promotion_warning(reading: Reading, member: str) -> str | None:
     """Returns a warning against promoting the member, as words that follow its name, or None."""
-    return "has a pre_promote script that failed the last time" if of_pre_promote(reading, member) else None
+    return "has a pre_promote script that failed the last time" if pre_promote_failures(reading, member) else None

@@ -4,11 +4,11 @@ from pgctl.verdict import judge
 from pgctl.verdict.judge import Level
 from pgctl.verdict.reading import Reading
 
-EVERY, AGAIN = 60.0, 15.0
+INTERVAL_S, RETRY_INTERVAL_S = 60.0, 15.0
 """Seconds between two heartbeats, and after one that failed."""
 
 
-def falls_to(me: str, reading: Reading) -> bool:
+def should_send(me: str, reading: Reading) -> bool:
     """Only while the cluster serves. The leader sends it; for one that runs Patroni, the first member that does not."""
     agents = [each.name for each in reading.answers if each.report.is_from_pgctl]
     sender = min(agents, key=lambda name: (name != reading.last_leader, name), default=None)
@@ -18,6 +18,6 @@ def falls_to(me: str, reading: Reading) -> bool:
 def _serves(reading: Reading) -> bool:
     """The clusters of a pair share the URL, so the standby cluster's requests would hide an outage of the other one."""
     verdict = judge.judge(reading)
-    if reading.known is not None and reading.known.settings.pair is not None:
+    if reading.known_cluster is not None and reading.known_cluster.settings.pair is not None:
         return verdict.writes.work
     return verdict.level in (Level.HEALTHY, Level.DEGRADED)

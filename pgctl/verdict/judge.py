@@ -98,7 +98,7 @@ def extensions() -> tuple[Extension, ...]:
 def judge(reading: Reading) -> Verdict:
     """Returns the verdict on the cluster, as far as it was read."""
     feature_extensions = extensions()
-    table = checks.merged(check for extension in feature_extensions for check in extension.checks)
+    table = checks.with_added_checks(check for extension in feature_extensions for check in extension.checks)
     findings = checks.evaluate(table, reading)
     problems, risks, advice = (tuple(finding for impact, finding in findings if impact is wanted) for wanted in Impact)
     site_losses = sites.losses(reading)
@@ -155,7 +155,7 @@ def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
         # The DCS lists a lost leader for a ttl. So it can prove that the cluster is down, but not that it serves.
         if _is_down(reading, writes):
             return None
-        leader = reading.by_name.get(reading.last_leader)
+        leader = reading.answer_by_name.get(reading.last_leader)
         if leader is not None and leader.refused:
             return f"The agent of {leader.name} refuses this command: {leader.problem}."
         unverified = next((answer for answer in reading.answers if answer.access_problem and not answer.refused), None)
@@ -168,7 +168,9 @@ def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
         return (
             "The DCS denies access, and no agent answers." if reading.is_denied else "Neither the DCS nor any agent answers."
         )
-    all_were_asked = reading.last is not None and all(member.name in reading.by_name for member in reading.last.members)
+    all_were_asked = reading.earlier_cluster is not None and all(
+        member.name in reading.answer_by_name for member in reading.earlier_cluster.members
+    )
     leader_runs = writes.primary is not None or not _is_down(reading, writes)
     return None if leader_runs or all_were_asked else f"The DCS {reading.dcs_trouble}, and the other members were not asked."
 
@@ -181,7 +183,7 @@ def _sign_of_unseen_primary(reading: Reading) -> str | None:
     cluster = reading.cluster
     if cluster is None and reading.listening:
         return f"the server of {show_list(sorted(reading.listening))} accepts connections"
-    of_leader = reading.by_name.get(reading.last_leader)
+    of_leader = reading.answer_by_name.get(reading.last_leader)
     if of_leader is not None and not of_leader.probe_failure and pictures.is_unobserved(reading.picture.cluster, of_leader):
         return f"the agent of {of_leader.name} has not probed its server lately"
     if of_leader is not None and not of_leader.probe_failure and of_leader.primary and of_leader.state == pictures.UNKNOWN:
@@ -235,7 +237,7 @@ def _summary(reading: Reading, draft: Verdict, level: Level) -> str:
     if level is Level.DEGRADED:
         serves = "accepts writes" if draft.writes.work else "runs"
         return f"{role} {name} {serves}, but {_most_urgent_problem(draft)}."
-    since = leader_since(reading.known, leader.name) if reading.known and leader else None
+    since = leader_since(reading.known_cluster, leader.name) if reading.known_cluster and leader else None
     duration = f" for {show_duration((reading.now - since).total_seconds())}" if since else ""
     timeline = f", timeline {leader.timeline}" if leader and leader.timeline else ""
     return f"{role} {name}{duration}{timeline}."
@@ -251,7 +253,7 @@ def _most_urgent_problem(draft: Verdict) -> str:
 
 
 def _is_standby_cluster(reading: Reading) -> bool:
-    return reading.known is not None and reading.known.settings.standby_cluster is not None
+    return reading.known_cluster is not None and reading.known_cluster.settings.standby_cluster is not None
 
 
 def _standby_leader(reading: Reading) -> PeerStatus | None:
@@ -275,7 +277,9 @@ def writes(reading: Reading) -> Writes:
     The members' answers count before the DCS, because the DCS lists a lost leader for a ttl.
     """
     if (primary := _member_running_as(reading, Role.PRIMARY)) is not None:
-        obstacle = _why_not_serving(primary) or commits.why_waiting(reading.known, primary) or proxies.blocked(reading)
+        obstacle = (
+            _why_not_serving(primary) or commits.why_waiting(reading.known_cluster, primary) or proxies.why_blocked(reading)
+        )
         if obstacle is None and primary.name in reading.listening:
             return Writes(True, f"the agent of {primary.name} is unreachable, and its server answers", primary)
         return Writes(obstacle is None, obstacle or "", primary)
@@ -316,7 +320,7 @@ def _why_not_serving(primary: PeerStatus) -> str | None:
 
 
 def _commits_line(reading: Reading) -> tuple[tuple[str, str], ...]:
-    primary = promotion.sole_copy(reading)
+    primary = promotion.primary_with_only_copy(reading)
     return ((COMMITS, f"have only one copy, on {primary}: no standby is synchronous"),) if primary else ()
 
 
@@ -332,7 +336,7 @@ def _fast_failover_line(reading: Reading) -> tuple[tuple[str, str], ...]:
 # --- the last change of the leader ------------------------------------------------------------------------------------
 
 
-def last_change(cluster: Cluster) -> Event | None:
+def last_leader_change(cluster: Cluster) -> Event | None:
     """Returns the event by which the cluster got its leader.
 
     A leader that only reclaims its lock, as after an outage of the DCS, makes no change. If the event history has no such
@@ -352,7 +356,7 @@ def last_change(cluster: Cluster) -> Event | None:
 
 def leader_since(cluster: Cluster, name: str) -> datetime | None:
     """Returns when that member became the leader, if that is known."""
-    change = last_change(cluster)
+    change = last_leader_change(cluster)
     if change is None or _new_leader(change) != name:
         return None
     return json_values.timestamp(change.at)[0]

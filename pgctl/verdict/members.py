@@ -39,7 +39,7 @@ _SIZES = (
 )
 
 
-def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Finding]:
+def unreachable_agents(reading: Reading, *, from_here: bool = False) -> Iterator[Finding]:
     """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS.
 
     `from_here` selects those for which the picture goes by the DCS, because they may be unreachable only for the caller.
@@ -50,7 +50,7 @@ def unreachable(reading: Reading, *, from_here: bool = False) -> Iterator[Findin
         by_key = shown is not None and shown.source is Source.DCS
         if not answer.answered and answer.name not in silent and from_here is by_key:
             does = "answers, and refuses this command" if answer.refused else "is unreachable"
-            refusal = reading.refusal(answer.name)
+            refusal = reading.agent_start_failure(answer.name)
             yield Finding(
                 f"the agent of {answer.name} {does}",
                 answer.problem or "it has published no address of its API",
@@ -76,7 +76,7 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
         )
     if shown is not None and answer.name in reading.listening and not answer.unserved:
         return f"check whether a firewall blocks {shown.member.api_url}, because its server answers. Otherwise read {log}"
-    return agent_advice.find_cause(reading.known, answer.name, reading.answers)
+    return agent_advice.find_cause(reading.known_cluster, answer.name, reading.answers)
 
 
 _ACCESS_FIXES = {
@@ -88,10 +88,10 @@ _ACCESS_FIXES = {
 }
 
 
-def primaries(reading: Reading) -> Iterator[Finding]:
+def split_brain(reading: Reading) -> Iterator[Finding]:
     """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
     names = [each.name for each in reading.answers if each.role == Role.PRIMARY and each.state == State.RUNNING]
-    plan = reading.known.upgrade if reading.known else UpgradePlan()
+    plan = reading.known_cluster.upgrade if reading.known_cluster else UpgradePlan()
     names = [name for name in names if not plan.is_upgrade_subscriber(name)]
     if len(names) > 1:
         others = " and ".join(name for name in names if name != reading.last_leader)
@@ -106,7 +106,7 @@ def primaries(reading: Reading) -> Iterator[Finding]:
 def leader_partitioned(reading: Reading) -> Iterator[Finding]:
     """Reports a leader that does not read the DCS, although the caller can. Its key no longer shows its problems."""
     cluster = reading.cluster
-    leader = reading.by_name.get(cluster.leader_name or "") if cluster is not None else None
+    leader = reading.answer_by_name.get(cluster.leader_name or "") if cluster is not None else None
     if cluster is None or leader is None or not leader.primary:
         return
     if (age := leader.report.looked_age_s or 0.0) > cluster.settings.ttl:
@@ -124,7 +124,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         )
 
 
-def clocks(reading: Reading) -> Iterator[Finding]:
+def clock_skew(reading: Reading) -> Iterator[Finding]:
     """Reports clocks that differ from the median of all members and this host."""
     ahead = {"this host": 0.0}
     for answer in reading.answers:
@@ -141,11 +141,11 @@ def clocks(reading: Reading) -> Iterator[Finding]:
                 f"the clock of {name} is {show_duration(abs(seconds - usual))} {word}",
                 f"compared with {', '.join(other for other in ahead if abs(ahead[other] - usual) <= APART)}",
                 "run `timedatectl set-ntp true` on that host",
-                name if name in reading.by_name else "",
+                name if name in reading.answer_by_name else "",
             )
 
 
-def replay(reading: Reading) -> Iterator[Finding]:
+def replay_lag(reading: Reading) -> Iterator[Finding]:
     """Reports standbys that receive WAL and do not apply it. One tagged nofailover may be delayed on purpose."""
     for answer in reading.answers:
         wal = answer.report.wal or WalPositions()
@@ -169,7 +169,7 @@ def replay(reading: Reading) -> Iterator[Finding]:
         )
 
 
-def disks(reading: Reading) -> Iterator[Finding]:
+def low_disk_space(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         for place, (free, total, _) in (answer.report.disk or {}).items():
             if free is None or not total or free / total > LOW_SPACE:
@@ -192,7 +192,7 @@ def disk_fix(reading: Reading, name: str, place: str) -> str:
     )
 
 
-def archiving(reading: Reading) -> Iterator[Finding]:
+def archive_failures(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         if failure := answer.report.archive_failure:
             shown = reading.command("query", "-m", answer.name, "-c", "SHOW archive_command")
@@ -207,7 +207,7 @@ def archiving(reading: Reading) -> Iterator[Finding]:
             )
 
 
-def alerts(reading: Reading) -> Iterator[Finding]:
+def undelivered_alerts(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         published = answer.report.alerts or {}
         for key, what in (("failure", "an alert"), ("heartbeat_failure", "the heartbeat")):
@@ -217,8 +217,8 @@ def alerts(reading: Reading) -> Iterator[Finding]:
                 yield Finding(f"{answer.name} could not deliver {what}", failure, remedy, answer.name)
 
 
-def rewind(reading: Reading) -> Iterator[Finding]:
-    yield from trials.without_password(reading)
+def unusable_rewind(reading: Reading) -> Iterator[Finding]:
+    yield from trials.rewind_without_password(reading)
     unable = [answer.name for answer in reading.answers if answer.report.can_rewind is False]
     if not unable:
         return
@@ -240,12 +240,12 @@ def server_versions(reading: Reading) -> Iterator[Finding]:
         meant = plan.is_upgrade_subscriber(answer.name)
         return show_version(answer.version) if answer.version and not meant else ""
 
-    return _apart(reading, "servers", version, f"{_INSTALL} run `{reading.update_of_servers()}`")
+    return _apart(reading, "servers", version, f"{_INSTALL} run `{reading.command_to_update_servers()}`")
 
 
 def agent_versions(reading: Reading) -> Iterator[Finding]:
     is_mixed = len({answer.patroni for answer in reading.answers if answer.software}) > 1
-    remedy = _ONE_PROGRAM if is_mixed else f"{_INSTALL} {reading.update_of_agents()}"
+    remedy = _ONE_PROGRAM if is_mixed else f"{_INSTALL} {reading.how_to_update_agents()}"
     return _apart(reading, "agents", lambda answer: answer.software, remedy)
 
 

@@ -54,7 +54,7 @@ def crashes(reading: Reading) -> Iterator[Finding]:
 
 
 def _crashes_follow_primary(reading: Reading, series: Mapping[str, int]) -> Finding:
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     counted = ", ".join(f"{times} on {name}" for name, times in series.items())
     return Finding(
         f"{sum(series.values())} crashes have followed the primary from member to member, so a query is the likely cause",
@@ -65,7 +65,7 @@ def _crashes_follow_primary(reading: Reading, series: Mapping[str, int]) -> Find
     )
 
 
-def checksums(reading: Reading) -> Iterator[Finding]:
+def checksum_failures(reading: Reading) -> Iterator[Finding]:
     everyone = dict(_reports(reading))
     for name, own in everyone.items():
         if not (own.damaged_pages or own.checksum_failures):
@@ -97,7 +97,7 @@ def _checksum_fix(reading: Reading, name: str, sound: list[str]) -> str:
     return f"`{reading.command('switchover', '--candidate', sound[0])}`. Then {replace}"
 
 
-def obstacles(reading: Reading) -> Iterator[Finding]:
+def obstructing_files(reading: Reading) -> Iterator[Finding]:
     """Reports the first file on each member that would make a clone or a rewind fail."""
     for name, own in _reports(reading):
         files = sorted(
@@ -112,7 +112,7 @@ def obstacles(reading: Reading) -> Iterator[Finding]:
             yield Finding(f"{what} would fail on {files[0].path}: {files[0].reason}", evidence, remedy, name)
 
 
-def limits(reading: Reading) -> Iterator[Finding]:
+def exhausted_limits(reading: Reading) -> Iterator[Finding]:
     for name, own in _reports(reading):
         for limit in own.limits or ():
             if limit.holder and limit.used >= _NEARLY * limit.most:
@@ -136,7 +136,7 @@ def _limit_fix(reading: Reading, name: str, limit: Limit) -> str:
     return f"list them with `{who}`, and free those that are not needed. Or raise the limit with `{more}` and `{restart}`"
 
 
-def volumes(reading: Reading) -> Iterator[Finding]:
+def full_volumes(reading: Reading) -> Iterator[Finding]:
     """Reports what `members.disks` does not: volumes of tablespaces and logs, and the inodes of all."""
     for answer in reading.answers:
         for volume in answer.report.volumes or ():
@@ -151,7 +151,7 @@ def volumes(reading: Reading) -> Iterator[Finding]:
                 yield Finding(problem, f"of {volume.inodes} in {volume.path}; each file needs one", remedy, answer.name)
 
 
-def edits(reading: Reading) -> Iterator[Finding]:
+def manual_edits(reading: Reading) -> Iterator[Finding]:
     for name, own in _reports(reading):
         for edit in own.edits or ():
             changes = (*(f"added: {line}" for line in edit.added), *(f"removed: {line}" for line in edit.removed))
@@ -176,7 +176,7 @@ def _keep(reading: Reading, name: str, edit: Edit) -> str:
 
 
 def virtual_address(reading: Reading) -> Iterator[Finding]:
-    proxy = reading.known.settings.proxy if reading.known else None
+    proxy = reading.known_cluster.settings.proxy if reading.known_cluster else None
     holders = [answer.name for answer in reading.answers if answer.report.holds_address]
     if proxy is not None and len(holders) > 1:
         yield Finding(
@@ -192,7 +192,9 @@ def unreached_agents(reading: Reading) -> Iterator[Finding]:
     """Reports the agents that answer the caller, and that other members cannot reach."""
     by_target: dict[str, dict[str, UnreachedAgent]] = {}
     for answer in reading.answers:
-        for agent in agent_links.unreached_by(answer.name, reading.cluster, reading.by_name) if reading.cluster else ():
+        for agent in (
+            agent_links.unreached_by(answer.name, reading.cluster, reading.answer_by_name) if reading.cluster else ()
+        ):
             by_target.setdefault(agent.name, {})[answer.name] = agent
     for name, by_observer in by_target.items():
         address = next(iter(by_observer.values())).address

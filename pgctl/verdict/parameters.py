@@ -12,7 +12,7 @@ from pgctl.verdict.reading import Reading
 _OF_ONE_HOST = r".*_(file|directory|directories)|listen_addresses|port|cluster_name|primary_.*|recovery_.*"
 
 
-def beyond_memory(reading: Reading) -> Iterator[Finding]:
+def exceeding_memory(reading: Reading) -> Iterator[Finding]:
     """Reports cluster-wide sizes that a member's host cannot hold."""
     parameters = json_values.fields(reading.cluster.settings.postgresql.get("parameters")) if reading.cluster else {}
     for answer in reading.answers:
@@ -24,7 +24,7 @@ def beyond_memory(reading: Reading) -> Iterator[Finding]:
                 )
 
 
-def differing(reading: Reading) -> Iterator[Finding]:
+def differing_between_members(reading: Reading) -> Iterator[Finding]:
     """Reports parameters that a member has from its own files or ALTER SYSTEM, and another one has not.
 
     What an agent's configuration sets differs on purpose.

@@ -99,15 +99,15 @@ def _dcs_accepts_writes(reading: Reading) -> Observation:
 
 
 def _keeps_quorum(reading: Reading) -> Observation:
-    return quorum.without(reading, reading.picture.cluster.leader_name or "")
+    return quorum.survives_loss_of(reading, reading.picture.cluster.leader_name or "")
 
 
 def _has_no_hazard(reading: Reading) -> Observation:
     if (candidate := _candidate(reading)) is None:
         return _NO_CANDIDATE
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     hazard = hazards.of_promotion(reading.picture.cluster, candidate, leader)
-    hazard = hazard or failures.of_promotion(reading, candidate.name)
+    hazard = hazard or failures.promotion_warning(reading, candidate.name)
     return fails(f"{candidate.name} {hazard}") if hazard else HOLDS
 
 
@@ -138,7 +138,7 @@ def _is_synchronous(reading: Reading) -> Observation:
     cluster = reading.picture.cluster
     if not cluster.settings.synchronous:
         return fails("replication is asynchronous")
-    has_standby = cluster.synchronous and bool(cluster.sync.standbys) and not promotion.sole_copy(reading)
+    has_standby = cluster.synchronous and bool(cluster.sync.standbys) and not promotion.primary_with_only_copy(reading)
     return HOLDS if has_standby else fails("no standby is synchronous")
 
 
@@ -154,7 +154,7 @@ def _keeps(kinds: tuple[Kind, ...], field: str, reading: Reading) -> Observation
     """Returns whether a promotion would lose nothing of these kinds. The leader's report says so in that field."""
     if lost := [loss.what for loss in losses(reading, keeps_commits=True) if loss.kind in kinds]:
         return fails(f"{' and '.join(lost)} may be lost")
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     if leader is None or getattr(leader.report, field) is None:
         return _unreported(reading)
     if Kind.UNLOGGED_ROWS in kinds and leader.report.untried_databases:
@@ -164,7 +164,7 @@ def _keeps(kinds: tuple[Kind, ...], field: str, reading: Reading) -> Observation
 
 def losses(reading: Reading, *, keeps_commits: bool) -> tuple[Loss, ...]:
     """Returns what a failover is known to lose."""
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     return promotion_losses.of_failover(leader.report if leader else None, _candidate(reading), keeps_commits=keeps_commits)
 
 
@@ -173,7 +173,7 @@ def _may_run_patroni(reading: Reading) -> bool:
 
 
 def _unreported(reading: Reading) -> Observation:
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     if leader is None or not leader.answered:
         return not_checked("the leader gives no answer")
     return not_checked("Patroni does not report that" if leader.patroni else "the leader's agent has not reported that")
@@ -222,7 +222,7 @@ def evaluate(reading: Reading) -> tuple[Result, ...]:
     return tuple(observe(condition, reading) for condition in CONDITIONS)
 
 
-def assumed(results: Sequence[Result]) -> list[Result]:
+def unchecked_assumptions(results: Sequence[Result]) -> list[Result]:
     """Returns the conditions that were not checked, of the promises that nothing speaks against."""
     if any(seen is Seen.UNKNOWN or (seen is Seen.FAILS and condition.denial) for condition, seen, _ in results):
         return []
@@ -244,7 +244,7 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     yield Finding(
         f"no member could take over from {cluster.leader_name}",
         "it is the only member" if alone else evidence or "no other member reports to the DCS",
-        add_one if alone else reading.explanation(),
+        add_one if alone else reading.explain_command(),
         severity=Severity.WARNING if alone else None,
         follows=(("standby", ""),),
     )
@@ -256,7 +256,7 @@ def no_quorum(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     is_announced = any(each.is_lost_with(drained.may_be_absent(reading)) for each in reading.dcs_servers.having(Health.DOWN))
     if result.seen is Seen.FAILS and reading.outcome.candidates and not is_announced:
         problem = f"{reading.dcs_servers.product} would not survive the loss of the host of {cluster.leader_name}"
-        yield Finding(problem, result.why, quorum.how_to_regain(reading), follows=(("vote", ""),))
+        yield Finding(problem, result.why, quorum.how_to_add_redundancy(reading), follows=(("vote", ""),))
 
 
 def local_commits(cluster: Cluster, reading: Reading) -> Iterator[Finding]:

@@ -15,8 +15,8 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Finding]:
 
     Source: PostgreSQL 15, CREATE SUBSCRIPTION, synchronous_commit.
     """
-    leader = reading.by_name.get(reading.last_leader)
-    if leader is None or reading.known is None or reading.known.settings.synchronous is not synchronous:
+    leader = reading.answer_by_name.get(reading.last_leader)
+    if leader is None or reading.known_cluster is None or reading.known_cluster.settings.synchronous is not synchronous:
         return
     for database, name in leader.report.async_subscriptions or ():
         sql = f"ALTER SUBSCRIPTION {sql_names.quoted(name)} SET (synchronous_commit = on)"
@@ -30,24 +30,24 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Finding]:
         )
 
 
-def sole_copy(reading: Reading) -> str | None:
+def primary_with_only_copy(reading: Reading) -> str | None:
     """Returns the primary's name if synchronous mode is on, and it acknowledges commits that no standby has confirmed."""
     cluster = reading.cluster
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     if cluster is None or leader is None or not leader.primary or not cluster.settings.synchronous:
         return None
-    return None if commits.confirming(leader) or commits.standbys_needed(cluster, leader) else leader.name
+    return None if commits.confirming_standbys(leader) or commits.standbys_needed(cluster, leader) else leader.name
 
 
 def unlogged_tables(reading: Reading) -> Iterator[Finding]:
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     if leader is not None and (tables := leader.report.unlogged_tables):
         remedy = "run `ALTER TABLE name SET LOGGED` for each table whose rows matter"
         yield Finding("a switchover or failover empties unlogged tables", f"they include {', '.join(tables)}", remedy)
 
 
 def collations(reading: Reading) -> Iterator[Finding]:
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     for answer in reading.answers:
         published = answer.hazard == Hazard.COLLATION and "has found another collation version than the last leader's"
         if differs := hazards.other_collation(answer, leader) or published:

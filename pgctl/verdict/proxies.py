@@ -8,7 +8,7 @@ from pgctl.model.values import addresses
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
-STATUS = "systemctl status pgctl-proxy pgctl-haproxy pgctl-pgbouncer pgctl-keepalived"
+STATUS_COMMAND = "systemctl status pgctl-proxy pgctl-haproxy pgctl-pgbouncer pgctl-keepalived"
 _PORTS = (WRITE_PORT, POOLER_PORT)
 
 
@@ -20,9 +20,9 @@ def _dead(reading: Reading, port: int) -> Mapping[str, list[str]]:
     return {address: list(current) for dead in found for address in dead if all(address in each for each in found)}
 
 
-def blocked(reading: Reading) -> str | None:
+def why_blocked(reading: Reading) -> str | None:
     """Why no client gets through the proxies; None if some do, or the cluster has none."""
-    proxy = reading.known.settings.proxy if reading.known else None
+    proxy = reading.known_cluster.settings.proxy if reading.known_cluster else None
     if proxy is None or not proxy.entries:
         return None
     if reading.last_leader not in proxy.hosts:
@@ -34,25 +34,27 @@ def blocked(reading: Reading) -> str | None:
     return None
 
 
-def unreached(reading: Reading) -> Iterator[Finding]:
+def unreached_members(reading: Reading) -> Iterator[Finding]:
     """Reports members that run, and that clients could not reach as the primary."""
-    cluster = reading.known
+    cluster = reading.known_cluster
     if cluster is None or (proxy := cluster.settings.proxy) is None:
         return
     for name, status in reading.statuses.items():
-        if status.state and hazards.no_proxy_reaches(cluster, status, reading.by_name.get(reading.last_leader)):
+        if status.state and hazards.no_proxy_reaches(cluster, status, reading.answer_by_name.get(reading.last_leader)):
             if name in proxy.hosts:
                 evidence = f"{addresses.join(proxy.hosts[name], MEMBER_PORT)} accepts no connection"
-                remedy = f"run `{STATUS}` on its host, and make sure that port {MEMBER_PORT} is open between the hosts"
+                remedy = (
+                    f"run `{STATUS_COMMAND}` on its host, and make sure that port {MEMBER_PORT} is open between the hosts"
+                )
             else:
                 evidence = f"proxy.hosts has {', '.join(proxy.hosts)}"
                 remedy = "run `pgctl setup --proxy` on its host"
             yield Finding(f"no proxy reaches the server of {name}", evidence, remedy, name)
 
 
-def entries(reading: Reading) -> Iterator[Finding]:
+def dead_entry_addresses(reading: Reading) -> Iterator[Finding]:
     """Reports addresses that do not lead to a running primary. That of a lost host is a consequence."""
-    proxy = reading.known.settings.proxy if reading.known else None
+    proxy = reading.known_cluster.settings.proxy if reading.known_cluster else None
     leader = reading.statuses.get(reading.last_leader)
     if proxy is None or leader is None or not leader.primary:
         return
@@ -62,4 +64,4 @@ def entries(reading: Reading) -> Iterator[Finding]:
         host = hosts.get(address, "")
         if not host or (host in reading.statuses and reading.statuses[host].state):
             problem = f"{addresses.join(address, port)} does not lead to the primary"
-            yield Finding(problem, f"probed by {', '.join(names)}", f"run `{STATUS}` on {host or 'each host'}", host)
+            yield Finding(problem, f"probed by {', '.join(names)}", f"run `{STATUS_COMMAND}` on {host or 'each host'}", host)

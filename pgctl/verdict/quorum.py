@@ -7,21 +7,21 @@ from pgctl.model.reports.etcd_status import largest
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.observation import HOLDS, Observation, fails, not_checked, unknown
-from pgctl.verdict.reading import CURRENT, Reading
+from pgctl.verdict.reading import FRESH_POLL_S, Reading
 
 _MOST_ETCD = 2 * 1024**3
 """Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
 _MUCH_ETCD = _MOST_ETCD * 3 // 4
 
 
-def without(reading: Reading, *names: str) -> Observation:
+def survives_loss_of(reading: Reading, *names: str) -> Observation:
     """Returns whether the DCS would keep its quorum without the hosts of these members."""
     dcs = reading.dcs_servers
     if not dcs.servers:
         return not_checked(dcs.unknown) if dcs.unknown else HOLDS
-    if shortfall := reading.quorum_without(*names):
+    if shortfall := reading.quorum_loss_without(*names):
         return fails(shortfall)
-    if reading.quorum_without(*names, *reading.dcs_hosts_in_doubt):
+    if reading.quorum_loss_without(*names, *reading.dcs_hosts_in_doubt):
         doubt = dcs.having(Health.IN_DOUBT)[0].why
         return unknown(f"it needs {dcs.product} on {' and '.join(reading.dcs_hosts_in_doubt)}, and {doubt}")
     down = dcs.having(Health.DOWN)
@@ -43,7 +43,7 @@ def line(reading: Reading) -> Iterator[tuple[str, str]]:
     elif dcs.servers and dcs.having(Health.UNCHECKED) == dcs.servers:
         yield dcs.product, f"{len(dcs.servers)} {'member' if len(dcs.servers) == 1 else 'members'}, health not checked"
     elif dcs.servers:
-        age = f", {show_duration(reading.dcs_poll_age)} ago" if reading.dcs_poll_age > CURRENT else ""
+        age = f", {show_duration(reading.dcs_poll_age)} ago" if reading.dcs_poll_age > FRESH_POLL_S else ""
         remarks = (("unknown", dcs.having(Health.IN_DOUBT)), ("not checked", dcs.having(Health.UNCHECKED)))
         rest = "".join(f"; {word} on {', '.join(each.place for each in servers)}" for word, servers in remarks if servers)
         yield dcs.product, f"{len(dcs.having(Health.UP))} of {len(dcs.servers)} members{age}{rest}"
@@ -60,7 +60,7 @@ def lost_servers(reading: Reading) -> Iterator[Finding]:
         yield Finding(f"{dcs.product} on {server.place} is down", f"{server.address}: {server.why}", remedy, member)
 
 
-def how_to_regain(reading: Reading) -> str:
+def how_to_add_redundancy(reading: Reading) -> str:
     """Returns what lets the DCS survive the loss of the leader's host."""
     dcs = reading.dcs_servers
     if down := dcs.having(Health.DOWN):

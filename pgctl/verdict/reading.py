@@ -29,7 +29,7 @@ from pgctl.verdict.finding import Finding
 
 MUCH_WAL = 1024**3
 """Bytes. This is PostgreSQL's default max_wal_size: a server keeps no more for itself."""
-CURRENT = 2.0
+FRESH_POLL_S = 2.0
 """Seconds for which a poll of etcd's members counts as one that the caller has made itself."""
 
 
@@ -100,7 +100,7 @@ class Reading:
     """The members of etcd, if `pgctl setup` runs it on the cluster's own hosts."""
     listening: frozenset[str] = frozenset()
     """The agents of these members do not answer, and their servers do."""
-    last: Cluster | None = None
+    earlier_cluster: Cluster | None = None
     """The cluster as it was last known, while the DCS does not answer."""
     own_etcd: bool = False
     """The DCS that does not answer is the etcd that `pgctl setup` runs."""
@@ -114,11 +114,11 @@ class Reading:
     @cached_property
     def picture(self) -> Picture:
         """What follows for each member from the DCS and the answers."""
-        known = self.known or Cluster(self.scope)
+        known = self.known_cluster or Cluster(self.scope)
         return pictures.draw(known, self.answers, self.listening, dcs_answers=self.cluster is not None)
 
     @cached_property
-    def by_name(self) -> Mapping[str, PeerStatus]:
+    def answer_by_name(self) -> Mapping[str, PeerStatus]:
         return {answer.name: answer for answer in self.answers}
 
     @property
@@ -132,8 +132,8 @@ class Reading:
         return "denies access" if self.is_denied else "does not answer"
 
     @property
-    def known(self) -> Cluster | None:
-        return self.cluster or self.last
+    def known_cluster(self) -> Cluster | None:
+        return self.cluster or self.earlier_cluster
 
     @property
     def last_leader(self) -> str:
@@ -145,7 +145,7 @@ class Reading:
         """Each member's answer, for the election. Its key stands in where the picture goes by that."""
         by_key = (each for each in self.picture.members.values() if each.source is Source.DCS)
         stored = {each.name: election.stored_status(each.member) for each in by_key if each.name not in self.in_doubt}
-        return {**self.by_name, **stored}
+        return {**self.answer_by_name, **stored}
 
     @cached_property
     def in_doubt(self) -> Mapping[str, str]:
@@ -157,7 +157,7 @@ class Reading:
         if self.cluster is None:
             return {}
         doubts = {}
-        for name, answer in sorted(self.by_name.items()):
+        for name, answer in sorted(self.answer_by_name.items()):
             if name == self.cluster.leader_name or self.cluster.member(name) is None:
                 continue
             if name in self.listening and (answer.unserved or self.cluster.sync.quorum or self._only_seems_behind(name)):
@@ -188,10 +188,10 @@ class Reading:
     def dcs_servers(self) -> DcsServers:
         """The servers of the DCS, whoever runs it. An earlier poll does not vouch for a host that is silent now."""
         dcs = DcsServers("etcd", tuple(map(_as_server, self.etcd_members))) if self.etcd_members else self.dcs
-        if self.dcs_poll_age <= CURRENT:
+        if self.dcs_poll_age <= FRESH_POLL_S:
             return dcs
         silent = (each.name for each in self.picture.members.values() if each.source is Source.NONE)
-        lost = {name for name in silent if name not in self.by_name or not self.by_name[name].unserved}
+        lost = {name for name in silent if name not in self.answer_by_name or not self.answer_by_name[name].unserved}
         doubted = (
             each._replace(health=Health.IN_DOUBT, why="its host does not answer")
             if each.health is Health.UP and each.is_lost_with(lost)
@@ -207,13 +207,17 @@ class Reading:
 
     def failures(self, name: str, subject: Subject) -> list[ErrorMessage]:
         """Returns the failures of that kind which a member has published, the latest last."""
-        wanted = self.by_name[name].report.errors_about(subject) if name in self.by_name else ()
+        wanted = self.answer_by_name[name].report.errors_about(subject) if name in self.answer_by_name else ()
         return sorted(wanted, key=lambda error: error.last)
 
-    def refusal(self, name: str) -> ErrorMessage | None:
+    def agent_start_failure(self, name: str) -> ErrorMessage | None:
         """Returns why the agent of that member does not start, if it does not answer and the event history says so."""
-        answers = name in self.by_name and self.by_name[name].answered
-        event = events.agent_start_failure(self.known.event_history, name) if self.known and not answers else None
+        answers = name in self.answer_by_name and self.answer_by_name[name].answered
+        event = (
+            events.agent_start_failure(self.known_cluster.event_history, name)
+            if self.known_cluster and not answers
+            else None
+        )
         if event is None:
             return None
         at = (json_values.timestamp(event.at)[0] or self.now).timestamp()
@@ -229,7 +233,7 @@ class Reading:
         doubted = {name: Blocker(Reason.UNREACHABLE, f"may miss an election: {why}") for name, why in self.in_doubt.items()}
         return outcome._replace(blockers={**outcome.blockers, **doubted})
 
-    def quorum_without(self, *names: str) -> str | None:
+    def quorum_loss_without(self, *names: str) -> str | None:
         """Returns how the DCS would lose its quorum with these hosts, or None unless that is certain."""
         dcs = self.dcs_servers
         not_down = (Health.UP, Health.IN_DOUBT, Health.UNCHECKED)
@@ -238,24 +242,24 @@ class Reading:
             return None
         return f"{dcs.product} would lose its quorum: {len(left)} of its {len(dcs.servers)} members would be left"
 
-    def explanation(self, name: str = "") -> str:
+    def explain_command(self, name: str = "") -> str:
         """Returns the command that says why that member does what it does, or without a name why all do."""
-        return agent_advice.patroni_log(self.known, name, self.answers) or self.command("explain", name or "-v")
+        return agent_advice.patroni_log(self.known_cluster, name, self.answers) or self.command("explain", name or "-v")
 
     @property
     def can_upgrade(self) -> bool:
         """Whether `pgctl upgrade` works here. It needs pgctl's agent on every member, and a standby that may take over."""
-        cluster = self.known
+        cluster = self.known_cluster
         if cluster is None or any(answer.patroni for answer in self.answers):
             return False
         standbys = (each for each in membership.with_silent(cluster) if each.name != self.last_leader)
         return any(each.drained or not each.tags.nofailover for each in standbys)
 
-    def update_of_servers(self) -> str:
+    def command_to_update_servers(self) -> str:
         """Returns the command after which every server runs the binaries that are installed on its host."""
         return self.command("upgrade" if self.can_upgrade else "restart")
 
-    def update_of_agents(self) -> str:
+    def how_to_update_agents(self) -> str:
         """Returns what to do so that every agent runs the release that is installed on its host."""
         if self.can_upgrade:
             return f"run `{self.command('upgrade')}`"

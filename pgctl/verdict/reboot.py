@@ -35,7 +35,7 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
     if verdict.level is Level.UNKNOWN:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
-    shortfall = reading.quorum_without(name, *reading.dcs_hosts_in_doubt, *cluster.drains)
+    shortfall = reading.quorum_loss_without(name, *reading.dcs_hosts_in_doubt, *cluster.drains)
     if name == cluster.leader_name:
         failover = failover_forecast.failover(
             replace(reading, etcd_members=(), dcs=NOT_REPLICATED)
@@ -53,9 +53,9 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
     )
 
 
-def unchecked(reading: Reading, name: str) -> tuple[str, ...]:
+def unchecked_blockers(reading: Reading, name: str) -> tuple[str, ...]:
     """Returns a sentence for each blocker that could not be looked for. Consent is given with that qualification."""
-    seen, why = quorum.without(reading, name, *reading.picture.cluster.drains)
+    seen, why = quorum.survives_loss_of(reading, name, *reading.picture.cluster.drains)
     return (f"whether the DCS keeps its quorum without it, because {why}",) if seen is Seen.NOT_CHECKED else ()
 
 
@@ -100,7 +100,7 @@ def _may_stream(reading: Reading, cluster: Cluster, name: str) -> bool:
 
 def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
     """Whether strict mode would find no synchronous standby without these."""
-    left = (reading.by_name[name] for name in _streaming(reading, cluster) - set(gone))
+    left = (reading.answer_by_name[name] for name in _streaming(reading, cluster) - set(gone))
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     return strict and not any(sync_eligibility.may_confirm(cluster, each) for each in left)
 
@@ -117,7 +117,7 @@ def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterat
         yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait)} s"
     if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader) or hazards.untried(reading.statuses[best]):
         yield f"{best} would take over, which {hazard}"
-    if failure := failures.of_promotion(reading, best):
+    if failure := failures.promotion_warning(reading, best):
         yield f"{best} would take over, which {failure}"
     if _commits_would_wait(reading, cluster, best):
         yield f"{best} would take over without a synchronous standby, and with synchronous_mode_strict commits would wait"
@@ -154,7 +154,7 @@ def _missing(cluster: Cluster, name: str) -> list[str]:
 
 def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
     proxy = cluster.settings.proxy
-    leader = reading.by_name.get(cluster.leader_name or "")
+    leader = reading.answer_by_name.get(cluster.leader_name or "")
     if proxy is None or leader is None:
         return
     hosts = proxy.hosts.keys() - (cluster.drains.keys() - {name})

@@ -80,7 +80,7 @@ def _adaptive_card(text: str) -> dict[str, object]:
     return {"type": "message", "attachments": [attachment]}
 
 
-def accepted(status: int, body: str) -> bool:
+def is_delivered(status: int, body: str) -> bool:
     """Returns whether an answer confirms the delivery. Some receivers refuse with the status 200."""
     says_no = json_values.fields(json_values.load(body)).get("ok") is False  # as Uptime Kuma does
     return 200 <= status < 300 and not says_no and not re.match(_REFUSALS_WITH_200, body)

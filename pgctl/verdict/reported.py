@@ -86,7 +86,7 @@ _EXPLAIN_ABSENCE = (ProblemKind.RESTORED, ProblemKind.NEEDS_DECISION, ProblemKin
 _REPLAY_WAIT = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE backend_type = $$startup$$"
 
 
-def behind(member: Member | None, sentence: str) -> Meaning | None:
+def meaning_of_cause(member: Member | None, sentence: str) -> Meaning | None:
     """Returns the meaning of the member's own problem that a finding with this sentence is about, if it is about one.
 
     A member in service has a finding for each of its problems. Any other has one for all, of which few explain its absence.
@@ -102,7 +102,7 @@ def behind(member: Member | None, sentence: str) -> Meaning | None:
 def may_be_lost_writes(member: Member | None, sentence: str) -> bool:
     """Returns whether a finding with this sentence may be all that tells of lost writes."""
     if _is_of_member_in_service(member, sentence):
-        return (behind(member, sentence) or UNKNOWN).may_be_lost_writes
+        return (meaning_of_cause(member, sentence) or UNKNOWN).may_be_lost_writes
     return any(_MEANINGS.get(kind, UNKNOWN).may_be_lost_writes for _, kind in _with_kinds(member))
 
 
@@ -122,7 +122,7 @@ def fix(reading: Reading, name: str, meaning: Meaning) -> str:
     return meaning.fix.format(
         log=agent_advice.log(reading.picture.cluster, name, reading.answers),
         doctor=reading.command("doctor"),
-        explain=reading.explanation(name),
+        explain=reading.explain_command(name),
         reinit=reading.command("reinit", name),
         reload=reading.command("reload", name),
         edit_config=reading.command("edit-config"),

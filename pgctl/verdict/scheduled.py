@@ -46,7 +46,7 @@ def lines(reading: Reading) -> Iterator[tuple[str, str]]:
 
 def obstacles(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Warns if the scheduled switchover would be refused now. It stays scheduled: the obstacle may pass."""
-    answers = reading.by_name if any(answer.answered for answer in reading.answers) else None
+    answers = reading.answer_by_name if any(answer.answered for answer in reading.answers) else None
     if rejections := failover_checks.against_scheduled(cluster, reading.now, answers):
         reasons = "; ".join(each.own_text or each.text for each in rejections)
         evidence = " ".join(filter(None, (f"There is {_scheduled(reading)}.", *(each.hint for each in rejections))))

@@ -85,7 +85,7 @@ def _of_etcd(reading: Reading, lost: Set[str]) -> Iterator[str]:
     left = sum(not etcd_member.problem and etcd_member.name not in lost for etcd_member in reading.etcd_members)
     if reading.etcd_members and left <= len(reading.etcd_members) // 2:
         yield f"etcd would have no quorum with {left} of its {len(reading.etcd_members)} members"
-    elif shortfall := reading.quorum_without(*lost):  # servers of another DCS may run on the members' hosts
+    elif shortfall := reading.quorum_loss_without(*lost):  # servers of another DCS may run on the members' hosts
         yield shortfall
 
 

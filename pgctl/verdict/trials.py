@@ -36,7 +36,7 @@ def _local_finding(reading: Reading, problem: str, failure: FailedTrial, names: 
     return Finding(problem, evidence, remedy, member, Severity.ERROR if on_primary else None, failure.message)
 
 
-def databases(reading: Reading) -> Iterator[Finding]:
+def unusable_databases(reading: Reading) -> Iterator[Finding]:
     for failure, names in _by_target(reading, Trial.DATABASE):
         listed = ", ".join(names)
         remedy = (
@@ -46,7 +46,7 @@ def databases(reading: Reading) -> Iterator[Finding]:
         yield _local_finding(reading, f'the database "{failure.target}" cannot be used on {listed}', failure, names, remedy)
 
 
-def untried(reading: Reading) -> Iterator[Finding]:
+def untried_databases(reading: Reading) -> Iterator[Finding]:
     """Reports the databases that have not passed their trial, although nothing is known against them."""
     for answer in reading.answers:
         if answer.state == State.RUNNING and (why := hazards.untried(answer)):
@@ -65,14 +65,14 @@ def lines(reading: Reading) -> Iterator[tuple[str, str]]:
         yield "Databases", f"not checked, so their state is unknown: {', '.join(counts)}"
 
 
-def libraries(reading: Reading) -> Iterator[Finding]:
+def missing_libraries(reading: Reading) -> Iterator[Finding]:
     for failure, names in _by_target(reading, Trial.LIBRARY):
         listed = ", ".join(names)
         remedy = f"install the extension's package on the host of {listed}, or drop the extension or slot that needs it"
         yield _local_finding(reading, f'the library "{failure.target}" is missing on {listed}', failure, names, remedy)
 
 
-def logins(reading: Reading, *, trial: Trial) -> Iterator[Finding]:
+def failed_logins(reading: Reading, *, trial: Trial) -> Iterator[Finding]:
     """Reports the connections that fail for the same reason as one finding, such as all that use an expired password."""
     running = {name for name, status in reading.statuses.items() if status.state == State.RUNNING}
     by_reason: dict[tuple[str, str], list[tuple[str, FailedTrial]]] = defaultdict(list)
@@ -99,7 +99,7 @@ def logins(reading: Reading, *, trial: Trial) -> Iterator[Finding]:
         )
 
 
-def without_password(reading: Reading) -> Iterator[Finding]:
+def rewind_without_password(reading: Reading) -> Iterator[Finding]:
     """Reports the members that cannot be rewound because their role has no password, as with Debian's file for Patroni."""
     failures = dict(_failures(reading, Trial.NO_REWIND))
     if not failures:

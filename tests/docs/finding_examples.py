@@ -99,7 +99,7 @@ def etcd(*names, lost="", size=0) -> Reading:
 
 def without_dcs(**body) -> Reading:
     error = StoreUnreachable("could not reach etcd", detail="192.0.2.1:2379: connection refused")
-    return replace(read(body={"db1": body}), cluster=None, last=cluster(), store_error=error, own_etcd=True)
+    return replace(read(body={"db1": body}), cluster=None, earlier_cluster=cluster(), store_error=error, own_etcd=True)
 
 
 def trial(name, kind, target, message, **fields) -> Reading:

@@ -145,7 +145,7 @@ def page() -> str:
 
 
 def _impact(check_id: str) -> str:
-    of_verdict = checks.merged(check for each in judge.extensions() for check in each.checks)
+    of_verdict = checks.with_added_checks(check for each in judge.extensions() for check in each.checks)
     impacts = {check.impact for check in of_verdict if check.id == check_id}
     named = " or ".join(each for each in checks.Impact if each in impacts)
     return f"Impact: {named}." if named else "Only `doctor` makes this check."

@@ -93,7 +93,7 @@ def reading(
     return replace(
         with_dcs,
         cluster=None,
-        last=cluster,
+        earlier_cluster=cluster,
         store_error=error,
         etcd_members=(),
         dcs=NOT_REPLICATED,
@@ -119,7 +119,7 @@ def overview(
     """Returns the document of `/overview`. `permission` is what the requester may do."""
     known = reading(snapshot, poll, now, wall, has_current_lsn=has_current_lsn)
     verdict = judge.judge(known)
-    statuses = known.by_name
+    statuses = known.answer_by_name
     cluster = snapshot.cluster
     has_no_primary = not any(status.primary for status in statuses.values())
     refused_since = _writes_refused_since(snapshot, poll) if has_no_primary and not verdict.writes.work else None
@@ -160,7 +160,7 @@ def overview(
         document["store_read_at"] = date(snapshot.cluster_read_at)
     document["standby_cluster"] = cluster.settings.standby_cluster is not None
     document["last_change"] = (
-        event_text.document(cluster.event_history, change) if (change := judge.last_change(cluster)) else None
+        event_text.document(cluster.event_history, change) if (change := judge.last_leader_change(cluster)) else None
     )
     document["takeover"] = _takeover(cluster, poll, known, now)
     listed = {str(each["name"]): each for each in _mappings(cluster_fields["members"])}

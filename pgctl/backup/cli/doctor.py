@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pgctl.backup import repository
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
-from pgctl.verdict.checks import Check, stored
+from pgctl.verdict.checks import Check, needing_dcs
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
@@ -23,7 +23,7 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         remedy = "run `pgctl backup enable` with s3://BUCKET/PATH, or with a directory that all members mount"
         if any(answer.patroni for answer in reading.answers):
             remedy = "make sure that another program takes them. `pgctl backup enable` needs pgctl-agent on every member"
-        leader = reading.by_name.get(reading.last_leader)
+        leader = reading.answer_by_name.get(reading.last_leader)
         has_looked = leader is not None and leader.report.is_from_pgctl  # its own files may set up an archive
         problem = f"{cluster.scope} has no backups" if has_looked else f"no backups of {cluster.scope} are known"
         yield Finding(problem, "its settings do not archive WAL", remedy)
@@ -34,7 +34,7 @@ CHECKS = (
         "no-backups",
         Severity.WARNING,
         "Replication does not bring back a dropped table.",
-        stored(no_backups),
+        needing_dcs(no_backups),
         after="archive",
     ),
 )

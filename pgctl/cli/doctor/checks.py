@@ -31,20 +31,20 @@ CHECKS = (
     Check("lock-delay", _WARNING, "With pgctl-agent a lost primary is replaced later: after 50 s with a ttl of 30 s.",
           lambda reading: [Finding(*reading.failover_delay)] if reading.failover_delay else [], after="open-api"),
     Check("second-unit", _WARNING, "After a reboot, whichever starts first runs the member, each with its own file.",
-          _local(member_units.rivals), after="open-api"),
+          _local(member_units.competing_units), after="open-api"),
     Check("unit-settings", _WARNING, "The server and its commands lack them, which may break archiving or the watchdog.",
           _local(member_units.dropped_settings), after="open-api"),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",
           _local(host.warnings)),
     Check("settings", _WARNING, "The finding that was meant still counts.",
-          lambda reading: accepted.void_entries({check.id for check in all_checks()}, reading)),
+          lambda reading: accepted.ineffective_entries({check.id for check in all_checks()}, reading)),
 )  # fmt: skip
 
 
 def all_checks() -> list[Check]:
     """Returns every check, in the order in which findings are shown."""
     tables = (*(each.checks for each in judge.extensions()), *features.load("cli.doctor", "CHECKS"), CHECKS)
-    return checks.merged(check for table in tables for check in table)
+    return checks.with_added_checks(check for table in tables for check in table)
 
 
 def findings(reading: Reading) -> tuple[Finding, ...]:

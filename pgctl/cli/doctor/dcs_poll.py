@@ -26,11 +26,11 @@ class DcsPoll(NamedTuple):
     etcd_members: tuple[EtcdStatus, ...] = ()
 
 
-def of_cluster(context: CommandContext, scope: str, within: float = _WITHIN) -> DcsPoll:
+def poll_for_cluster(context: CommandContext, scope: str, within: float = _WITHIN) -> DcsPoll:
     return _poll(context, context.store(scope), within)
 
 
-def for_all(context: CommandContext, within: float = _WITHIN) -> Callable[[], DcsPoll]:
+def shared_poll(context: CommandContext, within: float = _WITHIN) -> Callable[[], DcsPoll]:
     """Returns a function that polls once for all clusters of the namespace, when the first of them needs it."""
 
     def poll() -> DcsPoll:

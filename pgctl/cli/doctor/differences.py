@@ -100,7 +100,7 @@ DIFFERENCES: tuple[tuple[Callable[[Before], object], str], ...] = (
 def lines(reading: Reading) -> tuple[str, ...]:
     """Returns a paragraph if this host's member runs Patroni."""
     host = reading.host
-    answer = reading.by_name.get(host.name) if host else None
+    answer = reading.answer_by_name.get(host.name) if host else None
     if host is None or reading.cluster is None or answer is None or not (answer.answered and answer.patroni):
         return ()
 

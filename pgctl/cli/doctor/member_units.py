@@ -19,7 +19,7 @@ _COMPARED_OTHERWISE = ("ExecStart", "Environment", "EnvironmentFile")
 _KEEP_UNIT = f"let that unit run the agent, with the drop-in {DROP_IN}: see docs/guide/from-patroni.md"
 
 
-def rivals(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
+def competing_units(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
     """Reports a second unit that is enabled or runs for the same data directory."""
     in_use = [each.unit for each in host.units if each.unit.is_in_use]
     if len(in_use) < 2:

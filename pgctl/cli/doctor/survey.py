@@ -36,14 +36,14 @@ def read(context: CommandContext, scope: str, *, trials: bool = True, is_routine
     """
     try:
         cluster = context.with_alarms(context.read_keys(scope))
-        reading = with_answers(context, cluster, trials=trials, is_routine=is_routine)
+        reading = ask_members(context, cluster, trials=trials, is_routine=is_routine)
         if not trials or not _with_slow_trials(reading):
             return reading
         context.print_status("waiting for the members to try their databases")
         context.warn(*_await_trials(context, reading, is_routine=is_routine))
         return read(context, scope, trials=False)
     except StoreUnreachable as error:
-        return without_store.reading(context, scope, error)
+        return without_store.read(context, scope, error)
 
 
 def _with_slow_trials(reading: Reading) -> set[str]:
@@ -65,7 +65,7 @@ def _await_trials(context: CommandContext, reading: Reading, *, is_routine: bool
     ]
 
 
-def with_answers(
+def ask_members(
     context: CommandContext,
     cluster: Cluster,
     within: float = 3.0,
@@ -91,7 +91,7 @@ def with_answers(
         again = {each.name: each for each in polled}
         answers = tuple(again.get(answer.name, answer) for answer in answers)
         servers |= listening(context.client, answering, polled)
-    poll = poll_dcs() if poll_dcs else dcs_poll.of_cluster(context, cluster.scope, within)
+    poll = poll_dcs() if poll_dcs else dcs_poll.poll_for_cluster(context, cluster.scope, within)
     age = context.clock.now() - poll.at
     return Reading(
         cluster.scope,
@@ -107,29 +107,29 @@ def with_answers(
     )
 
 
-def of_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False) -> list[Reading]:
+def ask_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False) -> list[Reading]:
     """Asks the members of clusters that were just read. `quick` is for a watch, which a lost host must not slow down."""
     within = 1.0 if quick else 3.0
-    poll_dcs = dcs_poll.for_all(context, within) if len(clusters) > 1 else None
+    poll_dcs = dcs_poll.shared_poll(context, within) if len(clusters) > 1 else None
     ask = partial(_ask, context, within=within, poll_dcs=poll_dcs)
     readings = {each.scope: each for each in threads.as_completed(ask, clusters, "cluster", most=CLUSTERS_AT_ONCE)}
     return [readings[cluster.scope] for cluster in clusters]
 
 
-def of_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool = False) -> Iterator[Reading | Unread]:
+def read_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool = False) -> Iterator[Reading | Unread]:
     """Yields for each matching cluster what `read` would return, the quickest first. Raises as `fleet.read` does."""
 
     def ask(entry: Entry | Unread) -> tuple[Entry, Reading, list[str]] | Unread:
         if isinstance(entry, Unread):
             return entry
-        reading = with_answers(context, entry.cluster, trials=trials, is_routine=True, poll_dcs=poll_dcs)
+        reading = ask_members(context, entry.cluster, trials=trials, is_routine=True, poll_dcs=poll_dcs)
         if not trials or not _with_slow_trials(reading):
             return entry, reading, []
         unfinished = _await_trials(context, reading, is_routine=True)
-        return entry, with_answers(context, entry.cluster, poll_dcs=poll_dcs), unfinished
+        return entry, ask_members(context, entry.cluster, poll_dcs=poll_dcs), unfinished
 
     _ = context.client  # made here, so that all threads share it
-    poll_dcs = dcs_poll.for_all(context)
+    poll_dcs = dcs_poll.shared_poll(context)
     entries = fleet.read(context, patterns, to_judge=True)
     if trials:  # a watch has none, and keeps its last screen meanwhile
         context.print_status("asking the members")
@@ -144,6 +144,6 @@ def of_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool =
 
 def _ask(context: CommandContext, cluster: Cluster, within: float, poll_dcs: Callable[[], DcsPoll] | None) -> Reading:
     try:
-        return with_answers(context, cluster, within, poll_dcs=poll_dcs)
+        return ask_members(context, cluster, within, poll_dcs=poll_dcs)
     except ConfigError:  # this user cannot call the members at all
         return Reading(cluster.scope, datetime.fromtimestamp(context.clock.wall(), UTC), cluster)

@@ -84,7 +84,7 @@ def _require_able_agent(context: CommandContext, reading: Reading, name: str) ->
     """Raises PgctlError unless the member's agent would begin the drain. One that has begun may be down."""
     cluster = reading.picture.cluster
     refused = f"{name} of {cluster.scope} cannot be drained"
-    answer = reading.by_name.get(name)
+    answer = reading.answer_by_name.get(name)
     runs_patroni = answer is not None and answer.answered and answer.patroni
     if name in cluster.drains and not runs_patroni:
         return

@@ -32,7 +32,7 @@ def wait(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
 
 
 def answers(reading: Reading, name: str) -> bool:
-    return name in reading.by_name and reading.by_name[name].answered
+    return name in reading.answer_by_name and reading.answer_by_name[name].answered
 
 
 def role_left(before: Cluster, name: str, reading: Reading) -> str | None:
@@ -45,7 +45,7 @@ def role_left(before: Cluster, name: str, reading: Reading) -> str | None:
         raise PgctlError(f"{name} has become the leader meanwhile")
     if member is None or not member.drained:
         return f"the agent of {name} has not applied the drain"
-    leader = reading.by_name.get(reading.last_leader)
+    leader = reading.answer_by_name.get(reading.last_leader)
     senders = leader.report.replication if leader else None
     confirms = any(each.application_name == name and each.sync_state in ("sync", "quorum") for each in senders or ())
     if cluster.synchronous and (cluster.sync.lists(name) or confirms):
@@ -65,7 +65,7 @@ def _cascading(name: str, reading: Reading) -> list[MemberPicture]:
 
 def _receivers(name: str, reading: Reading) -> list[str]:
     """Returns the application names of all that stream from that member."""
-    senders = reading.by_name[name].report.replication if answers(reading, name) else None
+    senders = reading.answer_by_name[name].report.replication if answers(reading, name) else None
     return [each.application_name for each in senders or () if each.state == "streaming"]
 
 
@@ -90,9 +90,9 @@ def address_untaken(name: str, reading: Reading) -> str | None:
     """Returns a reason while no other host has the virtual address. One whose agent does not answer may have it."""
     proxy = reading.picture.cluster.settings.proxy
     others = [each for each in (proxy.hosts if proxy else ()) if each != name]
-    if name in reading.by_name and reading.by_name[name].report.holds_address:
+    if name in reading.answer_by_name and reading.answer_by_name[name].report.holds_address:
         return f"pgctl-proxy.service on {name} has not given up the virtual address"
-    is_taken = any(not answers(reading, each) or reading.by_name[each].report.holds_address for each in others)
+    is_taken = any(not answers(reading, each) or reading.answer_by_name[each].report.holds_address for each in others)
     return None if is_taken or not others else "no other host has taken the virtual address"
 
 
@@ -106,9 +106,9 @@ def still_absent(name: str, reading: Reading) -> str | None:
         return None
     if not answers(reading, name):
         return f"{name} is unreachable"
-    if reading.by_name[name].may_lead_in:
+    if reading.answer_by_name[name].may_lead_in:
         return f"{name} has just booted, and may not take over yet"
-    of_absence = (each for each in verdict.needs_person if each.check in drained.OF_ABSENCE)
+    of_absence = (each for each in verdict.needs_person if each.check in drained.ABSENCE_CHECKS)
     return next((each.problem for each in of_absence if each.member == name), None)
 
 

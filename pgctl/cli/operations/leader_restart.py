@@ -70,7 +70,9 @@ class RestartBySwitchover(RestartServer):
         if moved.code is ExitCode.DONE and name in moved.late:
             text = f"{ApiAnswer.RESTART_FAILED}: {moved.detail}"
             return Turn.of(MemberResult(name, RequestOutcome.FAILED, text, answer=ApiAnswer.RESTART_FAILED))
-        has_kept_running = request.keys.settings.standby_cluster is not None and not request.before.by_name[name].patroni
+        has_kept_running = (
+            request.keys.settings.standby_cluster is not None and not request.before.answer_by_name[name].patroni
+        )
         if (
             moved.code is ExitCode.DONE
             and has_kept_running
@@ -92,7 +94,7 @@ def blocker(seen: Observation) -> str | None:
     """Returns why a switchover is not possible, or None if it is."""
     request = FailoverRequest(seen.keys.leader_name)
     try:
-        switchover.check_request(seen.keys, request, seen.reading.by_name, seen.reading.now)
+        switchover.check_request(seen.keys, request, seen.reading.answer_by_name, seen.reading.now)
     except PgctlError as error:
         return error.with_hint
     return None

@@ -103,7 +103,7 @@ def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection
         is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
         shown = reading.picture.members[member.name]
         if is_awaited and member.name != now.leader_name and shown.expected.is_to_stream and not shown.streams:
-            said = reading.by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
+            said = reading.answer_by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             late.append(f"{member.name} does not stream" + (f" ({said[-1].message})" if said else ""))
     return "; ".join(late) or None
 
@@ -132,7 +132,7 @@ def _in_service(cluster: Cluster) -> set[str]:
 
 
 def _answers(reading: Reading, name: str) -> bool:
-    return name in reading.by_name and reading.by_name[name].answered
+    return name in reading.answer_by_name and reading.answer_by_name[name].answered
 
 
 def lacks_synchronous_standby(cluster: Cluster) -> bool:

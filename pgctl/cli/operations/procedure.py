@@ -113,7 +113,7 @@ class Observation:
 
     def answer(self, name: str) -> PeerStatus:
         """Returns the member's fresh answer, which says that it is unreachable if there is none."""
-        return self.reading.by_name.get(name) or PeerStatus(name, reachable=False)
+        return self.reading.answer_by_name.get(name) or PeerStatus(name, reachable=False)
 
     def since(self, subject: str) -> Progress:
         """Returns when the wait for that subject began or last made progress. That is now if it has not begun."""

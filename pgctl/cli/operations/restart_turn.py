@@ -119,7 +119,7 @@ def left_down(result: MemberResult) -> bool:
 
 def current(seen: Observation) -> Cluster:
     """Returns the cluster with the states and pending restarts that the members have just reported."""
-    return restarts.with_answers(seen.picture.cluster, seen.reading.by_name)
+    return restarts.with_answers(seen.picture.cluster, seen.reading.answer_by_name)
 
 
 def _await_dcs(seen: Observation) -> Wait | str | None:
@@ -250,7 +250,7 @@ class RestartServer(Step[Turn]):
         result = _follow_job(seen, request) if answer.answer is ApiAnswer.RESTART_UNFINISHED else answer
         if isinstance(result, Wait):
             return result
-        turn = Turn.of(_in_words(result), restarts.with_answers(request.keys, request.before.by_name))
+        turn = Turn.of(_in_words(result), restarts.with_answers(request.keys, request.before.answer_by_name))
         return self._await_effect(seen, turn) if self.options.pending else turn
 
     def _await_effect(self, seen: Observation, turn: Turn) -> Wait | Turn:
@@ -297,7 +297,7 @@ def may_be_delayed(seen: Observation, name: str) -> bool:
 
 def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
     """Returns whether a standby of Patroni is behind the leader's last start. Patroni does not say that a limit waits."""
-    leader = seen.since("replay").reading.by_name.get(seen.keys.leader_name or "")
+    leader = seen.since("replay").reading.answer_by_name.get(seen.keys.leader_name or "")
     own = seen.answer(standby.name)
     if leader is None or leader.lsn is None or leader.name == standby.name or leader.report.pending_restart:
         return False

@@ -159,9 +159,9 @@ class Runner:
 
     def _with_answers(self, keys: Cluster, sources: Sources) -> Reading:
         if sources.detail is Detail.GATE:
-            return survey.with_answers(self._context, keys)
+            return survey.ask_members(self._context, keys)
         if sources.detail is Detail.VERDICT:
-            return survey.with_answers(self._context, keys, poll_dcs=dcs_poll.skip)
+            return survey.ask_members(self._context, keys, poll_dcs=dcs_poll.skip)
         reading = Reading(keys.scope, self._wall_time(), keys)
         if sources.detail is Detail.KEYS:
             return reading

@@ -90,7 +90,7 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
     """Raises RequestRefused if the leader would refuse the request. Like the leader, waits for a candidate to catch up."""
 
     def accepted(seen: Observation) -> Wait | None:
-        statuses = seen.reading.by_name
+        statuses = seen.reading.answer_by_name
         try:
             check_request(
                 _with_leader(seen.keys, statuses.values()), request, statuses, seen.reading.now, action, final=True
@@ -140,9 +140,9 @@ class Switchover(Step[SwitchoverResult]):
     is_followed: bool = True
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
-        sent = _send(context, seen.keys, self.request, seen.reading.by_name, self.operation)
+        sent = _send(context, seen.keys, self.request, seen.reading.answer_by_name, self.operation)
         is_refused = isinstance(sent, MemberResult) and course.is_refusal(sent)
-        cut_off = course.leader_without_dcs(seen.keys, seen.reading.by_name)
+        cut_off = course.leader_without_dcs(seen.keys, seen.reading.answer_by_name)
         if cut_off is not None and self.is_followed and self.request.scheduled_at is None and not is_refused:
             context.print_message(
                 f"{cut_off} cannot reach the DCS. It hands over once its leader lock has expired, "

@@ -106,7 +106,7 @@ def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest
     if not late:
         return _promoted(candidate, now, seconds)
     lost = {each.name for each in sent.before.answers if not each.answered and now.member(each.name) is None}
-    may_return = set(late) - lost - {leader_without_dcs(sent.keys, sent.before.by_name)}
+    may_return = set(late) - lost - {leader_without_dcs(sent.keys, sent.before.answer_by_name)}
     reason = "; ".join(f"{name} does not stream" for name in late)
     if may_return and (wait := seen.wait(_REJOIN, reason, _REJOIN_TIMEOUT)):
         return wait
@@ -154,7 +154,7 @@ def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
     """
     was_stored = now.revision("failover") != sent.keys.revision("failover")
     is_closed = now.failover_request is None and (was_stored or refusal(sent) is not None)
-    is_led = now.leader is not None or leader_without_dcs(sent.keys, sent.before.by_name) is not None
+    is_led = now.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
     return is_closed and is_led and phases.is_requested(sent.keys, now)
 
 

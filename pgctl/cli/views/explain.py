@@ -83,7 +83,7 @@ def notes(explanation: Explanation) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def in_full(answer: Answer, *, earlier: bool) -> tuple[str, ...]:
+def member_details(answer: Answer, *, earlier: bool) -> tuple[str, ...]:
     """Returns one member's explanation: its rule, since when, why, and with `earlier` its tasks and earlier rules."""
     explanation = answer.explanation
     if not answer.is_explained:

@@ -34,7 +34,11 @@ class Line(NamedTuple):
 
 def line(reading: Reading) -> Line:
     verdict = judge.judge(reading)
-    return Line(verdict, verdict_view.render(reading, verdict).value, tuple(reading.known.drains if reading.known else ()))
+    return Line(
+        verdict,
+        verdict_view.render(reading, verdict).value,
+        tuple(reading.known_cluster.drains if reading.known_cluster else ()),
+    )
 
 
 def unread_line(scope: str, why: str) -> Line:
@@ -88,7 +92,7 @@ def _first_words(failover: Failover) -> str:
 
 def _not_checked(verdicts: Sequence[Verdict]) -> list[str]:
     """Returns the qualification of the word "ready", for which the table has no space."""
-    unchecked = (result.condition for each in verdicts for result in promises.assumed(each.conditions))
+    unchecked = (result.condition for each in verdicts for result in promises.unchecked_assumptions(each.conditions))
     counts = Counter(condition.topic for condition in unchecked if condition.promise is Promise.READY)
     return [
         f"Not checked for {count} of those: {topic}. `pgctl doctor CLUSTER` says why." for topic, count in counts.items()

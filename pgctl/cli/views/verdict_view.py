@@ -35,7 +35,7 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
     for row in sorted(cluster_view.rows(reading.picture, for_people=True), key=lambda row: not row.leader):
         shown = reading.picture.members[row.name]
         lag = shown.lag.replay
-        record = reading.by_name[row.name].report.lag if shown.source is Source.ANSWER else None
+        record = reading.answer_by_name[row.name].report.lag if shown.source is Source.ANSWER else None
         seconds = record[-1].seconds if lag and record else None
         state = "unreachable" if shown.source is Source.NONE else row.state
         lines.append(MemberLine(row.name, row.role, state, lag, 0.0 if lag == 0 else seconds))
@@ -58,13 +58,17 @@ def render(reading: Reading, verdict: Verdict) -> CommandOutput:
     """Returns the verdict, the members, and the most urgent findings."""
     found = members(reading)
     labelled = (("Failover", verdict.failover.text), *verdict.lines)
-    site_of = {str(member.name): member.site for member in reading.known.members if member.site} if reading.known else {}
+    site_of = (
+        {str(member.name): member.site for member in reading.known_cluster.members if member.site}
+        if reading.known_cluster
+        else {}
+    )
     table = [_table(found, site_of)] if found else []
     shown = verdict.needs_person[:_MOST_FINDINGS]
     rest = len(verdict.needs_person) + len(verdict.advice) - len(shown)
     more = [f"`{reading.command('doctor')}` has {show_count(rest, 'more finding' if shown else 'finding')}."] if rest else []
     head = (verdict.headline, *(f"{label + ':':<10} {text}" for label, text in labelled))
-    pretty: tuple[Table | str, ...] = (*head, *table, *_sources(reading.picture), *fixes(shown), *more)
+    pretty: tuple[Table | str, ...] = (*head, *table, *_sources(reading.picture), *finding_lines(shown), *more)
     rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in found)
     documents = [_document(line, reading.picture.members[line.name]) for line in found]
     value = judge.document(verdict) | {"members": documents}
@@ -83,7 +87,7 @@ def _table(lines: Iterable[MemberLine], site_of: Mapping[str, str]) -> Table:
     return Table(("Site", *headings), with_sites, frozenset({4}))
 
 
-def fixes(findings: Iterable[Finding]) -> list[str]:
+def finding_lines(findings: Iterable[Finding]) -> list[str]:
     """Each condition, and below it its cause and what fixes it."""
     return [line for each in findings for line in each.summary]
 

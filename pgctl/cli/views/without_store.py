@@ -28,7 +28,7 @@ BUDGET = Seconds(2.0)
 """The time limit for the agent, and again for the members, as the DCS has used up --timeout by now."""
 
 
-def last_reading(context: CommandContext, scope: str, path: str = schema.CLUSTER) -> str | None:
+def fetch_from_local_agent(context: CommandContext, scope: str, path: str = schema.CLUSTER) -> str | None:
     """Asks this host's agent for its last reading. Returns None without an agent, an answer or a reading.
 
     An agent that cannot read the DCS either sends the document with status 503.
@@ -43,26 +43,28 @@ def last_reading(context: CommandContext, scope: str, path: str = schema.CLUSTER
     return answer.text if answer.status in (200, 503) and json_values.load(answer.text) is not None else None
 
 
-def last_cluster(context: CommandContext, scope: str) -> Mapping[str, object] | None:
+def _fetch_last_cluster(context: CommandContext, scope: str) -> Mapping[str, object] | None:
     """Asks this host's agent for `GET /cluster`. Returns None as `last_reading` does."""
-    document = json_values.mapping(json_values.load(last_reading(context, scope) or ""))
+    document = json_values.mapping(json_values.load(fetch_from_local_agent(context, scope) or ""))
     return document if document is not None and "members" in document else None
 
 
-def reading(context: CommandContext, scope: str, error: StoreUnreachable) -> Reading:
+def read(context: CommandContext, scope: str, error: StoreUnreachable) -> Reading:
     """Asks the members that this host's agent knows. There are none if it does not answer, or serves another cluster."""
-    document = last_cluster(context, scope)
+    document = _fetch_last_cluster(context, scope)
     now = datetime.fromtimestamp(context.clock.wall(), UTC)
     last = None if document is None else _with_timing(context, documents.read_cluster(scope, document))
     members = last.members if last else ()
     answers = context.client.status(members, budget=BUDGET, path=schema.DETAILED)
     servers = listening(context.client, members, answers)
-    return Reading(scope, now, None, error, answers, listening=servers, last=last, own_etcd=context.own_etcd is not None)
+    return Reading(
+        scope, now, None, error, answers, listening=servers, earlier_cluster=last, own_etcd=context.own_etcd is not None
+    )
 
 
 def _with_timing(context: CommandContext, cluster: Cluster) -> Cluster:
     """Adds the settings that say how old a member's answer may be."""
-    config = json_values.mapping(json_values.load(last_reading(context, cluster.scope, schema.CONFIG) or ""))
+    config = json_values.mapping(json_values.load(fetch_from_local_agent(context, cluster.scope, schema.CONFIG) or ""))
     stored = settings_table.read(config)[0]
     timed = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
     return cluster._replace(settings=timed)
@@ -72,8 +74,8 @@ def show(
     context: CommandContext, scope: str, render: Callable[[tuple[Picture]], CommandOutput], error: StoreUnreachable
 ) -> ExitCode:
     """Shows what the members answer, and whether writes work. Raises `error` if the members are not known."""
-    found = reading(context, scope, error)
-    if found.last is None:
+    found = read(context, scope, error)
+    if found.earlier_cluster is None:
         raise error
     output = render((found.picture,))
     source = {"source": context.configuration().api_url}

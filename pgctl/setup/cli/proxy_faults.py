@@ -11,7 +11,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses, json_values
 from pgctl.setup.proxy import access
 from pgctl.verdict.finding import Finding, Severity
-from pgctl.verdict.proxies import STATUS
+from pgctl.verdict.proxies import STATUS_COMMAND
 
 _ANSWER_WITHIN = 3.0
 
@@ -67,7 +67,7 @@ def _through(address: str, login: Login, proxy: Proxy, member: str) -> Iterator[
     )
     for port, goal in ports.items():
         if why := _failure(address, port, login, writes=port == WRITE_PORT, console=port == POOLER_PORT):
-            remedy = f"run `{STATUS}` on {member or 'each host'}. Port {MEMBER_PORT} must be open between the hosts"
+            remedy = f"run `{STATUS_COMMAND}` on {member or 'each host'}. Port {MEMBER_PORT} must be open between the hosts"
             yield Finding(f"{addresses.join(address, port)} does not lead to {goal}", why, remedy, member)
             return
 

@@ -6,7 +6,7 @@ from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import Step
 from pgctl.model.overview import upgrade_status
 from pgctl.model.stored.cluster import Cluster
-from pgctl.verdict.checks import Check, stored
+from pgctl.verdict.checks import Check, needing_dcs
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
@@ -36,12 +36,12 @@ def under_way(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 
 CHECKS = (
-    Check("upgrade", Severity.WARNING, "Fewer members can take over meanwhile.", stored(under_way), after="open-api"),
+    Check("upgrade", Severity.WARNING, "Fewer members can take over meanwhile.", needing_dcs(under_way), after="open-api"),
     Check(
         "way-back",
         Severity.WARNING,
         "The cluster cannot roll back to its former major version.",
-        stored(no_rollback),
+        needing_dcs(no_rollback),
         after="open-api",
     ),
 )

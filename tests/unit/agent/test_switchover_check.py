@@ -16,7 +16,9 @@ ADDRESS = "192.0.2.2:8008"
 def test_the_leaders_reason_reaches_the_operator_beside_patronis_text():
     reading = read()
     timed_out = client._status(client._silent(ApiCall("db2", f"http://{ADDRESS}/patroni"), 2.0))
-    reply = switchover_check.refusal(reading.cluster, REQUEST, {**reading.by_name, "db2": timed_out}, NOW, failover=False)
+    reply = switchover_check.refusal(
+        reading.cluster, REQUEST, {**reading.answer_by_name, "db2": timed_out}, NOW, failover=False
+    )
     assert reply.body == "switchover is not possible: no good candidates have been found"
     answer = CallResult(ApiCall("db1", "http://192.0.2.1:8008"), Response(reply.status, reply.headers, reply.body.encode()))
     assert ADDRESS in switchover_course.with_reason(member_operations.read_answer(answer))
@@ -24,6 +26,6 @@ def test_the_leaders_reason_reaches_the_operator_beside_patronis_text():
 
 def test_a_dry_run_goes_by_the_leaders_observation_and_a_request_lets_it_try():
     reading = read(own={"db1": {"unreached_agents": [{"name": "db2", "address": ADDRESS}]}, "db2": {"agent_uptime_s": 60}})
-    (rejection,) = failover_checks.rejections(reading.cluster, REQUEST, now=NOW, statuses=reading.by_name, final=True)
+    (rejection,) = failover_checks.rejections(reading.cluster, REQUEST, now=NOW, statuses=reading.answer_by_name, final=True)
     assert ADDRESS in rejection.hint
-    assert not failover_checks.rejections(reading.cluster, REQUEST, now=NOW, statuses=reading.by_name)
+    assert not failover_checks.rejections(reading.cluster, REQUEST, now=NOW, statuses=reading.answer_by_name)

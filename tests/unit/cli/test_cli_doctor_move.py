@@ -60,12 +60,12 @@ def found(check, *units):
 
 def test_the_unit_that_does_not_run_the_member_is_to_be_disabled():
     patroni = LocalUnit(Unit("patroni@15-main", OF_PATRONI, is_enabled=True))
-    (finding,) = found(member_units.rivals, patroni, AGENT)
+    (finding,) = found(member_units.competing_units, patroni, AGENT)
     assert "`systemctl disable patroni@15-main`" in finding.remedy
     moved = LocalUnit(Unit("patroni", (("ExecStart", "pgctl-agent --instead-of patroni"),), True, True))
-    (finding,) = found(member_units.rivals, AGENT._replace(unit=AGENT.unit._replace(is_running=False)), moved)
+    (finding,) = found(member_units.competing_units, AGENT._replace(unit=AGENT.unit._replace(is_running=False)), moved)
     assert finding.remedy == "run `systemctl disable pgctl-agent`"
-    assert not found(member_units.rivals, LocalUnit(Unit("patroni", OF_PATRONI)), AGENT)
+    assert not found(member_units.competing_units, LocalUnit(Unit("patroni", OF_PATRONI)), AGENT)
 
 
 def test_what_only_patronis_unit_has_is_named_without_its_value():

@@ -119,15 +119,15 @@ def test_a_standby_cluster_is_down_while_it_knows_of_no_primary(link, pair, why)
     judged = judge.judge(seen)
     assert (judged.level, len(judged.problems)) == (Level.DOWN, 1)
     assert why in judged.summary
-    assert not heartbeat.falls_to("a", seen)
+    assert not heartbeat.should_send("a", seen)
 
 
 def test_only_the_cluster_that_accepts_writes_sends_the_heartbeat_of_a_pair():
     following = at_the_standby_site(FOLLOWING, STANDBY)
     assert judge.judge(following).level is Level.HEALTHY
-    assert not heartbeat.falls_to("a", following)
-    assert heartbeat.falls_to("a", reading(BROKEN))
-    assert heartbeat.falls_to("a", at_the_standby_site(FOLLOWING, None))
+    assert not heartbeat.should_send("a", following)
+    assert heartbeat.should_send("a", reading(BROKEN))
+    assert heartbeat.should_send("a", at_the_standby_site(FOLLOWING, None))
 
 
 def displaced(link, pair=PAIR):

@@ -14,7 +14,7 @@ from tests.unit.verdict import readings
 
 def test_a_standby_does_not_leave_a_leader_of_which_only_the_key_is_left(monkeypatch):
     cluster = readings.healthy()
-    monkeypatch.setattr(member_operations, "ask_cluster", lambda *_: readings.read(cluster, lost=("a",)).by_name)
+    monkeypatch.setattr(member_operations, "ask_cluster", lambda *_: readings.read(cluster, lost=("a",)).answer_by_name)
     with pytest.raises(RequestRefused, match="the leader a does not answer"):
         leave._check(Mock(), cluster, "b")
 

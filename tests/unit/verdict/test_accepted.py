@@ -67,7 +67,7 @@ def test_data_that_may_have_lost_writes_cannot_be_accepted(kinds, streams):
 
 def test_no_outage_can_be_accepted_and_each_exception_is_a_check():
     table = doctor_checks.all_checks()
-    assert {check.id for check in table if check.is_outage} <= accepted.NEVER <= {check.id for check in table}
+    assert {check.id for check in table if check.is_outage} <= accepted.NEVER_ACCEPTABLE <= {check.id for check in table}
 
 
 def test_doctor_names_the_entries_that_have_no_effect():

@@ -30,7 +30,9 @@ class Members:
             own = json.loads(published)
             if has_dcs:
                 return read(cluster, lost=lost, own=own)
-            return read(None, seen=cluster, lost=lost, own=own, last=cluster, store_error=StoreUnreachable("no etcd"))
+            return read(
+                None, seen=cluster, lost=lost, own=own, earlier_cluster=cluster, store_error=StoreUnreachable("no etcd")
+            )
 
         sent = []
         for _ in range(seconds // 5):
@@ -39,15 +41,15 @@ class Members:
             for name in (each for each in "cab" if each not in lost):
                 published = json.dumps({each: {"alerts": alerts.to_mapping(state)} for each, state in asked.items()})
                 reading = reading_of(published, name not in without_dcs)
-                answers = [each for each in reading.answers if each.name == alerts.relied_on(self.states[name])]
+                answers = [each for each in reading.answers if each.name == alerts.trusted_sender(self.states[name])]
                 if answers and name not in without_dcs and alerts.confirms_calm(self.states[name], answers[0]):
                     continue
                 self.judges.append(name)
                 state, alert = alerts.step(self.states[name], name, reading, self.now)
                 if alert is not None and name in refused:
-                    state = alerts.failed(state, "the webhook answered 500", self.now)
+                    state = alerts.after_failed_delivery(state, "the webhook answered 500", self.now)
                 elif alert is not None:
-                    state = alerts.delivered(state, alert, self.now)
+                    state = alerts.after_delivery(state, alert, self.now)
                     sent.append((name, alert.kind))
                     self.texts.append(alert.text)
                 self.states[name] = state
@@ -103,7 +105,7 @@ def test_a_warning_that_becomes_an_error_is_reported():
     def sent(state, free):
         reading = read(healthy(), own={"a": {"disk": {"data": {"free": free, "total": 100}}}})
         state, alert = alerts.step(alerts.step(state, "a", reading, 0)[0], "a", reading, 30)
-        return alert and alerts.delivered(state, alert, 30)
+        return alert and alerts.after_delivery(state, alert, 30)
 
     worse = sent(sent(Alerting(), 10), 2)
     assert worse and not sent(worse, 10)

@@ -29,7 +29,7 @@ def test_a_standby_that_does_not_stream_is_shown_with_the_servers_message():
         "  HINT: Raise it.",
         "  do: fix the cause that the message names. c keeps trying by itself",
     )
-    assert "31 times: FATAL: no sender" in alerts.trial("a", read(cluster, own={"c": {"quotes": [REFUSED]}})).text
+    assert "31 times: FATAL: no sender" in alerts.sample_alert("a", read(cluster, own={"c": {"quotes": [REFUSED]}})).text
 
 
 @pytest.mark.parametrize("changes", [{"replication_state": None}, {"state": "start failed"}, {"state": "starting"}])

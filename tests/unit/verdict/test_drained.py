@@ -41,7 +41,7 @@ def with_drain(cluster, name, drain=DRAIN, **more):
     ],
 )
 def test_which_members_the_cluster_can_spare(reading, spared):
-    assert "".join(name for name in reading.by_name if not reboot.drain_blockers(reading, name)) == spared
+    assert "".join(name for name in reading.answer_by_name if not reboot.drain_blockers(reading, name)) == spared
 
 
 @pytest.mark.parametrize(

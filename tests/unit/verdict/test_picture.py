@@ -107,7 +107,7 @@ def test_without_the_dcs_only_the_last_leader_is_called_one(lost, leader, role):
     before = healthy(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
     last = documents.read_cluster("prod", documents.cluster(before))
     now = site.cluster("a", "b", "c", leader=leader)
-    reading = read(None, seen=now, lost=lost, last=last, store_error=StoreUnreachable("no etcd"))
+    reading = read(None, seen=now, lost=lost, earlier_cluster=last, store_error=StoreUnreachable("no etcd"))
     assert {line.name: line.role for line in verdict_view.members(reading)} == {
         "a": role,
         "b": "Sync Standby",
@@ -133,7 +133,7 @@ def test_a_scheduled_restart_is_shown_also_where_its_column_does_not_fit(prod):
 
 def test_a_manual_failover_from_a_lost_leader_does_not_promise_that_nothing_is_missing():
     reading = read(healthy(), lost="a")
-    loss = forecast.of_switchover(healthy(), FailoverRequest(None, "b"), reading.by_name, "failover").loss
+    loss = forecast.of_switchover(healthy(), FailoverRequest(None, "b"), reading.answer_by_name, "failover").loss
     assert loss.endswith("At present that is unknown.")
 
 

@@ -77,7 +77,7 @@ def test_ready_rests_on_the_quorum_of_any_dcs(hosts, healths, forecast, is_quali
 def test_a_host_stays_up_if_the_dcs_needs_it(healths, name, may):
     reading = read(healthy(), dcs=consul("abc", healths))
     assert (not reboot.blockers(reading, name)) is may
-    assert not reboot.unchecked(reading, name)
+    assert not reboot.unchecked_blockers(reading, name)
 
 
 def test_an_unchecked_quorum_is_named_everywhere_and_is_no_alarm():
@@ -85,7 +85,7 @@ def test_an_unchecked_quorum_is_named_everywhere_and_is_no_alarm():
     verdict = judge.judge(reading)
     assert verdict.level is Level.HEALTHY
     assert verdict.failover == ("ready, to b (synchronous: no data loss); not checked: the DCS's quorum", ("b",), True)
-    assert not reboot.blockers(reading, "c") and "the login may not ask" in reboot.unchecked(reading, "c")[0]
+    assert not reboot.blockers(reading, "c") and "the login may not ask" in reboot.unchecked_blockers(reading, "c")[0]
     assert doctor.render(reading, ()).warnings[-1].startswith('not checked for "ready", because the login may not ask: that')
     assert "Not checked for 1 of those: the DCS's quorum" in fleet_status.render([fleet_status.line(reading)]).pretty[2]
 

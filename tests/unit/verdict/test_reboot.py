@@ -32,14 +32,14 @@ CASES = {
     "the standbys have just booted": (read(healthy(), own={name: {"may_lead_in_s": 6.5} for name in "bc"}), "a"),
     "no leader": (read(site.cluster("b", "c", leader=None)), "bc"),
     "no answer": (read(healthy(), lost="abc"), "abc"),
-    "no DCS": (read(None, seen=healthy(), last=healthy(), store_error=StoreUnreachable("no etcd")), "abc"),
+    "no DCS": (read(None, seen=healthy(), earlier_cluster=healthy(), store_error=StoreUnreachable("no etcd")), "abc"),
 }
 
 
 @pytest.mark.parametrize("case", CASES)
 def test_which_hosts_must_stay_up(case):
     reading, needed = CASES[case]
-    assert "".join(name for name in reading.by_name if reboot.blockers(reading, name)) == needed
+    assert "".join(name for name in reading.answer_by_name if reboot.blockers(reading, name)) == needed
 
 
 def test_the_command_asks_for_this_host_or_a_named_one(tmp_path):
@@ -58,7 +58,7 @@ def test_the_command_asks_for_this_host_or_a_named_one(tmp_path):
 
 def test_one_member_sends_the_heartbeat_and_only_while_clients_can_write():
     def senders(reading):
-        return [name for name in "abc" if heartbeat.falls_to(name, reading)]
+        return [name for name in "abc" if heartbeat.should_send(name, reading)]
 
     assert senders(read(site.cluster("a", "b", "c", leader="b"), lost="c")) == ["b"]
     assert senders(read(healthy(), lost="a")) == []

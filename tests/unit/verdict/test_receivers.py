@@ -78,7 +78,7 @@ def test_teams_gets_an_adaptive_card_without_markdown():
     ],
 )
 def test_a_refusal_may_have_the_status_200(status, body, expected):
-    assert receivers.accepted(status, body) is expected
+    assert receivers.is_delivered(status, body) is expected
 
 
 def test_an_answer_is_one_short_line_without_the_secret_of_the_url():

@@ -33,7 +33,7 @@ def reporting(reading, names, *, unseen_for=0.0, **fields):
 
 
 def without_dcs(last, **fields):
-    return read(None, seen=last, last=last, store_error=StoreUnreachable("no etcd"), **fields)
+    return read(None, seen=last, earlier_cluster=last, store_error=StoreUnreachable("no etcd"), **fields)
 
 
 def at(cluster, name, position):

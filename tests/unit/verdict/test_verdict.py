@@ -118,7 +118,9 @@ def test_a_heartbeat_that_is_not_delivered_is_reported():
 
 def test_without_the_dcs_the_members_say_whether_writes_work():
     def headline(seen, lost=()):
-        reading = read(None, seen=seen, lost=lost, last=healthy(), store_error=StoreUnreachable("could not reach etcd"))
+        reading = read(
+            None, seen=seen, lost=lost, earlier_cluster=healthy(), store_error=StoreUnreachable("could not reach etcd")
+        )
         return judge.judge(reading).headline
 
     assert headline(healthy()) == "prod: degraded. Primary a accepts writes, but could not reach etcd."
@@ -158,8 +160,8 @@ def test_a_refused_request_is_no_good_news(name, level):
 
 @pytest.mark.parametrize(("promised", "level"), [(True, Level.DEGRADED), (False, Level.UNKNOWN)])
 def test_a_standby_without_the_dcs_that_has_asked_nobody_does_not_say_down(promised, level):
-    reading = read(None, seen=healthy(), last=healthy(), store_error=StoreUnreachable("could not reach etcd"))
-    verdict = judge.judge(replace(reading, answers=(replace(reading.by_name["b"], failsafe=promised),)))
+    reading = read(None, seen=healthy(), earlier_cluster=healthy(), store_error=StoreUnreachable("could not reach etcd"))
+    verdict = judge.judge(replace(reading, answers=(replace(reading.answer_by_name["b"], failsafe=promised),)))
     assert (verdict.level, "failsafe" in checks(verdict.risks)) == (level, promised)
 
 
@@ -209,11 +211,11 @@ def test_a_reclaimed_lock_is_no_change_of_leader():
     cluster = healthy()
     reclaimed = Event(site.at(5), "lead", "a", "", "a", 3)
     after = cluster._replace(event_history=cluster.event_history._replace(events=(*cluster.event_history.events, reclaimed)))
-    assert judge.last_change(after).what == "failover"
+    assert judge.last_leader_change(after).what == "failover"
     moved = after._replace(
         event_history=after.event_history._replace(events=(*after.event_history.events, Event(site.at(1), "lead", "b")))
     )
-    assert judge.last_change(moved).member == "b"
+    assert judge.last_leader_change(moved).member == "b"
 
 
 SYNCHRONOUS = Settings(synchronous_mode=SyncMode.ON)

@@ -20,7 +20,7 @@ def test_only_the_member_that_cannot_hold_a_size_is_named():
         PeerStatus(name, True, report=report_document.read({"pgctl": fields}))
         for name, fields in (own | {"earlier": {}}).items()
     )
-    assert [fact.member for fact in parameters.beyond_memory(Reading("prod", NOW, cluster, answers=answers))] == ["small"]
+    assert [fact.member for fact in parameters.exceeding_memory(Reading("prod", NOW, cluster, answers=answers))] == ["small"]
 
 
 def test_what_one_member_has_by_itself_is_named_without_secrets():
@@ -30,6 +30,10 @@ def test_what_one_member_has_by_itself_is_named_without_secrets():
         "db1": adopted | {"work_mem": ("4MB", False), "datestyle": ("ISO", True)},
         "db2": joined | {"work_mem": ("8MB", False), "datestyle": ("ISO", False)},
     }
-    facts = list(parameters.differing(Reading("prod", NOW, host=LocalAgent("", "prod", "db1", server_parameters=servers))))
+    facts = list(
+        parameters.differing_between_members(
+            Reading("prod", NOW, host=LocalAgent("", "prod", "db1", server_parameters=servers))
+        )
+    )
     assert [fact.problem for fact in facts] == ["the members differ in archive_command", "the members differ in timezone"]
     assert "s3cret" not in str(facts) and facts[1].remedy.endswith("edit-config prod -p timezone=Asia/Tokyo`")

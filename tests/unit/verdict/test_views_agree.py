@@ -92,4 +92,4 @@ def test_all_views_agree(prod, seed):
         LEVELS.index(level),
         verdict["failover"]["ready"],
     )
-    assert f"prod: {level}." in alerts.trial("d", overview.reading(snapshot, poll, view.now, view.wall)).text
+    assert f"prod: {level}." in alerts.sample_alert("d", overview.reading(snapshot, poll, view.now, view.wall)).text

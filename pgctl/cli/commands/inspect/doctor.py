@@ -12,7 +12,7 @@ from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
 from pgctl.verdict import judge, promises
-from pgctl.verdict.checks import not_made
+from pgctl.verdict.checks import describe_skipped
 from pgctl.verdict.finding import PUBLISHED_FIELDS, Finding, Severity
 from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading
@@ -72,7 +72,7 @@ def _unchecked_conditions(verdict: Verdict) -> list[str]:
     """Returns a warning for each condition that the forecast of a failover assumes."""
     return [
         f'not checked for "{condition.promise}", because {why}: that {condition.claim}'
-        for condition, _, why in promises.assumed(verdict.conditions)
+        for condition, _, why in promises.unchecked_assumptions(verdict.conditions)
     ]
 
 
@@ -81,4 +81,4 @@ def _not_read(reading: Reading) -> tuple[str, ...]:
     missing = []
     if reading.host is None:
         missing.append("no agent's configuration was checked: run it on a member's host, or name the file with -c")
-    return (*missing, *not_made(checks.all_checks(), reading))
+    return (*missing, *describe_skipped(checks.all_checks(), reading))

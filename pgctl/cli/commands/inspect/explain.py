@@ -61,11 +61,13 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequenc
                 hint=f"Start {agent_advice.service(cluster)} on the members' hosts.",
             )
         members = target.select_members(cluster, names)
-        return members, survey.with_answers(context, cluster)
+        return members, survey.ask_members(context, cluster)
     except StoreUnreachable as error:
         scope = context.configuration().scope
-        reading = without_store.reading(context, scope, error) if scope else None
-        known = {str(each.name): each for each in reading.last.members} if reading and reading.last else {}
+        reading = without_store.read(context, scope, error) if scope else None
+        known = (
+            {str(each.name): each for each in reading.earlier_cluster.members} if reading and reading.earlier_cluster else {}
+        )
         if reading is None or not known or (words and words[0] not in (scope, *known)):  # or another cluster is meant
             raise
         named = set(words) & known.keys()
@@ -77,7 +79,7 @@ def _conditions(reading: Reading, named: Sequence[Member]) -> list[str]:
     verdict = judge.judge(reading)
     names = [member.name for member in named]
     found = [each for each in verdict.needs_person if not named or each.member in ("", *names)]
-    return [verdict.headline, *verdict_view.fixes(found), ""] if found else []
+    return [verdict.headline, *verdict_view.finding_lines(found), ""] if found else []
 
 
 def document_of(answer: CallResult) -> Mapping[str, object]:
@@ -110,7 +112,7 @@ def render(answers: Sequence[Answer], in_full: bool, *, earlier: bool = False) -
     rows = tuple(_row(explanation) for explanation in explanations)
     pretty: list[Table | str] = list(explain_view.summary(answers))
     if in_full:
-        pretty += [line for answer in answers for line in explain_view.in_full(answer, earlier=earlier)]
+        pretty += [line for answer in answers for line in explain_view.member_details(answer, earlier=earlier)]
     else:
         reasons = map(explain_view.reason, explanations)
         cells = tuple((*row[:3], reason, row[5]) for row, reason in zip(rows, reasons, strict=True))

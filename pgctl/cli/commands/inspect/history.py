@@ -60,7 +60,7 @@ def history(
     try:
         found = context.read_keys(scope)
     except StoreUnreachable as error:
-        text = None if events else without_store.last_reading(context, scope, schema.HISTORY)
+        text = None if events else without_store.fetch_from_local_agent(context, scope, schema.HISTORY)
         if text is None:
             raise
         context.print_output(_changes(cluster_documents.read_history(text), EventHistory(), start, limit, summary=summary))

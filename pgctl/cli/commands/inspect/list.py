@@ -111,7 +111,7 @@ def _ask_and_judge(
     from pgctl.cli.doctor import survey
     from pgctl.verdict import judge
 
-    return [(reading.picture, judge.judge(reading)) for reading in survey.of_clusters(context, clusters, quick=quick)]
+    return [(reading.picture, judge.judge(reading)) for reading in survey.ask_clusters(context, clusters, quick=quick)]
 
 
 def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> None:
@@ -157,7 +157,7 @@ def _checked_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator
     from pgctl.cli.views import namespace
     from pgctl.verdict import judge
 
-    for reading in survey.of_fleet(context, patterns):
+    for reading in survey.read_fleet(context, patterns):
         if isinstance(reading, fleet.Unread):
             yield namespace.unread_row(*reading)
         else:

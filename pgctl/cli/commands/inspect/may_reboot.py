@@ -33,7 +33,7 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     scope = context.scope(cluster)
     name = member or _own_name(context, scope)
     reading = survey.read(context, scope)
-    known = sorted({*reading.by_name, *(server.place for server in reading.dcs_servers.servers)})
+    known = sorted({*reading.answer_by_name, *(server.place for server in reading.dcs_servers.servers)})
     if reading.cluster is not None and name not in known:
         raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known)}.")
     if reading.cluster is not None and reading.cluster.settings.pair is not None:
@@ -41,7 +41,7 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     reasons = reboot.blockers(reading, name)
     if reading.cluster is not None and context.own_etcd and not reading.etcd_members:
         reasons += (reboot.ETCD_MEMBERS_UNREAD,)
-    unchecked = () if reasons else reboot.unchecked(reading, name)
+    unchecked = () if reasons else reboot.unchecked_blockers(reading, name)
     consent = (f"{name} may go down now.", *(f"Not checked: {each}." for each in unchecked))
     lines = (f"{name} must stay up:", *(f"  {each}" for each in reasons)) if reasons else consent
     value = {"cluster": scope, "member": name, "may_reboot": not reasons, "reasons": list(reasons)}

@@ -41,7 +41,7 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
     try:
         found = context.read_keys(scope, event_history=False)
     except StoreUnreachable as error:
-        config = cluster_documents.read_config(without_store.last_reading(context, scope, schema.CONFIG) or "")
+        config = cluster_documents.read_config(without_store.fetch_from_local_agent(context, scope, schema.CONFIG) or "")
         if config is None:
             raise
         last_known = Cluster(scope, settings=settings_table.read(config)[0], config=config)
