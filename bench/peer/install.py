@@ -51,7 +51,7 @@ def agent_document(tool: str, name: str, disk: Path, size: Size | None) -> dict[
     host = facts.Host(name, (), {}, memory=MEMORY_GIB << 30, data_space=DISK_GIB << 30)
     kernel = tuple(map(int, re.findall(r"\d+", platform.release())[:2]))
     major = int((disk / "data/PG_VERSION").read_text())
-    parameters = defaults.parameters(host, SCOPE) | defaults.crash_recovery(host._replace(kernel=kernel), major)
+    parameters = defaults.parameters(host, SCOPE) | defaults.crash_recovery_parameters(host._replace(kernel=kernel), major)
     parameters["log_directory"] = "log"  # these hosts share the machine's /var/log
     rules = defaults.rules()
     if size:

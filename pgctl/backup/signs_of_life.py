@@ -103,7 +103,7 @@ def _read_status(candidate: _Candidate, stored: Service) -> PeerStatus:
 def _is_certified(place: tuple[str, int], ca_certificate: str) -> bool:
     """Returns whether a PostgreSQL server there has a certificate of this CA. No session is opened."""
     with suppress(OSError, UnicodeError, PgctlError), socket.create_connection(place, _ANSWER_WITHIN) as plain:
-        plain.sendall(presented.POSTGRES)
+        plain.sendall(presented.SSL_REQUEST)
         if plain.recv(1) == b"S":
             with Tls(cacert_text=ca_certificate, check_host=False).context().wrap_socket(plain):
                 return True

@@ -29,8 +29,8 @@ from pgctl.setup.steps import File
 
 NO_ADDRESS = "address should be one of the host's own, such as 192.0.2.2"
 """With these words a member that knows no dry run refuses one, and leaves the token unused."""
-_STORE_WITHIN = Seconds(5.0)
-_CLOCKS_APART = 300.0
+_DCS_TIMEOUT = Seconds(5.0)
+_MAX_CLOCK_SKEW = 300.0
 """The largest clock difference, in seconds. With more, certificates and tokens would expire at the wrong time."""
 
 
@@ -72,7 +72,7 @@ def needs_in(text: str, layout: Layout) -> Needs:
     server = configuration.section(text, "postgresql")
     return Needs(
         data_dir=str(server.get("data_dir") or ""),
-        port=configuration.port_of(server),
+        port=configuration.server_port(server),
         bin_dir=str(server.get("bin_dir") or ""),
         etcd=configuration.has_own_etcd(text, layout),
     )
@@ -144,12 +144,12 @@ class Admission:
         _, text = _read_own_files(own, witness=inquiry.witness)
         secret = ca.digest(inquiry.secret)
         mark = ca.digest(inquiry.certificate)
-        tokens, _ = self._store.read_tokens(budget=_STORE_WITHIN)
+        tokens, _ = self._store.read_tokens(budget=_DCS_TIMEOUT)
         if why := join_tokens.refusal(
             next((each for each in tokens if each.secret == secret), None), mark, self._clock.wall()
         ):
             raise RequestRefused(why)
-        cluster = self._store.read(budget=_STORE_WITHIN, event_history=False)
+        cluster = self._store.read(budget=_DCS_TIMEOUT, event_history=False)
         needs = needs_in(text, layout_of(own))
         proxy = cluster.settings.proxy
         parameters = {
@@ -175,14 +175,14 @@ class Admission:
         """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
         now = self._clock.wall()
         mark = ca.digest(request.certificate)
-        tokens, revision = self._store.read_tokens(budget=_STORE_WITHIN)
+        tokens, revision = self._store.read_tokens(budget=_DCS_TIMEOUT)
         secret = ca.digest(request.secret)
         token = next((each for each in tokens if each.secret == secret), None)
         if why := join_tokens.refusal(token, mark, now):
             raise RequestRefused(why)
-        if abs(apart := request.time - now) > _CLOCKS_APART:
-            raise RequestRefused(_clocks(request.name, apart))
-        cluster = self._store.read(budget=_STORE_WITHIN, event_history=False)
+        if abs(apart := request.time - now) > _MAX_CLOCK_SKEW:
+            raise RequestRefused(_describe_clock_skew(request.name, apart))
+        cluster = self._store.read(budget=_DCS_TIMEOUT, event_history=False)
         if token is None or token.used_by:
             return
         if cluster.member(request.name) is not None:
@@ -195,7 +195,7 @@ class Admission:
             # PostgreSQL would take one for the other as a synchronous standby.
             raise RequestRefused(f"{pair.partner} has a member {request.name}", hint="Give this host another name: --name.")
         used = JoinToken(token.secret, token.expires, request.name, mark)
-        written = self._store.write_tokens(join_tokens.replaced(tokens, used, now), expect=revision, budget=_STORE_WITHIN)
+        written = self._store.write_tokens(join_tokens.replaced(tokens, used, now), expect=revision, budget=_DCS_TIMEOUT)
         if not isinstance(written, Applied):
             raise RequestRefused("another host joins at this moment", hint="Try again.")
 
@@ -232,7 +232,7 @@ def change_file(layout: Layout, change: Callable[[str], str]) -> None:
             host.Worker(layout).run([File(layout.configuration, changed)])
 
 
-def name_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
+def update_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
     """Makes `etcd3.hosts` in this member's file follow the hosts that join and leave, once all of them answer."""
     layout = layout_of(own)
     hosts = tuple(voter.url.partition("://")[2] for voter in voters)
@@ -253,7 +253,7 @@ def layout_of(own: Configuration) -> Layout:
     return Layout(str(Path(own.rest.cafile).parent))
 
 
-def _clocks(name: str, apart: float) -> str:
+def _describe_clock_skew(name: str, apart: float) -> str:
     way = "ahead of" if apart > 0 else "behind"
     return (
         f"the clock of {name} is {show_duration(Seconds(abs(apart)))} {way} that of the cluster: set the one that is "
@@ -263,9 +263,9 @@ def _clocks(name: str, apart: float) -> str:
 
 def new_token(store: ClusterStore, certificate: str, secret: str, now: Wall) -> str:
     """A token for the cluster whose CA has this `certificate`. Raises PgctlError where it cannot be stored."""
-    tokens, revision = store.read_tokens(budget=_STORE_WITHIN)
+    tokens, revision = store.read_tokens(budget=_DCS_TIMEOUT)
     fresh = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
-    written = store.write_tokens(join_tokens.replaced(tokens, fresh, now), expect=revision, budget=_STORE_WITHIN)
+    written = store.write_tokens(join_tokens.replaced(tokens, fresh, now), expect=revision, budget=_DCS_TIMEOUT)
     if not isinstance(written, Applied):
         raise RequestRefused("another token was made at this moment", hint="Try again.")
     return join_tokens.write_token(ca.fingerprint(certificate), secret)

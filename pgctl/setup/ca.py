@@ -25,7 +25,7 @@ CA_DAYS, _HOST_DAYS = 36500, 800
 """Days of validity. The CA outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
 BACKDATED = 600
 """Seconds. What replaces a certificate must be valid at once, also for a peer whose clock is a little behind."""
-_CACHED = 16
+_CACHE_SIZE = 16
 
 
 def name_error(name: str) -> str | None:
@@ -82,7 +82,7 @@ def sign(
     return x509.sign(request, above[-1], ca_key, name=name, addresses=(address, *also), now=now, days=days) + "".join(above)
 
 
-@lru_cache(maxsize=_CACHED)
+@lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:
     """What a host presents after its own certificate, from these two files. The last is the CA's. Raises PgctlError."""
@@ -102,7 +102,7 @@ def request_for(key: str, name: str) -> str:
     return x509.request_for(key, name)
 
 
-@lru_cache(maxsize=_CACHED)
+@lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def mark(certificate: str) -> str:
     """The same for a CA's certificate and for those that are cross-signed from it. Raises PgctlError."""
@@ -111,7 +111,7 @@ def mark(certificate: str) -> str:
     return digest(x509.identity(certificate))
 
 
-@lru_cache(maxsize=_CACHED)
+@lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def is_issued_by(certificate: str, issuer: str) -> bool:
     from pgctl.setup import x509
@@ -130,7 +130,7 @@ def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -
     return request_certificate(layout, name), Generate((layout.certificate,), what, make, reads)
 
 
-@lru_cache(maxsize=_CACHED)
+@lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def names_in(certificate: str) -> tuple[str, ...]:
     """The names and addresses for which a certificate is valid."""

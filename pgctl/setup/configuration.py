@@ -20,7 +20,7 @@ etcd 3.6 needs a snapshot, and by default a cluster that writes this little has 
 """
 ETCD_TIMERS = {"heartbeat-interval": 100, "election-timeout": 1000}
 """In milliseconds. `make overload` shows that they bear a disk shared with PostgreSQL."""
-_OF_WITNESS = ("protocol", "cacert", "cert", "key")
+_WITNESS_ETCD_OPTIONS = ("protocol", "cacert", "cert", "key")
 
 
 class Member(NamedTuple):
@@ -59,7 +59,7 @@ name: {inline(member.name)}
 
 restapi:
   listen: "*:{REST_PORT}"
-  connect_address: {_address(member.address, REST_PORT)}
+  connect_address: {_yaml_address(member.address, REST_PORT)}
   authentication: {{username: pgctl, password: {inline(new_password())}}}  # may change everything
   reader: {{username: reader, password: {inline(new_password())}}}  # read-only: for monitoring
   certfile: {layout.certificate}
@@ -70,10 +70,10 @@ ctl:  # how members, and the command line, call each other
   cacert: {layout.ca_certificate}
   verify: full
 
-{_store(member, layout)}
+{_dcs_section(member, layout)}
 postgresql:
   listen: "*:{member.port}"
-  connect_address: {_address(member.address, member.port)}
+  connect_address: {_yaml_address(member.address, member.port)}
   data_dir: {inline(member.data_dir)}
   bin_dir: {inline(member.bin_dir)}
 {config_dir}  authentication:  # the certificate tells other servers that this host is a member
@@ -99,11 +99,11 @@ bootstrap:  # what the cluster began with. Its settings today: pgctl show-config
 """
 
 
-def _store(member: Member, layout: Layout) -> str:
+def _dcs_section(member: Member, layout: Layout) -> str:
     if member.store is None:
         return f"""\
 etcd3:  # it runs on these hosts: {layout.etcd}
-  hosts: [{_address(member.address, CLIENT_PORT)}]
+  hosts: [{_yaml_address(member.address, CLIENT_PORT)}]
   protocol: https
   cacert: {layout.ca_certificate}
   cert: {layout.certificate}
@@ -121,10 +121,10 @@ def has_own_etcd(text: str, layout: Layout) -> bool:
 def witness_file(text: str, name: str) -> str:
     """`pgctl.yaml` of a witness, which runs etcd and no server, from a member's file. The command line uses it there."""
     section = _section(yaml_edit.read(text), "etcd3")
-    options = "".join(f"  {key}: {inline(value)}\n" for key, value in section.items() if key in _OF_WITNESS)
+    options = "".join(f"  {key}: {inline(value)}\n" for key, value in section.items() if key in _WITNESS_ETCD_OPTIONS)
     return f"""\
 # A witness of the cluster: this host is an etcd member, and has no PostgreSQL.
-scope: {inline(names(text)[0])}
+scope: {inline(scope_and_name(text)[0])}
 name: {inline(name)}
 
 ctl:  # how the command line calls members
@@ -204,7 +204,7 @@ def for_host(text: str, name: str, address: str) -> str:
     return text
 
 
-def port_of(server: Section) -> int:
+def server_port(server: Section) -> int:
     """The port in a section `postgresql`."""
     place = addresses.split(str(server.get("connect_address")), 5432)
     return place[1] if place else 5432
@@ -224,17 +224,17 @@ def with_store_hosts(text: str, hosts: tuple[str, ...]) -> str:
 
 def without_secrets(text: str) -> str:
     """The file for a dry run to show."""
-    for path in _secrets(yaml_edit.read(text)):
+    for path in _secret_paths(yaml_edit.read(text)):
         text = yaml_edit.put(text, path, "SECRET")
     return text
 
 
-def _secrets(mapping: Section) -> Iterator[tuple[str, ...]]:
+def _secret_paths(mapping: Section) -> Iterator[tuple[str, ...]]:
     for key, value in mapping.items():
         if str(key).endswith(("password", "token", "auth_data")):
             yield (key,)
         elif isinstance(value, Mapping):
-            yield from ((key, *path) for path in _secrets(value))
+            yield from ((key, *path) for path in _secret_paths(value))
 
 
 def store_hosts(text: str) -> tuple[str, ...]:
@@ -243,7 +243,7 @@ def store_hosts(text: str) -> tuple[str, ...]:
     return tuple(map(str, hosts)) if isinstance(hosts, Sequence) and not isinstance(hosts, str) else ()
 
 
-def names(text: str) -> tuple[str, str]:
+def scope_and_name(text: str) -> tuple[str, str]:
     """`scope` and `name`."""
     document = yaml_edit.read(text)
     return str(document.get("scope")), str(document.get("name"))
@@ -259,5 +259,5 @@ def _section(document: Section, name: str) -> Section:
     return found if isinstance(found, dict) else {}
 
 
-def _address(host: str, port: int) -> str:
+def _yaml_address(host: str, port: int) -> str:
     return inline(addresses.join(host, port))

@@ -28,13 +28,13 @@ from pgctl.setup.admission import Answer, Inquiry, Request
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 from pgctl.setup.facts import Needs
 
-_CONNECT_WITHIN = 5.0
-_ANSWER_WITHIN = Seconds(40.0)
+_CONNECT_TIMEOUT = 5.0
+_ANSWER_TIMEOUT = Seconds(40.0)
 PORTS = f"{CLIENT_PORT}, {PEER_PORT}, {REST_PORT}"
-_CLOCK = (certificates.NOT_YET_VALID, "has expired")
+_VALIDITY_ERRORS = (certificates.NOT_YET_VALID, "has expired")
 
 
-def place_of(member: str) -> tuple[str, int]:
+def rest_address(member: str) -> tuple[str, int]:
     """Host and port of a member's REST API. Raises PgctlError."""
     place = addresses.split(member, REST_PORT)
     if place is None:
@@ -44,10 +44,10 @@ def place_of(member: str) -> tuple[str, int]:
 
 def own_address(member: str) -> str:
     """This host's address on the route to that member. Raises PeerError, with the cause, if it cannot connect."""
-    name, port = place = place_of(member)
-    with _reaching(member, port):
+    name, port = place = rest_address(member)
+    with _explain_unreachable(member, port):
         try:
-            with socket.create_connection(place, _CONNECT_WITHIN) as connection:
+            with socket.create_connection(place, _CONNECT_TIMEOUT) as connection:
                 return str(connection.getsockname()[0]).partition("%")[0]
         except socket.gaierror as error:
             raise PeerError(f'this host does not know the name "{name}"', hint="Use the address of that host.") from error
@@ -56,13 +56,13 @@ def own_address(member: str) -> str:
             raise PeerError(f"{member} refuses connections to port {port}", hint=hint) from error
 
 
-def check_server(member: str, port: int, within: float = _CONNECT_WITHIN) -> None:
+def check_server(member: str, port: int, within: float = _CONNECT_TIMEOUT) -> None:
     """Raises PeerError if packets do not reach that member's PostgreSQL port. The server need not be running."""
-    with _reaching(member, port), suppress(ConnectionRefusedError):
-        socket.create_connection((place_of(member)[0], port), within).close()
+    with _explain_unreachable(member, port), suppress(ConnectionRefusedError):
+        socket.create_connection((rest_address(member)[0], port), within).close()
 
 
-def _reaching(member: str, port: int) -> AbstractContextManager[None]:
+def _explain_unreachable(member: str, port: int) -> AbstractContextManager[None]:
     return explained(
         f"{member} cannot be reached at port {port}",
         kind=PeerError,
@@ -76,8 +76,8 @@ def find_ca(member: str, fingerprint: str) -> str:
 
     Nothing secret is sent before that.
     """
-    name, port = place_of(member)
-    with _reaching(member, port):
+    name, port = rest_address(member)
+    with _explain_unreachable(member, port):
         shown = _presented_chain(name, port)
     if not shown:
         raise PeerError(
@@ -97,7 +97,7 @@ def _presented_chain(name: str, port: int) -> list[str]:
     """The certificates that a server presents, unverified, in PEM; none if it does not speak TLS. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the CA is not known yet: the token names it
-    with socket.create_connection((name, port), _CONNECT_WITHIN * 2) as plain:
+    with socket.create_connection((name, port), _CONNECT_TIMEOUT * 2) as plain:
         try:
             with context.wrap_socket(plain, server_hostname=name) as secured:
                 if sys.version_info >= (3, 13):
@@ -108,7 +108,7 @@ def _presented_chain(name: str, port: int) -> list[str]:
             return []
 
 
-def ask(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
+def request_admission(member: str, request: Request, cacert: str, clock: Clock) -> Answer:
     """Sends the request with its token, and returns the member's answer. Raises PgctlError with a hint."""
     return _post(member, operations.JOIN, request, cacert, clock)
 
@@ -133,13 +133,13 @@ def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock,
 
 
 def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, clock: Clock) -> A:
-    name, port = place_of(member)
+    name, port = rest_address(member)
     url = f"https://{addresses.join(name, port)}{operation.path}"
     try:
         with closing(Http(Tls(cacert=cacert, check_host=False), clock=clock)) as http:
-            reply = http.request("POST", url, body=json_body(operation.write_request(request)), timeout=_ANSWER_WITHIN)
+            reply = http.request("POST", url, body=json_body(operation.write_request(request)), timeout=_ANSWER_TIMEOUT)
     except NotSent as error:
-        if any(words in error.detail for words in _CLOCK):
+        if any(words in error.detail for words in _VALIDITY_ERRORS):
             raise PeerError(
                 f"the certificate of {member} is not valid by the clock of this host",
                 detail=error.detail,
@@ -163,7 +163,7 @@ def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, cloc
 def is_loopback(member: str) -> bool:
     """Whether the name resolves only to loopback here, as a host's own name does in Debian's /etc/hosts."""
     try:
-        found = socket.getaddrinfo(place_of(member)[0], None, type=socket.SOCK_STREAM)
+        found = socket.getaddrinfo(rest_address(member)[0], None, type=socket.SOCK_STREAM)
     except OSError:
         return False
     return all(str(entry[4][0]).startswith("127.") or entry[4][0] == "::1" for entry in found)

@@ -6,26 +6,26 @@ from pathlib import PurePosixPath
 
 from pgctl.model.settings import managed_parameters
 from pgctl.primitives.units import parse_bool
-from pgctl.setup.facts import LOGS, Host
+from pgctl.setup.facts import LOG_DIR, Host
 
 _MB, _GB = 1024**2, 1024**3
-_ARCHIVE = {"archive_mode": "on", "archive_command": "/bin/true"}
+_NO_OP_ARCHIVING = {"archive_mode": "on", "archive_command": "/bin/true"}
 """Keeps nothing. A change of the mode needs a restart, and one of the command does not."""
-_OF_ONE_HOST = (
+_HOST_SPECIFIC_PARAMETER = (
     r"(hba|ident|external_pid|config)_file|(data|stats_temp)_directory|listen_addresses|port|cluster_name"
     r"|ssl(_(cert|key|ca|crl)_file)?|primary_.*|recovery_(?!init_sync_method).*|synchronous_standby_names"
 )
-_SECRET = r"ssl_passphrase_command|.*\..*(pass|secret|key|token|conninfo).*"
+_SECRET_PARAMETER = r"ssl_passphrase_command|.*\..*(pass|secret|key|token|conninfo).*"
 """Such parameters stay out of the DCS. Other hosts get them with their clone, in postgresql.base.conf."""
-_MEMBERS = "all scram-sha-256 clientcert=verify-ca"
-_OWN_DATABASE = "hostssl sameuser all {} scram-sha-256"
-_ADMIT_HOSTS_NETWORKS = (_OWN_DATABASE.format("samenet"), "host all all samenet scram-sha-256")
+_FROM_MEMBERS = "all scram-sha-256 clientcert=verify-ca"
+_OWN_DATABASE_RULE = "hostssl sameuser all {} scram-sha-256"
+_SAMENET_RULES = (_OWN_DATABASE_RULE.format("samenet"), "host all all samenet scram-sha-256")
 """The line of a new cluster, and that of earlier releases."""
 
 
 def parameters(host: Host, scope: str) -> dict[str, str]:
     """For a new server that has this host to itself."""
-    return _sizes(host.memory, host.data_space) | _log(scope) | _ARCHIVE
+    return _size_parameters(host.memory, host.data_space) | _log_parameters(scope) | _NO_OP_ARCHIVING
 
 
 def adopted_parameters(own: Mapping[str, str], data_dir: str, scope: str) -> dict[str, str]:
@@ -33,17 +33,25 @@ def adopted_parameters(own: Mapping[str, str], data_dir: str, scope: str) -> dic
 
     Only a log in the data directory moves, because a rewind or a clone would replace it with that of another server.
     """
-    kept = {name: value for name, value in own.items() if not re.fullmatch(f"{_OF_ONE_HOST}|{_SECRET}", name)}
+    kept = {
+        name: value
+        for name, value in own.items()
+        if not re.fullmatch(f"{_HOST_SPECIFIC_PARAMETER}|{_SECRET_PARAMETER}", name)
+    }
     for each in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
         if each.name in kept and each.accept(kept[each.name]) in (None, "off"):
             del kept[each.name]  # too low for a cluster
     if PurePosixPath(data_dir, own.get("log_directory", "log")).is_relative_to(data_dir):
-        kept["log_directory"] = LOGS
+        kept["log_directory"] = LOG_DIR
     archives = own.get("archive_mode") == "always" or parse_bool(own.get("archive_mode"))
-    return ({} if parse_bool(own.get("logging_collector")) else _log(scope)) | kept | ({} if archives else _ARCHIVE)
+    return (
+        ({} if parse_bool(own.get("logging_collector")) else _log_parameters(scope))
+        | kept
+        | ({} if archives else _NO_OP_ARCHIVING)
+    )
 
 
-def crash_recovery(host: Host, major: int) -> dict[str, str]:
+def crash_recovery_parameters(host: Host, major: int) -> dict[str, str]:
     """Lets a crashed server flush its file systems as a whole, where it would otherwise fsync every file.
 
     PostgreSQL can do that since version 14. Before Linux 5.8, syncfs hides the errors of writes.
@@ -51,7 +59,7 @@ def crash_recovery(host: Host, major: int) -> dict[str, str]:
     return {"recovery_init_sync_method": "syncfs"} if major >= 14 and host.kernel >= (5, 8) else {}
 
 
-def _sizes(memory: int, space: int) -> dict[str, str]:
+def _size_parameters(memory: int, space: int) -> dict[str, str]:
     """A quarter of the memory for the cache, and at most another one for a sort in every session."""
     if not memory:
         return {}
@@ -66,11 +74,11 @@ def _sizes(memory: int, space: int) -> dict[str, str]:
     return {"max_connections": str(connections)} | {name: f"{size // _MB}MB" for name, size in sizes.items()}
 
 
-def _log(scope: str) -> dict[str, str]:
+def _log_parameters(scope: str) -> dict[str, str]:
     """A file for each day of the week, so that the log cannot grow without end."""
     return {
         "logging_collector": "on",
-        "log_directory": LOGS,
+        "log_directory": LOG_DIR,
         "log_filename": f"postgresql-{scope}-%a.log",
         "log_rotation_age": "1d",
         "log_rotation_size": "0",
@@ -89,7 +97,7 @@ def agent_rules(superuser: str) -> tuple[str, ...]:
     return (
         f"host all {superuser} 127.0.0.1/32 scram-sha-256",
         f"host all {superuser} ::1/128 scram-sha-256",
-        f"hostssl all,replication {roles} {_MEMBERS}",
+        f"hostssl all,replication {roles} {_FROM_MEMBERS}",
         f"host all,replication {roles} all reject",
     )
 
@@ -97,14 +105,14 @@ def agent_rules(superuser: str) -> tuple[str, ...]:
 def rules() -> tuple[str, ...]:
     """pg_hba.conf of a new server."""
     local = (f"host all all {address} scram-sha-256" for address in ("127.0.0.1/32", "::1/128"))
-    return ("local all all peer", *local, *agent_rules("postgres")[2:], _ADMIT_HOSTS_NETWORKS[0])
+    return ("local all all peer", *local, *agent_rules("postgres")[2:], _SAMENET_RULES[0])
 
 
-def admitting(lines: Sequence[str], database: str | None, networks: Sequence[str]) -> tuple[str, ...]:
+def with_application_rules(lines: Sequence[str], database: str | None, networks: Sequence[str]) -> tuple[str, ...]:
     """Adds the lines by which the role `database`, or without one each role, reaches the database of its name with TLS."""
     if database is None:
-        more = [_OWN_DATABASE.format(network) for network in networks]
+        more = [_OWN_DATABASE_RULE.format(network) for network in networks]
     else:
-        own = () if set(_ADMIT_HOSTS_NETWORKS) & set(lines) else ("samenet",)
+        own = () if set(_SAMENET_RULES) & set(lines) else ("samenet",)
         more = [f'hostssl "{database}" "{database}" {network} scram-sha-256' for network in (*own, *networks)]
     return (*lines, *(line for line in dict.fromkeys(more) if line not in lines))

@@ -18,14 +18,14 @@ from pgctl.setup.etcd_members import EtcdMembers
 
 log = logging.getLogger(__name__)
 
-EVERY = 5.0
+CHECK_INTERVAL = 5.0
 """Seconds between two checks by the primary's agent."""
-_ANSWER_WITHIN = Seconds(2.0)
-_FEWEST = 3
+_POLL_TIMEOUT = Seconds(2.0)
+_MIN_MEMBERS = 3
 """With fewer members etcd outlives no host, wherever its leader is."""
 
 
-def _need(cluster: Cluster, name: str) -> int:
+def _cost_of_losing(cluster: Cluster, name: str) -> int:
     """How much commits need that host: the primary's most, then a synchronous standby's. A drained one is about to go."""
     if name in cluster.drains:
         return 3
@@ -36,21 +36,21 @@ def better_host(cluster: Cluster, voters: Sequence[EtcdStatus]) -> str | None:
     """The member that should become etcd's leader; None if the present one is as good as any that answers."""
     leader = next((each.name for each in voters if each.leads), None)
     healthy = [each.name for each in voters if not each.problem]
-    if leader is None or len(voters) < _FEWEST:
+    if leader is None or len(voters) < _MIN_MEMBERS:
         return None
-    best = min(healthy, key=lambda name: _need(cluster, name), default=leader)
-    return best if _need(cluster, best) < _need(cluster, leader) else None
+    best = min(healthy, key=lambda name: _cost_of_losing(cluster, name), default=leader)
+    return best if _cost_of_losing(cluster, best) < _cost_of_losing(cluster, leader) else None
 
 
-def place(cluster: Cluster, etcd: EtcdMembers, options: Mapping[str, object], clock: Clock) -> None:
+def move_if_better(cluster: Cluster, etcd: EtcdMembers, options: Mapping[str, object], clock: Clock) -> None:
     """Moves etcd's leader if there is a better host. If that fails, the next call tries again."""
     with suppress(StoreUnreachable, OutcomeUnknown):
         leader = etcd.leader()
-        if leader is None or not _need(cluster, leader.name):
+        if leader is None or not _cost_of_losing(cluster, leader.name):
             return
         members = {each.name: each for each in etcd.list()}
         leader = members.get(leader.name, leader)  # its address may have changed
-        target = better_host(cluster, etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN))
+        target = better_host(cluster, etcd_members.read_voting_members(options, clock, _POLL_TIMEOUT))
         if target in members:
             with closing(EtcdMembers({**options, "hosts": [leader.host]}, clock)) as there:
                 there.hand_over(members[target])

@@ -23,11 +23,11 @@ from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest.client import ApiCall, CallResult, MemberClient
 from pgctl.setup import configuration
 
-_ONE_REQUEST = Seconds(10.0)
-_UP_WITHIN = 60.0
-_PAUSE = Seconds(0.2)
-_STATUS = "/v3/maintenance/status"
-_NOT_YET = ("in sync with leader", "unhealthy cluster", "too many learner members", "not enough started members")
+_REQUEST_TIMEOUT = Seconds(10.0)
+_START_TIMEOUT = 60.0
+_RETRY_INTERVAL = Seconds(0.2)
+_STATUS_PATH = "/v3/maintenance/status"
+_TEMPORARY_ERRORS = ("in sync with leader", "unhealthy cluster", "too many learner members", "not enough started members")
 """Parts of etcd's errors for a change that it may accept a little later."""
 
 
@@ -80,7 +80,7 @@ class EtcdMembers:
         time.
         """
         body = {"peerURLs": [peer_url], "isLearner": True}
-        self._change("/cluster/member/add", body, within, lambda: of_host(self.list(), peer_url) is not None)
+        self._change("/cluster/member/add", body, within, lambda: find_member(self.list(), peer_url) is not None)
 
     def promote(self, member: EtcdMember, within: Seconds) -> None:
         """Promotes a learner to a voting member as soon as it has caught up."""
@@ -123,8 +123,10 @@ class EtcdMembers:
         if self._each is None:
             cacert, cert, key = (str(self._options.get(name) or "") for name in ("cacert", "cert", "key"))
             self._each = MemberClient(CtlSection(cacert=cacert, certfile=cert, keyfile=key, verify="ca"), clock=self._clock)
-        calls = [ApiCall(each.name, next(iter(each.client_urls), ""), "POST", _STATUS, {}, is_poll=True) for each in voters]
-        return tuple(map(_status, self._each.call_all(calls, budget=budget)))
+        calls = [
+            ApiCall(each.name, next(iter(each.client_urls), ""), "POST", _STATUS_PATH, {}, is_poll=True) for each in voters
+        ]
+        return tuple(map(_read_status, self._each.call_all(calls, budget=budget)))
 
     def close(self) -> None:
         self._client.close()
@@ -142,16 +144,16 @@ class EtcdMembers:
                 self._call(path, body, repeatable=False)
                 return
             except (StoreUnreachable, OutcomeUnknown) as error:
-                refused = isinstance(error, Refusal) and not any(words in error.detail for words in _NOT_YET)
+                refused = isinstance(error, Refusal) and not any(words in error.detail for words in _TEMPORARY_ERRORS)
                 if refused or self._clock.now() >= deadline:
                     raise
             with suppress(StoreUnreachable):
                 if done():
                     return
-            self._clock.sleep(_PAUSE)
+            self._clock.sleep(_RETRY_INTERVAL)
 
     def _call(self, path: str, body: messages.Document, *, repeatable: bool) -> messages.Document:
-        end = Instant(self._clock.now() + _ONE_REQUEST)
+        end = Instant(self._clock.now() + _REQUEST_TIMEOUT)
         return self._client.call(path, body, end=end, repeatable=repeatable)
 
 
@@ -169,7 +171,7 @@ def is_spare(clock: Clock) -> bool:
 
 def await_quorum(options: Mapping[str, object], clock: Clock) -> None:
     """Waits until an etcd that was just started answers. Raises StoreUnreachable."""
-    deadline = clock.now() + _UP_WITHIN
+    deadline = clock.now() + _START_TIMEOUT
     with closing(EtcdMembers(options, clock)) as members:
         while True:
             try:
@@ -179,10 +181,10 @@ def await_quorum(options: Mapping[str, object], clock: Clock) -> None:
                 if clock.now() >= deadline:
                     error.hint = "`journalctl -u pgctl-etcd` shows its log. Then run the same command again."
                     raise
-            clock.sleep(_PAUSE)
+            clock.sleep(_RETRY_INTERVAL)
 
 
-def of_host(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None:
+def find_member(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None:
     """The member with this peer URL."""
     return next((member for member in members if peer_url in member.peer_urls), None)
 
@@ -193,7 +195,7 @@ def read_voting_members(options: Mapping[str, object], clock: Clock, budget: Sec
         return members.poll(budget)
 
 
-def _status(answer: CallResult) -> EtcdStatus:
+def _read_status(answer: CallResult) -> EtcdStatus:
     name = answer.call.name
     url = answer.call.api_url
     reply = answer.response

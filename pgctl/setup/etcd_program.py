@@ -37,7 +37,7 @@ def _installed_version() -> str:
     return host.run(("etcd", "--version"), timeout=10.0).partition("\n")[0].rpartition(" ")[2]
 
 
-def check(name: str, installed: str, options: Mapping[str, object], clock: Clock) -> None:
+def check_version(name: str, installed: str, options: Mapping[str, object], clock: Clock) -> None:
     """Raises ConfigError if the installed version cannot run with those of the other hosts that answer."""
     with suppress(StoreUnreachable, OutcomeUnknown):
         problem = obstacles.etcd_conflict(
@@ -58,7 +58,7 @@ def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
     report = _probe(own, clock)
     if dry_run or report.problem or not report.outdated:
         return report
-    old_pid = host.main_process("pgctl-etcd")
+    old_pid = host.main_pid("pgctl-etcd")
     if not old_pid:
         raise PgctlError("the unit pgctl-etcd does not run", hint="On that host: systemctl status pgctl-etcd.")
     os.kill(old_pid, signal.SIGTERM)
@@ -67,7 +67,7 @@ def restart(own: Configuration, clock: Clock, *, dry_run: bool) -> EtcdHost:
     while clock.now() < deadline:
         clock.sleep(_POLL_INTERVAL)
         with suppress(StoreUnreachable, OutcomeUnknown):
-            restarted = host.main_process("pgctl-etcd") not in (0, old_pid)
+            restarted = host.main_pid("pgctl-etcd") not in (0, old_pid)
             after = _probe(own, clock)
             if restarted and after.running == report.installed and not after.problem:
                 return after

@@ -9,15 +9,15 @@ from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.setup.firewall import Firewall
 from pgctl.setup.steps import Step
 
-DEBIAN = "/etc/postgresql"
+DEBIAN_CONFIG_DIR = "/etc/postgresql"
 """The directory in which Debian keeps the configuration of its servers."""
 ENTRY_FILES = ("pg_hba.conf", "pg_ident.conf", "postgresql.conf")
 """The files by which Debian's tools find a server there."""
-LOGS = "/var/log/postgresql"
-UNITS = "/etc/systemd/system"
+LOG_DIR = "/var/log/postgresql"
+UNIT_DIR = "/etc/systemd/system"
 HOLD_FILE = "pgctl-holds-back.conf"
 """The drop-in that keeps a unit from starting a server on the cluster's data."""
-CONFINED = ("haproxy_t", "keepalived_t")
+PROXY_SELINUX_DOMAINS = ("haproxy_t", "keepalived_t")
 """The domains in which SELinux confines the proxies, whatever their units are called."""
 
 
@@ -39,10 +39,9 @@ class Server(NamedTuple):
     bin_dir: str = ""
     unit: str = ""
     """The unit whose purpose is to run it; empty if it was started in another way."""
-    starts: bool = False
-    """Whether it starts at boot."""
-    runs: bool = False
-    used: bool = True
+    starts_at_boot: bool = False
+    is_running: bool = False
+    has_user_data: bool = True
     """False if it has no data, or only what Debian's package has created by itself."""
     entry: str = ""
     """Its name in Debian's list of servers, such as 15/main."""
@@ -56,7 +55,7 @@ class Server(NamedTuple):
 
     @property
     def entry_dir(self) -> str:
-        return f"{DEBIAN}/{self.entry}"
+        return f"{DEBIAN_CONFIG_DIR}/{self.entry}"
 
     @property
     def start_file(self) -> str:
@@ -64,7 +63,7 @@ class Server(NamedTuple):
 
     @property
     def hold_file(self) -> str:
-        return f"{UNITS}/{self.unit}.d/{HOLD_FILE}"
+        return f"{UNIT_DIR}/{self.unit}.d/{HOLD_FILE}"
 
     def psql(self, *words: str) -> tuple[str, ...]:
         """Returns the command by which its owner runs psql on it."""
@@ -184,7 +183,7 @@ class Host(NamedTuple):
     """The distribution's own etcd runs, and is empty."""
     confined: tuple[str, ...] = ()
     """Those of CONFINED for which SELinux enforces its policy."""
-    logs: Directory = Directory(LOGS, exists=True)
+    logs: Directory = Directory(LOG_DIR, exists=True)
 
     # These depend on the member's needs.
     data: Directory = Directory()

@@ -7,11 +7,11 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-_ALL = range(1, 65536)
-_VRRP = ("vrrp", "112")
+_ALL_PORTS = range(1, 65536)
+_VRRP_PROTOCOLS = ("vrrp", "112")
 _VRRP_GROUPS = ("224.0.0.18", "ff02::12")
 
-Ask = Callable[..., str]
+RunCommand = Callable[..., str]
 """Runs the firewall's program with these arguments, and returns its output. Raises PgctlError."""
 
 
@@ -24,10 +24,10 @@ class Firewall(NamedTuple):
     zone: str = ""
     error: str = ""
 
-    def closed(self, ports: Iterable[int]) -> list[int]:
+    def closed_ports(self, ports: Iterable[int]) -> list[int]:
         return sorted({port for port in ports if not any(port in each for each in self.ports)})
 
-    def command(self, ports: Sequence[int], virtual_address: str = "") -> str:
+    def opening_command(self, ports: Sequence[int], virtual_address: str = "") -> str:
         """Returns the command that permanently opens the ports, and VRRP if there is a virtual address."""
         if self.name == "ufw":
             rules = [f"{','.join(map(str, ports))}/tcp"] if ports else []
@@ -39,7 +39,7 @@ class Firewall(NamedTuple):
         return " && ".join(f"firewall-cmd {rule}" for rule in (*rules, "--runtime-to-permanent"))
 
 
-def read_firewalld(ask: Ask, device: str) -> Firewall:
+def read_firewalld(ask: RunCommand, device: str) -> Firewall:
     """Returns what the zone of this network device admits, together with the zones that are bound to source addresses."""
     zones = _sections(ask("--list-all-zones"))
     own = next((name for name, zone in zones.items() if device in _field(zone, "interfaces")), None)
@@ -51,7 +51,7 @@ def read_firewalld(ask: Ask, device: str) -> Firewall:
         rich_rules = re.findall(r"(?m)^\s*rule .* accept\b", zone)
         admits_host = any(not re.search(r"(port|service|protocol|icmp-type) \w+=", rule) for rule in rich_rules)
         if admits_host or _field(zone, "target") == ["ACCEPT"]:
-            return Firewall("firewalld", (_ALL,), True, own)
+            return Firewall("firewalld", (_ALL_PORTS,), True, own)
         rich = "\n".join(rich_rules)
         ports += [*_field(zone, "ports"), *map("/".join, re.findall(r' port port="(.*?)" protocol="(.*?)"', rich))]
         protocols += [*_field(zone, "protocols"), *re.findall(r'protocol value="(.*?)"', rich)]
@@ -61,8 +61,8 @@ def read_firewalld(ask: Ask, device: str) -> Firewall:
         ports += _field(service, "ports")
         protocols += _field(service, "protocols")
         services.extend(each for each in _field(service, "includes") if each not in services)
-    admitted = (_ALL,) if "tcp" in protocols else tuple(_tcp_ranges(ports))
-    return Firewall("firewalld", admitted, any(each in protocols for each in _VRRP), own)
+    admitted = (_ALL_PORTS,) if "tcp" in protocols else tuple(_tcp_ranges(ports))
+    return Firewall("firewalld", admitted, any(each in protocols for each in _VRRP_PROTOCOLS), own)
 
 
 def _sections(listing: str) -> dict[str, str]:
@@ -74,13 +74,13 @@ def _field(section: str, name: str) -> list[str]:
     return " ".join(re.findall(rf"(?m)^\s*{name}:(.*)", section)).split()
 
 
-def read_ufw(ask: Ask, device: str) -> Firewall | None:
+def read_ufw(ask: RunCommand, device: str) -> Firewall | None:
     """Returns what ufw admits on this network device; None if it is not active."""
     status = ask("status", "verbose")
     if "Status: inactive" in status:
         return None
     passes_vrrp = "allow (incoming)" in status
-    ports = [_ALL] if passes_vrrp else []
+    ports = [_ALL_PORTS] if passes_vrrp else []
     # The first rule that matches a packet decides, so the rules are applied from the last to the first.
     for target, action, source in reversed(re.findall(r"(?m)^(.*?) +(ALLOW|LIMIT|DENY|REJECT) IN +(\S+)", status)):
         place, _, interface = re.sub(r" \(.*\)", "", target).partition(" on ")

@@ -15,11 +15,11 @@ from pgctl.config.layout import Layout
 from pgctl.primitives import quoting
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import PgctlError, explained
-from pgctl.setup.steps import Call, File, Generate, Keep, Step
+from pgctl.setup.steps import Call, File, Generate, SaveCopy, Step
 
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where systemd looks for programs. Red Hat's sudo leaves /usr/local out."""
-_LONGEST = 120.0
+_COMMAND_TIMEOUT = 120.0
 """Seconds that a command may take: systemd waits 90 for a unit."""
 
 
@@ -77,7 +77,7 @@ def required_text(path: str) -> str:
     return text
 
 
-def empty(directory: str) -> bool:
+def is_empty(directory: str) -> bool:
     """Whether the directory is empty or does not exist."""
     try:
         return not any(Path(directory).iterdir())
@@ -103,7 +103,7 @@ def _opened(directory: str) -> Iterator[int]:
         os.close(number)
 
 
-def main_process(unit: str) -> int:
+def main_pid(unit: str) -> int:
     """The pid of a service; 0 if it does not run. Raises PgctlError."""
     return int(run(("systemctl", "show", "--property", "MainPID", "--value", unit)).strip() or 0)
 
@@ -124,7 +124,7 @@ class Worker:
             for step in steps:
                 if isinstance(step, File):
                     self._write(step)
-                elif isinstance(step, Keep):
+                elif isinstance(step, SaveCopy):
                     self._keep(step)
                 elif isinstance(step, Generate):
                     self._generate(step)
@@ -132,7 +132,7 @@ class Worker:
                     step.run()
                 else:
                     with privileges.as_root() if step.root else nullcontext():
-                        run(step.words, timeout=None if step.has_own_deadline else _LONGEST)
+                        run(step.words, timeout=None if step.has_own_deadline else _COMMAND_TIMEOUT)
         except OSError as error:
             raise PgctlError(f"cannot write {error.filename or self._directory}", detail=error.strerror or "") from error
 
@@ -146,7 +146,7 @@ class Worker:
                     directory.chmod(0o755)  # whatever the umask is
             self._replace(file.path, file.text.encode(errors="surrogateescape"), file.mode, root=file.root)
 
-    def _keep(self, step: Keep) -> None:
+    def _keep(self, step: SaveCopy) -> None:
         original = Path(step.path)
         with privileges.as_root() if step.root else nullcontext():
             if not original.exists():
@@ -192,7 +192,7 @@ class Worker:
             os.chown(file, *pwd.getpwnam(self._owner)[2:4])
 
 
-def run(words: Sequence[str], *, timeout: float | None = _LONGEST) -> str:
+def run(words: Sequence[str], *, timeout: float | None = _COMMAND_TIMEOUT) -> str:
     """Runs a program and returns its output. Raises PgctlError if it fails, is missing, or takes too long."""
     try:
         done = subprocess.run(

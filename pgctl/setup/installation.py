@@ -18,19 +18,19 @@ from pgctl.config import privileges
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.setup import host
-from pgctl.setup.steps import Command, File, Keep, Step, systemctl
+from pgctl.setup.steps import Command, File, SaveCopy, Step, systemctl
 
-_SHIPPED = Path(pgctl.__file__).parent / "setup/systemd"
-_UNITS = "/usr/local/lib/systemd/system"
+_SHIPPED_DIR = Path(pgctl.__file__).parent / "setup/systemd"
+_UNIT_DIR = "/usr/local/lib/systemd/system"
 _PACKAGED_UNIT = "/usr/lib/systemd/system/pgctl-agent.service"
-_POLICY = {
+_POLICY_PATHS = {
     "80-pgctl.preset": "/usr/local/lib/systemd/system-preset/80-pgctl.preset",
     "needrestart.conf": "/etc/needrestart/conf.d/pgctl-local.conf",
     "apt.conf": "/etc/apt/apt.conf.d/02autoremove-pgctl-local",
 }
 """Where the files of systemd/policy go. A package has other paths, so it can be installed later without a conflict."""
-_MARK = "# Written by pgctl "
-_REFRESH = "pgctl-units.service"
+_HEADING_START = "# Written by pgctl "
+_REFRESH_UNIT = "pgctl-units.service"
 _REFRESH_TEXT = """\
 [Unit]
 Description=pgctl, which brings its units up to date after an upgrade
@@ -43,7 +43,7 @@ ExecStart={python} -I -m pgctl.setup.installation
 # The agent and etcd wait for it, and also start if it fails.
 TimeoutStartSec=15
 """
-_REINSTALL = (
+_REINSTALL_ADVICE = (
     "Install pgctl as root for all users, for example in its checkout: (umask 022 && python{}.{} -m venv --clear /opt/pgctl "
     "&& /opt/pgctl/bin/pip install .). Then run /opt/pgctl/bin/pgctl. For pipx and uv, see docs/how-to/install.md."
 ).format(*sys.version_info)
@@ -52,9 +52,9 @@ _REINSTALL = (
 class Installation(NamedTuple):
     """The installation that is running. The defaults describe a package, which needs nothing."""
 
-    wanted: Mapping[str, str] = {}
+    needed_files: Mapping[str, str] = {}
     """The texts of the files that it needs, by their paths."""
-    present: Mapping[str, str] = {}
+    present_files: Mapping[str, str] = {}
     """The files that are in those places now, including units of other releases."""
     problems: tuple[str, ...] = ()
     """Why systemd cannot run it."""
@@ -63,12 +63,12 @@ class Installation(NamedTuple):
 def read(owner: str) -> Installation:
     """Inspects the running installation, whose agent is to run as `owner`, and changes nothing. Raises PgctlError."""
     with privileges.as_root():
-        prefix = _prefix()
+        prefix = _find_prefix()
         found = read_files(prefix)
-        return found._replace(problems=tuple(_problems(prefix, owner))) if found.wanted else found
+        return found._replace(problems=tuple(_find_problems(prefix, owner))) if found.needed_files else found
 
 
-def _prefix() -> Path:
+def _find_prefix() -> Path:
     """Returns the directory above the installation's bin. Outside a virtual environment it is not Python's own."""
     above_package = (each for each in Path(pgctl.__file__).parents if os.path.exists(each / "bin/pgctl-agent"))
     return Path(sys.prefix) if sys.prefix != sys.base_prefix else next(above_package, Path(sys.prefix))
@@ -77,27 +77,27 @@ def _prefix() -> Path:
 def read_files(prefix: Path, root: str = "") -> Installation:
     """Reads what the installation in `prefix` needs, and what the system below `root` has. Raises PgctlError."""
     places = [
-        f"{_UNITS}/{unit.name}" for unit in Path(root + _UNITS).glob("pgctl-*") if unit.suffix in (".service", ".path")
+        f"{_UNIT_DIR}/{unit.name}" for unit in Path(root + _UNIT_DIR).glob("pgctl-*") if unit.suffix in (".service", ".path")
     ]
-    present = {path: text for path in (*places, *_POLICY.values()) if (text := host.text_of(root + path)) is not None}
+    present = {path: text for path in (*places, *_POLICY_PATHS.values()) if (text := host.text_of(root + path)) is not None}
     if os.path.exists(root + _PACKAGED_UNIT):  # a package serves the host, whichever installation is running
         return Installation({}, present)
-    texts = {f"{_UNITS}/{unit.name}": _unit_for(prefix, unit) for unit in sorted(_SHIPPED.glob("pgctl-*"))}
+    texts = {f"{_UNIT_DIR}/{unit.name}": _unit_text(prefix, unit) for unit in sorted(_SHIPPED_DIR.glob("pgctl-*"))}
     # A virtual environment has several names for its Python, and the text must not depend on which one was called.
     python = f"{prefix}/bin/python" if os.path.exists(prefix / "pyvenv.cfg") else sys.executable
-    texts[f"{_UNITS}/{_REFRESH}"] = _REFRESH_TEXT.format(python=_quoted(python))
-    for name, path in _POLICY.items():
+    texts[f"{_UNIT_DIR}/{_REFRESH_UNIT}"] = _REFRESH_TEXT.format(python=_quoted(python))
+    for name, path in _POLICY_PATHS.items():
         if name != "apt.conf" or os.path.isdir(f"{root}/etc/apt"):
-            texts[path] = host.required_text(f"{_SHIPPED}/policy/{name}")
-    heading = f"{_MARK}{pgctl.__version__}, which replaces this file. Put your own settings into another one.\n"
+            texts[path] = host.required_text(f"{_SHIPPED_DIR}/policy/{name}")
+    heading = f"{_HEADING_START}{pgctl.__version__}, which replaces this file. Put your own settings into another one.\n"
     return Installation({path: heading + text for path, text in texts.items()}, present)
 
 
-def _unit_for(prefix: Path, unit: Path) -> str:
+def _unit_text(prefix: Path, unit: Path) -> str:
     """Returns the text of a shipped unit, changed to run the programs in `prefix`."""
     text = host.required_text(str(unit))
     if unit.stem in ("pgctl-agent", "pgctl-etcd"):
-        text = text.replace("[Unit]\n", f"[Unit]\nWants={_REFRESH}\n")
+        text = text.replace("[Unit]\n", f"[Unit]\nWants={_REFRESH_UNIT}\n")
     return re.sub(r"/usr/local/(bin/pgctl\S*)", lambda program: _quoted(f"{prefix}/{program[1]}"), text)
 
 
@@ -105,7 +105,7 @@ def _quoted(program: str) -> str:
     return '"' + program.replace("%", "%%") + '"'
 
 
-def _problems(prefix: Path, owner: str) -> Iterator[str]:
+def _find_problems(prefix: Path, owner: str) -> Iterator[str]:
     agent = f"{prefix}/bin/pgctl-agent"
     if re.search(r"""["'\\\x00-\x1f]""", agent):
         yield f"systemd runs no program with a quote, a backslash or a control character in its path, such as {agent}"
@@ -127,17 +127,17 @@ def _problems(prefix: Path, owner: str) -> Iterator[str]:
 def obstacles(found: Installation) -> Iterator[tuple[str, str]]:
     """Yields what keeps systemd from running this installation, with its fix."""
     if found.problems:
-        yield ", and ".join(found.problems), _REINSTALL
+        yield ", and ".join(found.problems), _REINSTALL_ADVICE
 
 
 def steps(found: Installation) -> tuple[Step, ...]:
     """Returns the steps that bring the files up to date; none if they are. They restart no agent, etcd or proxy."""
-    own = {path for path, text in found.present.items() if text.startswith(_MARK)}
-    changes: list[Step] = [Command(("rm", "-f", path), root=True) for path in sorted(own - set(found.wanted))]
-    for path, text in found.wanted.items():
-        if path in found.present and path not in own:
-            changes.append(Keep(path, root=True))
-        if found.present.get(path) != text:
+    own = {path for path, text in found.present_files.items() if text.startswith(_HEADING_START)}
+    changes: list[Step] = [Command(("rm", "-f", path), root=True) for path in sorted(own - set(found.needed_files))]
+    for path, text in found.needed_files.items():
+        if path in found.present_files and path not in own:
+            changes.append(SaveCopy(path, root=True))
+        if found.present_files.get(path) != text:
             changes.append(File(path, text, 0o644, root=True))
     # pgctl-proxy only configures the proxies, which keep their connections.
     return (*changes, systemctl("daemon-reload"), systemctl("try-restart", "--no-block", "pgctl-proxy")) if changes else ()
@@ -149,7 +149,7 @@ def main() -> int:
     try:
         if os.geteuid() != 0:
             raise PgctlError("only root can write the units", hint="Run it by sudo.")
-        found = read_files(_prefix())
+        found = read_files(_find_prefix())
         if steps(found):
             for problem, fix in obstacles(read(layout.owner)):
                 raise PgctlError(problem, hint=fix)

@@ -10,13 +10,13 @@ from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import State
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list
-from pgctl.setup.facts import ENTRY_FILES, UNITS, Server
+from pgctl.setup.facts import ENTRY_FILES, UNIT_DIR, Server
 from pgctl.setup.proxy import programs
-from pgctl.setup.steps import Command, File, Keep, Step, systemctl
+from pgctl.setup.steps import Command, File, SaveCopy, Step, systemctl
 
 STOP_AGENT = systemctl("disable", "--now", "pgctl-agent")._replace(has_own_deadline=True)
 STANDALONE_UNIT = "postgresql-standalone.service"
-_STANDALONE = """\
+_STANDALONE_UNIT_TEXT = """\
 # Written by `pgctl leave`. It needs nothing of pgctl, and is yours to change.
 [Unit]
 Description=PostgreSQL
@@ -39,9 +39,9 @@ OOMPolicy=continue
 [Install]
 WantedBy=multi-user.target
 """
-BASE = "postgresql.base.conf"
-_OF_THE_CLUSTER = ("synchronous_standby_names", "synchronized_standby_slots", "cluster_name")
-_OF_THE_AGENT = (
+BASE_CONF = "postgresql.base.conf"
+_CLUSTER_PARAMETERS = ("synchronous_standby_names", "synchronized_standby_slots", "cluster_name")
+_AGENT_FILES = (
     "patroni.dynamic.json",
     "patroni.dynamic.since",
     "pgctl.promotion.json",
@@ -86,7 +86,7 @@ def dispose_of_keys(directory: str, holders: Sequence[str], kept: str) -> tuple[
 def remove_files(layout: Layout, pgpass: str, *, watchdog: bool) -> tuple[Step, ...]:
     """Stops etcd, and removes its data and the cluster's secrets. `pgpass` is the agent's password file."""
     files = (layout.ca_key, layout.ca_certificate, layout.key, layout.certificate, layout.request, layout.etcd)
-    passwords = (pgpass, programs.users_file(layout), layout.adoption)
+    passwords = (pgpass, programs.auth_file_path(layout), layout.adoption)
     return (
         systemctl("disable", "--now", "pgctl-etcd", *(("pgctl-watchdog",) if watchdog else ())),
         Command(("rm", "-rf", f"{layout.etcd_data}/member")),
@@ -99,12 +99,12 @@ def release_units(hold_files: Sequence[str]) -> tuple[Step, ...]:
     return (Command(("rm", "-f", *hold_files), root=True), systemctl("daemon-reload")) if hold_files else ()
 
 
-def is_agents(settings: str) -> bool:
+def is_written_by_agent(settings: str) -> bool:
     """Returns whether the agent has written this postgresql.conf."""
     return "written by pgctl-agent" in settings.partition("\n")[0]
 
 
-def to_debian(server: Server, settings: str, layout: Layout) -> tuple[Step, ...]:
+def hand_over_to_debian(server: Server, settings: str, layout: Layout) -> tuple[Step, ...]:
     """Makes the stopped server one of Debian's, with the `settings` that the agent wrote last. It does not start it.
 
     The entry may be that of Debian's empty server. pg_createcluster is not used: if it fails, it drops the data.
@@ -118,32 +118,42 @@ def to_debian(server: Server, settings: str, layout: Layout) -> tuple[Step, ...]
         "external_pid_file": f"/var/run/postgresql/{server.entry.replace('/', '-')}.pid",
         "cluster_name": server.entry,
     }
-    own = _own_settings(settings, data, layout, but=tuple(places))
+    own = _standalone_settings(settings, data, layout, but=tuple(places))
     return (
         Command(("mkdir", "-p", entry)),
-        *(Keep(f"{entry}/{name}") for name in (*ENTRY_FILES, BASE)),
+        *(SaveCopy(f"{entry}/{name}") for name in (*ENTRY_FILES, BASE_CONF)),
         *_detach(data, layout),
         Command(
-            ("cp", "--remove-destination", *(f"{data}/{name}" for name in (BASE, "pg_hba.conf", "pg_ident.conf")), entry)
+            (
+                "cp",
+                "--remove-destination",
+                *(f"{data}/{name}" for name in (BASE_CONF, "pg_hba.conf", "pg_ident.conf")),
+                entry,
+            )
         ),
         File(server.start_file, "auto\n", 0o644),
-        File(f"{entry}/postgresql.conf", f"include '{BASE}'\n\n{own}\n{_assignments(places)}", 0o640),
+        File(f"{entry}/postgresql.conf", f"include '{BASE_CONF}'\n\n{own}\n{_assignments(places)}", 0o640),
     )
 
 
-def to_unit(server: Server, config_dir: str, settings: str, base: str, layout: Layout) -> tuple[Step, ...]:
+def hand_over_to_unit(server: Server, config_dir: str, settings: str, base: str, layout: Layout) -> tuple[Step, ...]:
     """Hands the stopped server to its unit, with one postgresql.conf of `base` and the agent's `settings`."""
     steps: list[Step] = []
-    if is_agents(settings):
+    if is_written_by_agent(settings):
         place = {} if config_dir == server.data_dir else {"data_directory": server.data_dir}
-        own = _own_settings(settings, server.data_dir, layout) + _assignments(place)
+        own = _standalone_settings(settings, server.data_dir, layout) + _assignments(place)
         steps += _detach(server.data_dir, layout)
         steps.append(File(f"{config_dir}/postgresql.conf", f"{base}\n# The settings of the former cluster:\n{own}"))
-        steps.append(Command(("rm", "-f", f"{config_dir}/{BASE}")))
+        steps.append(Command(("rm", "-f", f"{config_dir}/{BASE_CONF}")))
     if server.unit == STANDALONE_UNIT:
-        pg_ctl = _for_systemd(f"{server.bin_dir}/pg_ctl")
-        text = _STANDALONE.format(owner=layout.owner, data=_for_systemd(f"PGDATA={config_dir}"), pg_ctl=pg_ctl)
-        steps += [Keep(f"{UNITS}/{server.unit}", root=True), File(f"{UNITS}/{server.unit}", text, 0o644, root=True)]
+        pg_ctl = _quote_for_systemd(f"{server.bin_dir}/pg_ctl")
+        text = _STANDALONE_UNIT_TEXT.format(
+            owner=layout.owner, data=_quote_for_systemd(f"PGDATA={config_dir}"), pg_ctl=pg_ctl
+        )
+        steps += [
+            SaveCopy(f"{UNIT_DIR}/{server.unit}", root=True),
+            File(f"{UNIT_DIR}/{server.unit}", text, 0o644, root=True),
+        ]
     # A unit that has started its server by pg_ctl may still count as active.
     return (*steps, systemctl("daemon-reload"), systemctl("stop", server.unit))
 
@@ -153,31 +163,31 @@ def start(server: Server) -> tuple[Step, ...]:
     return systemctl("daemon-reload"), systemctl("enable", at_boot), systemctl("start", server.unit)
 
 
-def _tls_files(data_dir: str, layout: Layout) -> dict[str, str]:
+def _tls_copies(data_dir: str, layout: Layout) -> dict[str, str]:
     names = {layout.certificate: "server.crt", layout.key: "server.key", layout.ca_certificate: "root.crt"}
     return {path: f"{data_dir}/{name}" for path, name in names.items()}
 
 
 def _detach(data_dir: str, layout: Layout) -> tuple[Step, ...]:
     """Gives the server its own copies of the certificates, and removes the agent's files."""
-    copies = _tls_files(data_dir, layout)
+    copies = _tls_copies(data_dir, layout)
     return (
-        *map(Keep, copies.values()),
+        *map(SaveCopy, copies.values()),
         *(Command(("cp", "-p", "--remove-destination", old, new)) for old, new in copies.items()),
-        Command(("rm", "-f", *(f"{data_dir}/{name}" for name in _OF_THE_AGENT))),
+        Command(("rm", "-f", *(f"{data_dir}/{name}" for name in _AGENT_FILES))),
     )
 
 
-def _own_settings(settings: str, data_dir: str, layout: Layout, but: Sequence[str] = ()) -> str:
+def _standalone_settings(settings: str, data_dir: str, layout: Layout, but: Sequence[str] = ()) -> str:
     """Returns the assignments of the agent's postgresql.conf that a server on its own keeps."""
-    dropped = (*_OF_THE_CLUSTER, *but)
+    dropped = (*_CLUSTER_PARAMETERS, *but)
     own = "".join(f"{line}\n" for line in settings.split("\n") if " = " in line and line.partition(" = ")[0] not in dropped)
-    for old, new in _tls_files(data_dir, layout).items():
+    for old, new in _tls_copies(data_dir, layout).items():
         own = own.replace(_quoted(old), _quoted(new))
     return own
 
 
-def _for_systemd(word: str) -> str:
+def _quote_for_systemd(word: str) -> str:
     """Quotes a word of a unit file, so that no path can add a line to it. Source: systemd.syntax(7)."""
     escaped = "".join(f"\\x{ord(each):02x}" if each < " " or each in '\\"' else each for each in word)
     return '"' + escaped.replace("%", "%%") + '"'

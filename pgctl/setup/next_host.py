@@ -18,10 +18,10 @@ from pgctl.setup.facts import Host
 from pgctl.setup.host import Worker
 from pgctl.setup.steps import Command, File, Step
 
-_OTHERS_JOIN = Seconds(60.0)
-_ANSWER_WITHIN = Seconds(5.0)
-_CATCHES_UP = Seconds(60.0)
-_FIREWALL = f"Through a firewall open the ports {contact.PORTS} and that of PostgreSQL among the hosts, both ways."
+_MEMBERSHIP_TIMEOUT = Seconds(60.0)
+_ANSWER_TIMEOUT = Seconds(5.0)
+_CATCH_UP_TIMEOUT = Seconds(60.0)
+_FIREWALL_HINT = f"Through a firewall open the ports {contact.PORTS} and that of PostgreSQL among the hosts, both ways."
 
 
 class Newcomer(NamedTuple):
@@ -32,14 +32,14 @@ class Newcomer(NamedTuple):
     witness: bool = False
 
 
-def take_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> str:
+def fetch_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> str:
     """Presents the token to a member, writes the certificates, and returns this host's configuration. Raises PgctlError."""
     worker, (fingerprint, secret), (name, address, witness) = Worker(layout), token, new
     worker.run([ca.request_certificate(layout, name)])
     known = contact.find_ca(member, fingerprint)
     worker.run([File(layout.ca_certificate, known, 0o644)])
     request = Request(secret, name, address, host.text_of(layout.request) or "", clock.wall(), witness, here.addresses)
-    answer = contact.ask(member, request, layout.ca_certificate, clock)
+    answer = contact.request_admission(member, request, layout.ca_certificate, clock)
     worker.run([File(layout.certificate, answer.certificate, 0o644)])
     if witness:
         return configuration.with_store_host(answer.configuration, address, layout)
@@ -68,39 +68,39 @@ def join_etcd(
     """
     options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
     own = addresses.join(address, configuration.CLIENT_PORT)
-    named = addresses.join(contact.place_of(via)[0], configuration.CLIENT_PORT)
+    named = addresses.join(contact.rest_address(via)[0], configuration.CLIENT_PORT)
     options["hosts"] = [each for each in dict.fromkeys((*options.get("hosts", ()), named)) if each != own]
     url = configuration.peer_url(address)
     data = f"{layout.etcd_data}/member"
     with closing(EtcdMembers(options, clock)) as others:
-        with _answering(
+        with _explain_unreachable(
             "etcd on the other hosts does not answer this one", "`systemctl status pgctl-etcd` there: does it run?"
         ):
-            mine = etcd_members.of_host(others.list(), url)
-        if mine is not None and mine.name and host.empty(data):
-            others.remove(mine, _OTHERS_JOIN)  # this host was an etcd member, and has lost its disk
+            mine = etcd_members.find_member(others.list(), url)
+        if mine is not None and mine.name and host.is_empty(data):
+            others.remove(mine, _MEMBERSHIP_TIMEOUT)  # this host was an etcd member, and has lost its disk
             mine = None
         if mine is None:
-            if not host.empty(data):
+            if not host.is_empty(data):
                 Worker(layout).run([stop, Command(("rm", "-r", data))])  # etcd refuses the data of a removed member
             _check_voters(options, clock)
             _remove_stale_learner(others, clock)
         try:
             if mine is None:
-                others.add_learner(url, _OTHERS_JOIN)
+                others.add_learner(url, _MEMBERSHIP_TIMEOUT)
             members = others.list()
             peers = {name if url in each.peer_urls else each.name or each.id: each.peer_urls[0] for each in members}
             Worker(layout).run([File(layout.etcd, configuration.etcd_file(name, address, peers, layout)), start])
-            mine = etcd_members.of_host(members, url)
+            mine = etcd_members.find_member(members, url)
             if mine is not None and mine.learner:
-                with _answering(
+                with _explain_unreachable(
                     "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` shows its log."
                 ):
-                    others.promote(mine, _CATCHES_UP)
+                    others.promote(mine, _CATCH_UP_TIMEOUT)
         except (PgctlError, KeyboardInterrupt):
             with suppress(PgctlError):  # etcd has room for one learner: this one would keep every other host out
-                if (mine := etcd_members.of_host(others.list(), url)) is not None and mine.learner:
-                    others.remove(mine, _ANSWER_WITHIN)
+                if (mine := etcd_members.find_member(others.list(), url)) is not None and mine.learner:
+                    others.remove(mine, _ANSWER_TIMEOUT)
                     Worker(layout).run([stop])
             raise
         members = others.list()
@@ -112,33 +112,33 @@ def join_etcd(
 def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
     """Raises PgctlError if a member does not answer, for etcd takes no new one then."""
     with suppress(StoreUnreachable, OutcomeUnknown):
-        for voter in etcd_members.read_voting_members(options, clock, _ANSWER_WITHIN):
+        for voter in etcd_members.read_voting_members(options, clock, _ANSWER_TIMEOUT):
             if not voter.version:
                 raise PgctlError(
                     f"etcd takes no new member while that of {voter.name} is unreachable",
                     detail=f"{voter.url}: {voter.problem}",
                     hint=f"If that host is permanently lost, run this on a member: pgctl forget {voter.name}. Otherwise "
-                    f"bring it back. {_FIREWALL} Then run the same command again.",
+                    f"bring it back. {_FIREWALL_HINT} Then run the same command again.",
                 )
 
 
 def _remove_stale_learner(others: EtcdMembers, clock: Clock) -> None:
     """Waits for another host that is joining, and removes its learner if that join has died. A learner has no vote."""
-    deadline = clock.now() + _CATCHES_UP
+    deadline = clock.now() + _CATCH_UP_TIMEOUT
     waiting = {each.id for each in others.list() if each.learner}
     while learner := next((each for each in others.list() if each.learner and each.id in waiting), None):
         if clock.now() >= deadline:
-            others.remove(learner, _OTHERS_JOIN)
+            others.remove(learner, _MEMBERSHIP_TIMEOUT)
         clock.sleep(Seconds(1.0))
 
 
 @contextmanager
-def _answering(problem: str, advice: str) -> Iterator[None]:
+def _explain_unreachable(problem: str, advice: str) -> Iterator[None]:
     """Turns an unreachable etcd into a PgctlError with this `problem`, and a hint with this `advice`."""
     try:
         yield
     except StoreUnreachable as error:
-        hint = f"{_FIREWALL} {advice} Then run the same command again."
+        hint = f"{_FIREWALL_HINT} {advice} Then run the same command again."
         raise PgctlError(problem, detail=error.detail, hint=hint) from error
 
 

@@ -13,42 +13,42 @@ from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.primitives.units import show_bytes, show_list
 from pgctl.setup.configuration import CLIENT_PORT, PEER_PORT, REST_PORT
 from pgctl.setup.facts import Adoptee, Directory, Host, Needs, Obstacle, ProxyHost, Server
-from pgctl.setup.steps import RETIRED
+from pgctl.setup.steps import RETIRED_SUFFIX
 
-OLDEST = {"postgresql": "13", "etcd": "3.4", "haproxy": "2.6", "pgbouncer": "1.18"}
+OLDEST_VERSIONS = {"postgresql": "13", "etcd": "3.4", "haproxy": "2.6", "pgbouncer": "1.18"}
 """The oldest versions of docs/reference/versions.md."""
 IGNORABLE = ("firewall", "selinux", "memory")
 """The checks that cannot see every way in which an administrator may have provided for pgctl."""
 _OLDEST_UBUNTU = "24.04"
 _SPACE_FOR_ETCD = 200 * 1024**2
 """Bytes. etcd allocates 128 MB for its log at once."""
-_OTHER_ETCD = "Or name another etcd with --etcd PATH."
+_OTHER_ETCD_ADVICE = "Or name another etcd with --etcd PATH."
 
 
 def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
     """Yields every obstacle. A host that is a member already is judged only by what is to be added."""
     yield from host.installation_obstacles
     if not host.is_member:
-        yield from _of_system(host)
-    yield from _of_binaries(host, needs)
+        yield from _check_system(host)
+    yield from _check_binaries(host, needs)
     if needs.etcd and not host.is_member:
-        yield from _of_etcd(host, needs, layout)
+        yield from _check_etcd(host, needs, layout)
     if needs.data_dir and not host.is_member:
-        yield from _of_adoption(host, needs) if needs.adopts else _of_data(host, needs, layout)
-        yield from _of_other_servers(host, needs)
-        yield from _of_settings(host, needs, layout)
-        yield from _of_backups(host, needs) if needs.backups else ()
+        yield from _check_adoption(host, needs) if needs.adopts else _check_data_directory(host, needs, layout)
+        yield from _check_other_servers(host, needs)
+        yield from _check_settings(host, needs, layout)
+        yield from _check_backups(host, needs) if needs.backups else ()
     if not host.is_configured:
-        of_servers = {needs.port} & {server.port for server in host.servers if server.runs}
+        of_servers = {needs.port} & {server.port for server in host.servers if server.is_running}
         yield from (_port_taken(port) for port in host.taken_ports if port not in of_servers)
     if needs.proxy is not None:
-        found = [*of_proxies(host.proxies, needs.proxy, host.system)]
+        found = [*check_proxies(host.proxies, needs.proxy, host.system)]
         found += [address_taken(needs.proxy.virtual_address)] if host.virtual_address_answers else []
         yield from (each._replace(advice=f"{each.advice} {needs.proxy_advice}".strip()) for each in found)
     if "firewall" not in needs.ignored:
-        yield from _of_firewalls(host, needs)
+        yield from _check_firewalls(host, needs)
     if "selinux" not in needs.ignored:
-        yield from _of_selinux(host, needs)
+        yield from _check_selinux(host, needs)
 
 
 def listeners(needs: Needs) -> dict[int, str]:
@@ -57,14 +57,14 @@ def listeners(needs: Needs) -> dict[int, str]:
     return of_etcd | (dict.fromkeys((REST_PORT, needs.port), "") if needs.data_dir else {})
 
 
-def in_the_way(host: Host, needs: Needs) -> Iterator[Server]:
+def conflicting_servers(host: Host, needs: Needs) -> Iterator[Server]:
     """Yields the servers that name the member's data directory, or that have its port now or after a reboot."""
     for server in host.servers:
-        if server.data_dir == host.data.path or (server.port == needs.port and (server.runs or server.starts)):
+        if server.data_dir == host.data.path or (server.port == needs.port and (server.is_running or server.starts_at_boot)):
             yield server
 
 
-def _of_system(host: Host) -> Iterator[Obstacle]:
+def _check_system(host: Host) -> Iterator[Obstacle]:
     if host.system.name == "ubuntu" and is_older(host.system.version, _OLDEST_UBUNTU):
         yield Obstacle(
             f"Ubuntu {host.system.version} is not supported: its Python, etcd, proxies and pgBackRest are too old",
@@ -75,7 +75,7 @@ def _of_system(host: Host) -> Iterator[Obstacle]:
         yield Obstacle("systemd does not run on this host", advice="Set such a host up by hand: docs/how-to/own-dcs.md.")
 
 
-def _of_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
+def _check_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
     install = host.system.install_command(f"postgresql-{needs.major}" if needs.major else "postgresql")
     installed = ", ".join(map(str, sorted(set(host.binaries.values())))) or "none"
     needs_binaries = bool(needs.data_dir) and not host.is_member and not (needs.adopts and host.adoptee is None)
@@ -97,10 +97,10 @@ def _of_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
             advice="Install it in that place: all hosts of a cluster need the same kind of packages.",
         )
     elif needs.bin_dir:
-        yield from _of_versions({"postgresql": str(host.binaries[needs.bin_dir])}, host.system)
+        yield from _check_versions({"postgresql": str(host.binaries[needs.bin_dir])}, host.system)
 
 
-def _of_versions(versions: Mapping[str, str | None], system: System, advice: str = "") -> Iterator[Obstacle]:
+def _check_versions(versions: Mapping[str, str | None], system: System, advice: str = "") -> Iterator[Obstacle]:
     """Yields the programs that are missing, broken or too old. They are named as Debian's packages are."""
     names = {package: package.removesuffix("-server") for package in versions}
     if missing := [package for package, version in versions.items() if version is None]:
@@ -109,21 +109,21 @@ def _of_versions(versions: Mapping[str, str | None], system: System, advice: str
         )
     for package, version in versions.items():
         name = names[package]
-        if version is None or name not in OLDEST:
+        if version is None or name not in OLDEST_VERSIONS:
             continue
         if not version:
             yield Obstacle(f"the user postgres cannot run {name}", system.install_command(package), advice)
-        elif is_older(version, OLDEST[name]):
+        elif is_older(version, OLDEST_VERSIONS[name]):
             yield Obstacle(
-                f"{name} {version} is too old: pgctl needs {OLDEST[name]} or later",
+                f"{name} {version} is too old: pgctl needs {OLDEST_VERSIONS[name]} or later",
                 system.install_command(package),
                 f"If that brings no later version, take one from the program's makers. {advice}".strip(),
             )
 
 
-def _of_backups(host: Host, needs: Needs) -> Iterator[Obstacle]:
+def _check_backups(host: Host, needs: Needs) -> Iterator[Obstacle]:
     version = host.pgbackrest_version
-    yield from _of_versions({"pgbackrest": version}, host.system, "The cluster has backups, so every member needs it.")
+    yield from _check_versions({"pgbackrest": version}, host.system, "The cluster has backups, so every member needs it.")
     if version and (needed := pgbackrest_needed(version, needs.major)):
         yield Obstacle(
             f"pgbackrest {version} is too old: backups of PostgreSQL {needs.major} need {needed} or later",
@@ -131,11 +131,11 @@ def _of_backups(host: Host, needs: Needs) -> Iterator[Obstacle]:
         )
 
 
-def _of_etcd(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
-    unusable = list(_of_versions({"etcd-server": host.etcd_version}, host.system, _OTHER_ETCD))
+def _check_etcd(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    unusable = list(_check_versions({"etcd-server": host.etcd_version}, host.system, _OTHER_ETCD_ADVICE))
     yield from unusable
     if not unusable and (conflict := etcd_conflict("this host", host.etcd_version or "", needs.etcd_members)):
-        yield Obstacle(conflict, advice=f"Install the version of the other hosts. {_OTHER_ETCD}")
+        yield Obstacle(conflict, advice=f"Install the version of the other hosts. {_OTHER_ETCD_ADVICE}")
     if host.etcd_space is not None and host.etcd_space < _SPACE_FOR_ETCD:
         yield Obstacle(
             f"the disk is full: etcd needs {show_bytes(_SPACE_FOR_ETCD)}, and has {show_bytes(host.etcd_space)}",
@@ -144,7 +144,7 @@ def _of_etcd(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
     if host.etcd_space is None and not host.is_configured:
         yield Obstacle(
             f"{layout.etcd_data} has the data of an earlier cluster's etcd",
-            f"systemctl stop pgctl-etcd; {_set_aside(layout.etcd_data)}",
+            f"systemctl stop pgctl-etcd; {_set_aside_command(layout.etcd_data)}",
         )
 
 
@@ -158,27 +158,29 @@ def etcd_conflict(name: str, installed: str, members: Sequence[EtcdStatus]) -> s
     return conflicts[0] if conflicts and all(conflicts) else None
 
 
-def _of_data(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+def _check_data_directory(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
     data = host.data
     servers = [server for server in host.servers if server.data_dir == data.path]
     if data.is_empty:
-        yield from _of_directory(data, layout, " For backups it must be able to write beside it too.")
-    is_debians_spare = any(server.entry and not server.used for server in servers)
-    is_clusters = bool(data.identifier) and data.identifier == needs.identifier and not any(each.runs for each in servers)
+        yield from _check_writable(data, layout, " For backups it must be able to write beside it too.")
+    is_debians_spare = any(server.entry and not server.has_user_data for server in servers)
+    is_clusters = (
+        bool(data.identifier) and data.identifier == needs.identifier and not any(each.is_running for each in servers)
+    )
     if data.is_empty or host.is_configured or is_debians_spare or is_clusters:
         return
     advice = ["It is a mount point: move its files elsewhere." if data.is_mount else "That sets them aside."]
     if needs.is_first:
         advice.append("Or name another directory with --data-dir.")
     if needs.is_first and needs.may_adopt and data.has_server:
-        start = "" if any(server.runs for server in servers) else "start it and "
+        start = "" if any(server.is_running for server in servers) else "start it and "
         advice.append(f"To make that server the first member instead, {start}run `pgctl setup --adopt`.")
-    commands = [*map(_turn_off, servers), "" if data.is_mount else _set_aside(data.path)]
+    commands = [*map(_turn_off_command, servers), "" if data.is_mount else _set_aside_command(data.path)]
     content = "the data of an existing server" if data.has_server else "files"
     yield Obstacle(f"the data directory {data.path} holds {content}", " && ".join(filter(None, commands)), " ".join(advice))
 
 
-def _of_directory(directory: Directory, layout: Layout, more: str = "") -> Iterator[Obstacle]:
+def _check_writable(directory: Directory, layout: Layout, more: str = "") -> Iterator[Obstacle]:
     if not directory.is_usable:
         yield Obstacle(
             f"the user {layout.owner} cannot {'write in' if directory.exists else 'create'} {directory.path}",
@@ -187,22 +189,24 @@ def _of_directory(directory: Directory, layout: Layout, more: str = "") -> Itera
         )
 
 
-def _of_other_servers(host: Host, needs: Needs) -> Iterator[Obstacle]:
+def _check_other_servers(host: Host, needs: Needs) -> Iterator[Obstacle]:
     if needs.adopts and host.adoptee is None:
         return  # one of them is probably the server that was meant
-    for server in in_the_way(host, needs):
-        if server.used and server.data_dir != host.data.path:
-            has_port = f"has port {server.port}" if server.runs else f"takes port {server.port} at the next boot"
-            start = "" if server.runs else "start it and "
+    for server in conflicting_servers(host, needs):
+        if server.has_user_data and server.data_dir != host.data.path:
+            has_port = f"has port {server.port}" if server.is_running else f"takes port {server.port} at the next boot"
+            start = "" if server.is_running else "start it and "
             adopt = f" To make it the first member instead, {start}run `pgctl setup --adopt`." if needs.may_adopt else ""
             instead = f"{adopt} With --port it stays as it is, and the new server gets another port."
             advice = "That turns it off, and keeps its data." + (instead if needs.is_first and not needs.adopts else "")
-            yield Obstacle(f"the server {server.name} {has_port}, and has databases of its own", _turn_off(server), advice)
+            yield Obstacle(
+                f"the server {server.name} {has_port}, and has databases of its own", _turn_off_command(server), advice
+            )
 
 
-def _turn_off(server: Server) -> str:
+def _turn_off_command(server: Server) -> str:
     """Returns the command after which a server neither runs nor starts at boot; empty if that is so already."""
-    if not server.runs and not server.starts:
+    if not server.is_running and not server.starts_at_boot:
         return ""
     if server.entry:
         return f"systemctl stop {quote(server.unit)} && echo manual >{quote(server.start_file)}"
@@ -211,24 +215,24 @@ def _turn_off(server: Server) -> str:
     return f"runuser -u postgres -- {quote(f'{server.bin_dir}/pg_ctl')} stop -D {quote(server.data_dir)}"
 
 
-def _set_aside(directory: str) -> str:
-    return f"mv -T {quote(directory)} {quote(directory + RETIRED)}"
+def _set_aside_command(directory: str) -> str:
+    return f"mv -T {quote(directory)} {quote(directory + RETIRED_SUFFIX)}"
 
 
-def _of_adoption(host: Host, needs: Needs) -> Iterator[Obstacle]:
+def _check_adoption(host: Host, needs: Needs) -> Iterator[Obstacle]:
     if host.adoptee is not None:
-        yield from _of_adoptee(host.adoptee)
+        yield from _check_adoptee(host.adoptee)
         return
-    stopped = next((each for each in host.servers if each.port == needs.port and each.used), None)
+    stopped = next((each for each in host.servers if each.port == needs.port and each.has_user_data), None)
     if stopped is not None:
         yield Obstacle(f"the server {stopped.name} must run to be adopted", f"systemctl start {quote(stopped.unit)}")
         return
-    others = "".join(f" The server {each.name} has port {each.port}." for each in host.servers if each.runs)
+    others = "".join(f" The server {each.name} has port {each.port}." for each in host.servers if each.is_running)
     problem = f"no server of the user postgres runs on port {needs.port}"
     yield Obstacle(problem, advice=f"Start it, or name its port with --port.{others}", is_usage=True)
 
 
-def _of_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
+def _check_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
     server = adoptee.server
     subject = f"the server {server.name}"
     if server.supervisor:
@@ -260,9 +264,9 @@ def _of_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
         )
 
 
-def _of_settings(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+def _check_settings(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
     if host.server_logs.exists or host.server_logs.path != host.logs.path:  # the plan creates the default one
-        yield from _of_directory(host.server_logs, layout)
+        yield from _check_writable(host.server_logs, layout)
     if not needs.is_first and "memory" not in needs.ignored:
         for parameter in memory_limits.too_large(needs.parameters, host.memory):
             yield Obstacle(
@@ -278,9 +282,9 @@ def _port_taken(port: int) -> Obstacle:
     )
 
 
-def of_proxies(found: ProxyHost, proxy: Proxy, system: System) -> Iterator[Obstacle]:
+def check_proxies(found: ProxyHost, proxy: Proxy, system: System) -> Iterator[Obstacle]:
     """Yields what a host lacks for these proxies: a package, a port or the network."""
-    yield from _of_versions(found.versions, system)
+    yield from _check_versions(found.versions, system)
     yield from map(_port_taken, found.taken_ports)
     if not found.has_network:
         yield Obstacle(
@@ -294,25 +298,25 @@ def address_taken(address: str) -> Obstacle:
     return Obstacle(f"a host has the address {address} already", advice="Name a free one, which no DHCP hands out.")
 
 
-def _of_firewalls(host: Host, needs: Needs) -> Iterator[Obstacle]:
+def _check_firewalls(host: Host, needs: Needs) -> Iterator[Obstacle]:
     ports = [] if host.is_member else list(listeners(needs))
     if needs.proxy is not None:
         ports += host.proxies.ports
     for firewall in host.firewalls:
-        closed = firewall.closed(ports)
+        closed = firewall.closed_ports(ports)
         virtual_address = needs.proxy.virtual_address if needs.proxy and not firewall.passes_vrrp else ""
         blocked = [*(f"{port}/tcp" for port in closed), *(["VRRP"] if virtual_address else [])]
         if blocked:
             blocks = f"cannot be read ({firewall.error}), and may block" if firewall.error else "blocks"
             yield Obstacle(
                 f"the firewall {firewall.name} {blocks} {show_list(blocked)}",
-                firewall.command(closed, virtual_address),
+                firewall.opening_command(closed, virtual_address),
                 "Every host of the cluster needs that. It admits all addresses, and rules for your own networks do as well. "
                 "If other rules admit this traffic, add --ignore firewall.",
             )
 
 
-def _of_selinux(host: Host, needs: Needs) -> Iterator[Obstacle]:
+def _check_selinux(host: Host, needs: Needs) -> Iterator[Obstacle]:
     """A new member is judged also without proxies: another host can turn them on later, and cannot check this."""
     gets_proxies = needs.proxy is not None or (bool(needs.data_dir) and not host.is_member)
     if host.confined and gets_proxies:

@@ -11,13 +11,13 @@ from pgctl.primitives.errors import UsageError
 from pgctl.primitives.units import parse_bool, parse_duration, parse_int
 from pgctl.setup import yaml_edit
 
-_DELAY = ("postgresql", "recovery_conf", "recovery_min_apply_delay")
-_OWN_KEYS = (("site",), ("tags",), _DELAY, ("postgresql", "parameters", "recovery_min_apply_delay"))
+_DELAY_PATH = ("postgresql", "recovery_conf", "recovery_min_apply_delay")
+_HOST_SPECIFIC_PATHS = (("site",), ("tags",), _DELAY_PATH, ("postgresql", "parameters", "recovery_min_apply_delay"))
 _TAGS_OF_DELAYED = {"nofailover": True, "nosync": True, "noloadbalance": True}
 """A promotion would end the delay, commits must not depend on such a standby, and readers would get old rows from it."""
 _LONGEST_DELAY = 24 * 86400
 """PostgreSQL keeps the delay as milliseconds in 31 bits, which is a little more than these seconds."""
-_UNITS = {"d": 86400, "h": 3600, "min": 60, "s": 1}
+_SECONDS_PER_UNIT = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 _KNOWN_TAGS = {name: default for name, default in Tags()._asdict().items() if name != "published"}
 """The default of each tag that pgctl acts on shows its type."""
 
@@ -91,7 +91,7 @@ def _read_delay(text: str) -> str:
         raise UsageError(f'--delay "{text}" is not a time', detail=str(error), hint=hint) from None
     if not 1 <= seconds <= _LONGEST_DELAY:
         raise UsageError(f'--delay "{text}" is out of range', hint=hint)
-    return next(f"{seconds // size}{unit}" for unit, size in _UNITS.items() if seconds % size == 0)
+    return next(f"{seconds // size}{unit}" for unit, size in _SECONDS_PER_UNIT.items() if seconds % size == 0)
 
 
 def misspelt_tags(placement: Placement) -> Iterator[str]:
@@ -119,25 +119,25 @@ def site_in(text: str) -> str | None:
 
 def write(text: str, placement: Placement) -> str:
     """Returns the host's file with these options. Raises ConfigError."""
-    for path, value in _values(placement).items():
+    for path, value in _values_by_path(placement).items():
         text = yaml_edit.put(text, path, value)
     return text
 
 
 def as_lines(placement: Placement) -> str:
     """Returns what `write` adds to a file, for a dry run to show. Each line begins with a line break."""
-    return "".join(f"\n{'.'.join(path)}: {yaml_edit.inline(value)}" for path, value in _values(placement).items())
+    return "".join(f"\n{'.'.join(path)}: {yaml_edit.inline(value)}" for path, value in _values_by_path(placement).items())
 
 
-def _values(placement: Placement) -> dict[tuple[str, ...], object]:
+def _values_by_path(placement: Placement) -> dict[tuple[str, ...], object]:
     """Returns the values that were given, by their places in the file."""
-    values: dict[tuple[str, ...], object] = {("site",): placement.site, _DELAY: placement.delay}
+    values: dict[tuple[str, ...], object] = {("site",): placement.site, _DELAY_PATH: placement.delay}
     values |= {("tags", name): value for name, value in placement.tags.items()}
     return {path: value for path, value in values.items() if value is not None}
 
 
 def remove(text: str) -> str:
     """Returns a member's file without its site, tags and delay, which a joining host must not inherit."""
-    for path in _OWN_KEYS:
+    for path in _HOST_SPECIFIC_PATHS:
         text = yaml_edit.put(text, path, None)
     return text

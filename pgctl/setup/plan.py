@@ -7,20 +7,20 @@ from pgctl.config.layout import Layout
 from pgctl.model.values import hba_lines
 from pgctl.setup import ca, configuration, defaults, obstacles
 from pgctl.setup.configuration import Member
-from pgctl.setup.facts import LOGS, Adoptee, Host, Needs, Server
-from pgctl.setup.steps import Command, File, Keep, Step, systemctl
+from pgctl.setup.facts import LOG_DIR, Adoptee, Host, Needs, Server
+from pgctl.setup.steps import Command, File, SaveCopy, Step, systemctl
 
 START_ETCD = systemctl("enable", "--now", "pgctl-etcd")
 STOP_ETCD = systemctl("stop", "pgctl-etcd")
 START_AGENT = systemctl("enable", "--now", "pgctl-agent")
 RELOAD_AGENT = systemctl("try-reload-or-restart", "pgctl-agent")
-READ_UNITS = systemctl("daemon-reload")
+RELOAD_UNITS = systemctl("daemon-reload")
 SUPERUSER_OF_ADOPTED = "pgctl"
-_ETCD = "/usr/local/bin/etcd"
+_ETCD_LINK = "/usr/local/bin/etcd"
 """This path comes before the distribution's etcd in the search path."""
-_ONCE = "force-new-cluster: true\n"
-_NOT_BY_DEBIAN = "# pgctl-agent runs this host's server. To have this one back: auto, on another port.\ndisabled\n"
-_NOT_BY_UNIT = """\
+_FORCE_NEW_CLUSTER = "force-new-cluster: true\n"
+_DISABLED_START_CONF = "# pgctl-agent runs this host's server. To have this one back: auto, on another port.\ndisabled\n"
+_HOLD_FILE_TEXT = """\
 # pgctl-agent runs the server in this unit's data directory. `pgctl leave` removes this file.
 [Unit]
 ConditionPathExists=!{configuration}
@@ -40,30 +40,30 @@ KillSignal=SIGINT
 
 def begin(host: Host) -> tuple[Step, ...]:
     """Returns the steps that precede the first key or certificate. After them `pgctl leave` can undo any run."""
-    return (*host.installation_steps, *map(Keep, host.foreign_files))
+    return (*host.installation_steps, *map(SaveCopy, host.foreign_files))
 
 
 def prepare(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
     """Yields the steps that make room for a member. They precede the agent's file, which claims the data directory."""
     if needs.data_dir and not host.logs.exists:
-        yield Command(("install", "-d", "-o", layout.owner, "-g", layout.owner, "-m", "750", LOGS), root=True)
+        yield Command(("install", "-d", "-o", layout.owner, "-g", layout.owner, "-m", "750", LOG_DIR), root=True)
     if needs.data_dir and not host.is_member:
-        yield from _make_room(host, needs, layout)
+        yield from _turn_off_conflicting_servers(host, needs, layout)
     if needs.etcd and host.spare_etcd:
         yield systemctl("disable", "--now", "etcd")
-    if needs.etcd and host.etcd not in ("", _ETCD):
-        yield Keep(_ETCD, root=True)
-        yield Command(("ln", "-sfn", host.etcd, _ETCD), root=True)
+    if needs.etcd and host.etcd not in ("", _ETCD_LINK):
+        yield SaveCopy(_ETCD_LINK, root=True)
+        yield Command(("ln", "-sfn", host.etcd, _ETCD_LINK), root=True)
 
 
-def _make_room(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
+def _turn_off_conflicting_servers(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
     """Turns off the servers that are in the way and are no obstacle, such as the empty one that Debian creates."""
-    for server in obstacles.in_the_way(host, needs):
+    for server in obstacles.conflicting_servers(host, needs):
         if not server.unit or (host.adoptee is not None and server == host.adoptee.server):
             continue
         has_directory = server.data_dir == host.data.path
         yield systemctl("stop", server.unit)
-        if has_directory and server.entry and not server.used and not host.data.is_empty and not host.is_configured:
+        if has_directory and server.entry and not server.has_user_data and not host.data.is_empty and not host.is_configured:
             yield Command(("mv", "--no-target-directory", server.data_dir, f"{server.data_dir}.debian"))
         yield from _hold_back(server, layout) if has_directory or server.entry else (systemctl("disable", server.unit),)
 
@@ -71,14 +71,14 @@ def _make_room(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
 def _hold_back(server: Server, layout: Layout) -> Iterator[Step]:
     """Keeps anything but the agent from starting this server. It is not stopped."""
     if server.entry:
-        yield from (Keep(server.start_file),) if server.starts else ()
-        yield File(server.start_file, _NOT_BY_DEBIAN, 0o644)
+        yield from (SaveCopy(server.start_file),) if server.starts_at_boot else ()
+        yield File(server.start_file, _DISABLED_START_CONF, 0o644)
     elif server.unit:
-        yield File(server.hold_file, _NOT_BY_UNIT.format(configuration=layout.configuration), 0o644, root=True)
+        yield File(server.hold_file, _HOLD_FILE_TEXT.format(configuration=layout.configuration), 0o644, root=True)
         yield systemctl("disable", server.unit)
 
 
-def adopted(member: Member, adoptee: Adoptee) -> Member:
+def with_adopted_server(member: Member, adoptee: Adoptee) -> Member:
     """The member with an existing server instead of a new one.
 
     All existing logins keep working. The agents get their own superuser, because others may log in as postgres.
@@ -110,7 +110,7 @@ def _adopt(adoptee: Adoptee, text: str, layout: Layout) -> tuple[Step, ...]:
     quiet = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic;\n"
     return (
         # Not beside the files, because `apt purge` deletes what is in /etc/postgresql.
-        *(Keep(path, server.data_dir) for path in (*adoptee.files, f"{server.data_dir}/postgresql.auto.conf")),
+        *(SaveCopy(path, server.data_dir) for path in (*adoptee.files, f"{server.data_dir}/postgresql.auto.conf")),
         File(sql, f"{quiet}set password_encryption = 'scram-sha-256';\n{statements}"),
         Command(server.psql("-v", "ON_ERROR_STOP=1", "-f", sql)),
         Command(("rm", sql)),
@@ -123,7 +123,7 @@ def use_watchdog(host: Host) -> tuple[Step, ...]:
     return (systemctl("enable", "--now", "pgctl-watchdog"),) if host.has_watchdog else ()
 
 
-def keep_etcd_data(layout: Layout, copy: str) -> tuple[Step, ...]:
+def back_up_etcd_data(layout: Layout, copy: str) -> tuple[Step, ...]:
     """The steps that stop etcd and copy its data. The copy gets its name only when it is complete and on the disk."""
     partial = f"{layout.etcd_data}/member.partial"
     return (
@@ -141,9 +141,9 @@ def reset_votes(text: str, etcd: str, own: str, layout: Layout, answers: Step) -
     `text` and `etcd` are the present files of agent and etcd, and `own` is this etcd's address. force-new-cluster is set for
     one start only; if it stayed in the file, etcd would drop the other members at every start. `answers` waits for etcd.
     """
-    etcd = etcd.replace(_ONCE, "")  # an earlier run was interrupted
+    etcd = etcd.replace(_FORCE_NEW_CLUSTER, "")  # an earlier run was interrupted
     return (
-        File(layout.etcd, f"{etcd}{_ONCE}"),
+        File(layout.etcd, f"{etcd}{_FORCE_NEW_CLUSTER}"),
         systemctl("restart", "pgctl-etcd"),
         answers,
         File(layout.etcd, etcd),
@@ -165,7 +165,7 @@ def first_host(member: Member, host: Host, needs: Needs, layout: Layout, text: s
         *(_adopt(host.adoptee, text, layout) if host.adoptee else ()),
         ca.create(layout),
         *ca.certify(layout, member.name, member.address, host.addresses),
-        READ_UNITS,
+        RELOAD_UNITS,
         *use_watchdog(host),
         *((etcd, START_ETCD) if needs.etcd else ()),
         START_AGENT,

@@ -19,7 +19,7 @@ from pgctl.setup.steps import File
 
 log = logging.getLogger(__name__)
 
-_BEFORE = timedelta(days=60)
+_RENEW_BEFORE_EXPIRY = timedelta(days=60)
 """Renewal begins this long before the expiry, a month before `doctor` warns."""
 
 
@@ -37,21 +37,21 @@ def renew(own: Configuration, now: Wall) -> bool:
     layout = admission.layout_of(own)
     place = addresses.host_port(own.rest.url)
     with host.locked(layout):
-        if place is None or _is_valid(layout.certificate, now, _BEFORE):
+        if place is None or _is_valid(layout.certificate, now, _RENEW_BEFORE_EXPIRY):
             return False
         if not _is_valid(layout.ca_certificate, now, timedelta()):  # or a clock far behind would replace a good one
             raise PgctlError("the CA is not valid by the clock of this host", hint="Compare `date` with other hosts.")
-        _check_own(layout)
+        _check_issued_by_own_ca(layout)
         issue(layout, own.agent.name, (place[0], *host.own_addresses()), now)
     return True
 
 
-def cover(layout: Layout, name: str, names: Sequence[str], now: Wall) -> str:
+def ensure_names(layout: Layout, name: str, names: Sequence[str], now: Wall) -> str:
     """Returns this host's certificate, which is issued again if it lacks one of these names. Raises PgctlError."""
     with host.locked(layout):
         if not set(names) <= set(ca.names_in(host.required_text(layout.certificate))):
             try:
-                _check_own(layout)
+                _check_issued_by_own_ca(layout)
             except PgctlError as error:
                 log.warning("the certificate is not valid for all of %s: %s", ", ".join(names), error.with_hint)
             else:
@@ -61,11 +61,11 @@ def cover(layout: Layout, name: str, names: Sequence[str], now: Wall) -> str:
 
 def issue(layout: Layout, name: str, names: Sequence[str], now: Wall) -> None:
     """Replaces the certificate by one from the CA in `ca.key`. Call it under `host.locked`. Raises PgctlError."""
-    fresh = signed(layout, host.required_text(layout.ca_key), name, names, now)
+    fresh = sign_certificate(layout, host.required_text(layout.ca_key), name, names, now)
     host.Worker(layout).run([File(layout.certificate, fresh, 0o644)])
 
 
-def signed(layout: Layout, ca_key: str, name: str, names: Sequence[str], now: Wall) -> str:
+def sign_certificate(layout: Layout, ca_key: str, name: str, names: Sequence[str], now: Wall) -> str:
     """A certificate for the key that this host has now, with the names that it had, and these. Raises PgctlError."""
     request = ca.request_for(host.required_text(layout.key), name)
     trusted = host.required_text(layout.ca_certificate)
@@ -84,7 +84,7 @@ def _is_valid(path: str, now: Wall, longer: timedelta) -> bool:
     return bool(ends) and starts[0] <= moment < ends[0] - longer
 
 
-def _check_own(layout: Layout) -> None:
+def _check_issued_by_own_ca(layout: Layout) -> None:
     """Raises PgctlError if somebody has put a certificate of another CA here: others may no longer trust this one."""
     own = ca.chain(host.required_text(layout.ca_certificate), host.required_text(layout.ca_key))[-1]
     present = host.text_of(layout.certificate) or ""

@@ -16,15 +16,15 @@ from pgctl.config import privileges
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import PgctlError, explained
 from pgctl.setup import facts, host
-from pgctl.setup.facts import DEBIAN, HOLD_FILE, UNITS, Adoptee, Server
+from pgctl.setup.facts import DEBIAN_CONFIG_DIR, HOLD_FILE, UNIT_DIR, Adoptee, Server
 
 Unit = Mapping[str, str]
 """What `systemctl show` prints of one."""
 
-_FIRST_OF_USERS = 16384
+_FIRST_USER_OID = 16384
 """The first OID that PostgreSQL gives to users' objects (FirstNormalObjectId)."""
 _PROPERTIES = "Id,User,MainPID,UnitFileState,ExecStart,Environment,EnvironmentFiles"
-_ABOUT_ITSELF = """\
+_ADOPTEE_QUERY = """\
 select json_build_object(
     'in_files', (select json_object_agg(lower(name), setting order by seqno) from pg_file_settings where name is not null),
     'options', (select json_object_agg(lower(name), current_setting(name)) from pg_settings where source = 'command line'),
@@ -35,31 +35,31 @@ select json_build_object(
 
 def read(owner: str) -> tuple[Server, ...]:
     """Returns the servers, with real paths. Several units may name one data directory. Raises PgctlError."""
-    units = _units() if host.has_systemd() else {}
+    units = _read_units() if host.has_systemd() else {}
     described = [
-        *map(_of_debian, sorted(Path(DEBIAN).glob("*/*/postgresql.conf"))),
-        *(server for unit in units.values() if unit.get("User") == owner and (server := of_unit(unit))),
+        *map(_read_debian_server, sorted(Path(DEBIAN_CONFIG_DIR).glob("*/*/postgresql.conf"))),
+        *(server for unit in units.values() if unit.get("User") == owner and (server := server_of_unit(unit))),
     ]
     servers = []
-    for running in _running(units, owner):
+    for running in _find_running_servers(units, owner):
         same = (each for each in described if each.data_dir == running.data_dir and running.unit in ("", each.unit))
         if known := next(same, None):
             described.remove(known)
         server = (known or running)._replace(port=running.port, socket_dir=running.socket_dir, supervisor=running.supervisor)
-        servers.append(server._replace(runs=True))
+        servers.append(server._replace(is_running=True))
     return (*servers, *described)
 
 
 def hold_files() -> list[str]:
     """Returns the drop-ins by which pgctl holds units back."""
-    return sorted(map(str, Path(UNITS).glob(f"*.service.d/{HOLD_FILE}")))
+    return sorted(map(str, Path(UNIT_DIR).glob(f"*.service.d/{HOLD_FILE}")))
 
 
-def _units() -> dict[str, Unit]:
+def _read_units() -> dict[str, Unit]:
     """Returns the services that run or are enabled, and the disabled ones that may belong to PostgreSQL."""
     held = [path.parent.name.removesuffix(".d") for path in map(Path, hold_files())]
     packaged = [
-        path.name for place in (UNITS, "/usr/lib/systemd/system") for path in Path(place).glob("postgres*[!@].service")
+        path.name for place in (UNIT_DIR, "/usr/lib/systemd/system") for path in Path(place).glob("postgres*[!@].service")
     ]
     with privileges.as_root():  # others need D-Bus, which a minimal system lacks
         shown = host.run(("systemctl", "show", "--all", f"--property={_PROPERTIES}", "--", "*.service", *held, *packaged))
@@ -67,7 +67,7 @@ def _units() -> dict[str, Unit]:
     return {unit["Id"]: unit for unit in units if "Id" in unit}
 
 
-def _running(units: Mapping[str, Unit], owner: str) -> Iterator[Server]:
+def _find_running_servers(units: Mapping[str, Unit], owner: str) -> Iterator[Server]:
     """Yields each process whose working directory has a postmaster.pid that names it."""
     for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError, ValueError):
@@ -77,18 +77,18 @@ def _running(units: Mapping[str, Unit], owner: str) -> Iterator[Server]:
             if pid != process.name:
                 continue
             bin_dir = os.path.dirname(os.readlink(process / "exe"))
-            server = Server(os.readlink(process / "cwd"), int(port), bin_dir, runs=True, socket_dir=socket_dir)
+            server = Server(os.readlink(process / "cwd"), int(port), bin_dir, is_running=True, socket_dir=socket_dir)
             groups = re.findall(r"(?m)/([^/\n]+\.service)$", (process / "cgroup").read_text("utf-8"))
             unit = units.get(groups[-1]) if groups else None
             if unit is None:
                 yield server
-            elif _is_for_server(unit, pid, owner):
-                yield server._replace(unit=unit["Id"], starts=_is_enabled(unit))
+            elif _runs_only_postmaster(unit, pid, owner):
+                yield server._replace(unit=unit["Id"], starts_at_boot=_is_enabled(unit))
             else:  # without PAM's help, what a person starts by hand stays in the unit of sshd
                 yield server._replace(supervisor="" if unit["Id"].startswith("ssh") else unit["Id"])
 
 
-def _is_for_server(unit: Unit, pid: str, owner: str) -> bool:
+def _runs_only_postmaster(unit: Unit, pid: str, owner: str) -> bool:
     """Returns whether the unit runs only this postmaster: directly, by pg_ctl, or by a shell script."""
     main = unit.get("MainPID", "0")
     if main == pid:
@@ -102,12 +102,12 @@ def _is_enabled(unit: Unit) -> bool:
     return unit.get("UnitFileState") == "enabled"
 
 
-def of_unit(unit: Unit) -> Server | None:
+def server_of_unit(unit: Unit) -> Server | None:
     """Returns the server that this unit starts; None if its command does not show one."""
     start = re.search(r"path=(.*?)/(?:postgres|postmaster|pg_ctl) ; argv\[\]=(.*?) ; ", unit.get("ExecStart", ""))
     if start is None:
         return None
-    variables = _variables(unit)
+    variables = _read_environment(unit)
 
     def option(names: str, default: str = "") -> str:
         given = re.search(rf" (?:{names})(\S+)", start[2])
@@ -130,10 +130,10 @@ def of_unit(unit: Unit) -> Server | None:
     server = Server(
         data_dir, int(port) if port.isdigit() else 5432, os.path.realpath(start[1]), unit["Id"], _is_enabled(unit)
     )
-    return server._replace(used=os.path.exists(f"{data_dir}/PG_VERSION"))
+    return server._replace(has_user_data=os.path.exists(f"{data_dir}/PG_VERSION"))
 
 
-def _variables(unit: Unit) -> dict[str, str]:
+def _read_environment(unit: Unit) -> dict[str, str]:
     variables: dict[str, str] = {}
     with suppress(ValueError, OSError):
         variables.update(each.partition("=")[::2] for each in shlex.split(unit.get("Environment", "")))
@@ -143,7 +143,7 @@ def _variables(unit: Unit) -> dict[str, str]:
     return variables
 
 
-def _of_debian(path: Path) -> Server:
+def _read_debian_server(path: Path) -> Server:
     with explained(f"cannot read {path}"):
         text = path.read_text(encoding="utf-8", errors="replace")
 
@@ -157,21 +157,23 @@ def _of_debian(path: Path) -> Server:
     words = [line.split("#")[0].strip() for line in (host.text_of(str(path.with_name("start.conf"))) or "").splitlines()]
     starts = next(filter(None, words), "auto") == "auto"
     with privileges.as_root():  # only lists names; a server of another user must not look empty
-        used = _used(Path(data_dir))
-    return facts.debian_server(entry, int(port) if port.isdigit() else 5432, data_dir)._replace(starts=starts, used=used)
+        used = _has_user_objects(Path(data_dir))
+    return facts.debian_server(entry, int(port) if port.isdigit() else 5432, data_dir)._replace(
+        starts_at_boot=starts, has_user_data=used
+    )
 
 
-def _used(data: Path) -> bool:
+def _has_user_objects(data: Path) -> bool:
     """Whether there is more in a data directory than initdb made: a database, a table, or a tablespace."""
     names = [entry.name for place in ("base", "base/*") for entry in data.glob(f"{place}/*")]
     numbers = [int(found.group()) for name in names if (found := re.match(r"\d+", name))]
-    return any(number >= _FIRST_OF_USERS for number in numbers) or any(data.glob("pg_tblspc/*"))
+    return any(number >= _FIRST_USER_OID for number in numbers) or any(data.glob("pg_tblspc/*"))
 
 
-def ask(server: Server) -> Adoptee:
+def read_adoptee(server: Server) -> Adoptee:
     """Asks a running server for its settings and its files."""
     try:
-        answer = json_values.fields(json_values.load(host.run(server.psql("-Atc", _ABOUT_ITSELF))))
+        answer = json_values.fields(json_values.load(host.run(server.psql("-Atc", _ADOPTEE_QUERY))))
         files = json_values.texts(answer.get("files"))
         if not files:
             raise PgctlError("its answer cannot be read")

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable
 from typing import NamedTuple
 
-RETIRED = ".before-pgctl"
+RETIRED_SUFFIX = ".before-pgctl"
 """The suffix of what pgctl has replaced or set aside."""
 
 
@@ -22,7 +22,7 @@ class File(NamedTuple):
     """The file belongs to root instead, and so do the directories that are made for it."""
 
 
-class Keep(NamedTuple):
+class SaveCopy(NamedTuple):
     """Copies a file that pgctl did not write, if it exists, before a later step replaces it.
 
     An earlier copy is never replaced: if it differs, the new one gets a number.
@@ -36,7 +36,7 @@ class Keep(NamedTuple):
     @property
     def copy(self) -> str:
         directory, _, name = self.path.rpartition("/")
-        return f"{self.directory or directory}/{name}{RETIRED}"
+        return f"{self.directory or directory}/{name}{RETIRED_SUFFIX}"
 
 
 class Generate(NamedTuple):
@@ -70,7 +70,7 @@ class Call(NamedTuple):
     run: Callable[[], object]
 
 
-Step = File | Keep | Generate | Command | Call
+Step = File | SaveCopy | Generate | Command | Call
 
 
 def systemctl(*words: str) -> Command:
@@ -83,7 +83,7 @@ def show(step: Step) -> str:
         return shlex.join(step.words) + "\n"
     if isinstance(step, Call):
         return f"({step.what})\n"
-    if isinstance(step, Keep):
+    if isinstance(step, SaveCopy):
         return f"(keep {step.path} as {step.copy})\n"
     if isinstance(step, Generate):
         return f"{', '.join(step.paths)}:\n    ({step.what})\n"

@@ -16,7 +16,7 @@ from pgctl.config.layout import Layout
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup import configuration, etcd_members, firewall, host, installation, obstacles, servers
-from pgctl.setup.facts import CONFINED, LOGS, Directory, Host, Needs, Obstacle
+from pgctl.setup.facts import LOG_DIR, PROXY_SELINUX_DOMAINS, Directory, Host, Needs, Obstacle
 from pgctl.setup.firewall import Firewall
 from pgctl.setup.proxy import services
 
@@ -33,7 +33,7 @@ def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
     return Host(
         socket.gethostname().partition(".")[0],
         host.own_addresses(),
-        binaries(),
+        find_binaries(),
         servers.read(layout.owner) if has_owner else (),
         system=distribution.read(),
         kernel=tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])),
@@ -48,10 +48,10 @@ def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
         installation_steps=installation.steps(installed),
         etcd=etcd,
         etcd_version=host.version_of(etcd or "etcd", "--version"),
-        etcd_space=host.free_space(layout.etcd_data) if host.empty(f"{layout.etcd_data}/member/wal") else None,
+        etcd_space=host.free_space(layout.etcd_data) if host.is_empty(f"{layout.etcd_data}/member/wal") else None,
         spare_etcd=etcd_members.is_spare(clock),
-        confined=_confined(),
-        logs=directory(LOGS),
+        confined=_read_confined_domains(),
+        logs=read_directory(LOG_DIR),
     )
 
 
@@ -60,31 +60,31 @@ def complete(here: Host, needs: Needs) -> Host:
     if needs.data_dir:
         # Without the owner this is still root, who must not run a program that another host has named.
         here = here._replace(
-            data=directory(needs.data_dir), binaries=binaries(needs.bin_dir) if here.has_owner else here.binaries
+            data=read_directory(needs.data_dir), binaries=find_binaries(needs.bin_dir) if here.has_owner else here.binaries
         )
     if os.path.isabs(log_directory := str(needs.parameters.get("log_directory"))):
-        here = here._replace(server_logs=directory(log_directory))
+        here = here._replace(server_logs=read_directory(log_directory))
     if needs.backups:
         here = here._replace(pgbackrest_version=host.version_of("pgbackrest", "version"))
     if needs.proxy is not None:
         claims_address = needs.is_first and not here.is_configured and bool(needs.proxy.virtual_address)
-        answers = claims_address and services.is_held(needs.proxy.virtual_address)
+        answers = claims_address and services.is_address_in_use(needs.proxy.virtual_address)
         here = here._replace(proxies=services.read(needs.proxy), virtual_address_answers=answers)
     is_free = machine.ThisMachine().port_free
     taken = tuple(port for port, address in obstacles.listeners(needs).items() if not is_free(address, port))
     opens_ports = needs.proxy is not None or not here.is_member
     # Only root can read a firewall's rules, and another user gets no further than a dry run.
     reads_firewalls = privileges.invoker() == 0 and opens_ports and "firewall" not in needs.ignored
-    return here._replace(taken_ports=taken, firewalls=tuple(_firewalls(needs.address)) if reads_firewalls else ())
+    return here._replace(taken_ports=taken, firewalls=tuple(_read_firewalls(needs.address)) if reads_firewalls else ())
 
 
 def with_adoptee(here: Host, port: int) -> Host:
     """Adds what the server that runs on this port says of itself, if there is one."""
-    server = next((each for each in here.servers if each.runs and each.port == port), None)
-    return here._replace(adoptee=servers.ask(server) if server else None)
+    server = next((each for each in here.servers if each.is_running and each.port == port), None)
+    return here._replace(adoptee=servers.read_adoptee(server) if server else None)
 
 
-def binaries(*more: str) -> dict[str, int]:
+def find_binaries(*more: str) -> dict[str, int]:
     """Returns the directories that have PostgreSQL's server, with their versions: the usual ones, and those of `more`."""
     found = machine.versioned_directories()
     in_path = shutil.which("postgres")
@@ -94,7 +94,7 @@ def binaries(*more: str) -> dict[str, int]:
     return found
 
 
-def directory(path: str) -> Directory:
+def read_directory(path: str) -> Directory:
     """Reads a directory. It is empty if it has only what a new volume has, as it is for the agent."""
     path = os.path.realpath(path)
     nearest = privileges.existing(path)
@@ -117,27 +117,27 @@ def _has_user(name: str) -> bool:
     return True
 
 
-def _as_root(program: str, *words: str) -> str:
+def _run_as_root(program: str, *words: str) -> str:
     """Returns the untranslated output of a program of the system. Raises PgctlError."""
     with privileges.as_root():
         return host.run(("env", "LC_ALL=C", "LANGUAGE=C", f"PATH={host.SYSTEM_PATH}", program, *words))
 
 
-def _confined() -> tuple[str, ...]:
+def _read_confined_domains() -> tuple[str, ...]:
     """Returns the proxies' domains for which SELinux enforces its policy."""
     try:
-        is_enforcing = _as_root("getenforce").strip() == "Enforcing"
+        is_enforcing = _run_as_root("getenforce").strip() == "Enforcing"
     except PgctlError:
         is_enforcing = (host.text_of("/sys/fs/selinux/enforce") or "").strip() == "1"
     if not is_enforcing:
         return ()
     modules = []
     with suppress(PgctlError):
-        modules = _as_root("semodule", "--list-modules").split()
-    return tuple(domain for domain in CONFINED if f"permissive_{domain}" not in modules)
+        modules = _run_as_root("semodule", "--list-modules").split()
+    return tuple(domain for domain in PROXY_SELINUX_DOMAINS if f"permissive_{domain}" not in modules)
 
 
-def _firewalls(address: str) -> Iterator[Firewall]:
+def _read_firewalls(address: str) -> Iterator[Firewall]:
     """Yields the active firewalls, with what they admit on the network device that has this address."""
     for name, program, read_rules in (
         ("firewalld", "firewall-cmd", firewall.read_firewalld),
@@ -151,6 +151,6 @@ def _firewalls(address: str) -> Iterator[Firewall]:
             interfaces = services.read_interfaces()
             device = interfaces.get(services.interface_of(address, interfaces), "")
         try:
-            yield from filter(None, [read_rules(partial(_as_root, program), device)])
+            yield from filter(None, [read_rules(partial(_run_as_root, program), device)])
         except PgctlError as error:
             yield Firewall(name, error=error.detail or error.message)

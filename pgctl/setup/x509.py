@@ -34,7 +34,7 @@ _SIGNS_CERTIFICATES = x509.KeyUsage(
 )
 _SERVER_AND_CLIENT = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
 _Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey
-_UNUSABLE = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension)
+_INVALID_INPUT_ERRORS = (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension)
 
 
 def new_ca(now: Wall, days: int, name: str = "pgctl") -> tuple[str, str]:
@@ -42,7 +42,7 @@ def new_ca(now: Wall, days: int, name: str = "pgctl") -> tuple[str, str]:
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _subject(name)
     own = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest
-    return _key_text(key), _signed(_as_ca(_builder(subject, key.public_key(), subject, now, days), own, own), key)
+    return _key_text(key), _sign_to_pem(_as_ca(_builder(subject, key.public_key(), subject, now, days), own, own), key)
 
 
 def new_request(name: str) -> tuple[str, str]:
@@ -54,7 +54,7 @@ def new_request(name: str) -> tuple[str, str]:
 def request_for(key: str, name: str) -> str:
     """A certificate request for an existing key. Raises PgctlError."""
     with _explained(f'cannot request a certificate for "{name}"'):
-        return _signed(x509.CertificateSigningRequestBuilder().subject_name(_subject(name)), _key(key))
+        return _sign_to_pem(x509.CertificateSigningRequestBuilder().subject_name(_subject(name)), _load_key(key))
 
 
 def sign(
@@ -62,7 +62,7 @@ def sign(
 ) -> str:
     """The certificate of a host. Only subject and key come from the request, never an extension. Raises PgctlError."""
     with _explained(f"cannot sign the certificate of {name}"):
-        asked, issuer, key = x509.load_pem_x509_csr(request.encode()), _certificate(ca_certificate), _key(ca_key)
+        asked, issuer, key = x509.load_pem_x509_csr(request.encode()), _load_certificate(ca_certificate), _load_key(ca_key)
         if not asked.is_signature_valid:
             raise ValueError("the signature of the request is invalid")
         if key.public_key() != issuer.public_key():
@@ -75,43 +75,43 @@ def sign(
             .add_extension(x509.AuthorityKeyIdentifier(_key_id(issuer), None, None), critical=False)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(asked.public_key()), critical=False)
         )
-        return _signed(certificate, key)
+        return _sign_to_pem(certificate, key)
 
 
 def cross_sign(certificate: str, ca_certificate: str, ca_key: str, now: Wall) -> str:
     """Another certificate for the name and key of a CA, until the same day, from this issuer. Raises PgctlError."""
     with _explained("cannot sign the certificate of the CA"):
-        known, issuer = _certificate(certificate), _certificate(ca_certificate)
+        known, issuer = _load_certificate(certificate), _load_certificate(ca_certificate)
         days = (known.not_valid_after_utc.timestamp() - int(now)) / 86400
         built = _builder(known.subject, known.public_key(), issuer.subject, now, days)
-        return _signed(_as_ca(built, _key_id(known), _key_id(issuer)), _key(ca_key))
+        return _sign_to_pem(_as_ca(built, _key_id(known), _key_id(issuer)), _load_key(ca_key))
 
 
 def plain_key(key: str) -> str:
     """The key alone, in the form that pgctl writes. Raises PgctlError."""
     with _explained("cannot read the key"):
-        return _key_text(_key(key))
+        return _key_text(_load_key(key))
 
 
 def has_key(certificate: str, key: str) -> bool:
     """Whether the certificate is for this private key. Raises PgctlError."""
     with _explained("cannot compare a key with its certificate"):
-        return _certificate(certificate).public_key() == _key(key).public_key()
+        return _load_certificate(certificate).public_key() == _load_key(key).public_key()
 
 
 def is_issued_by(certificate: str, issuer: str) -> bool:
     """Whether the first certificate of one text is signed by the first of the other."""
     try:
-        _certificate(certificate).verify_directly_issued_by(_certificate(issuer))
-    except (InvalidSignature, *_UNUSABLE):
+        _load_certificate(certificate).verify_directly_issued_by(_load_certificate(issuer))
+    except (InvalidSignature, *_INVALID_INPUT_ERRORS):
         return False
     return True
 
 
-def levels(certificate: str) -> float:
+def allowed_depth(certificate: str) -> float:
     """How many levels of certificates it may have below it: 0 for that of no CA. Raises PgctlError."""
     with _explained("cannot read a certificate"):
-        found = [each.value for each in _certificate(certificate).extensions]
+        found = [each.value for each in _load_certificate(certificate).extensions]
     basic = next((each for each in found if isinstance(each, x509.BasicConstraints)), None)
     if basic is None or not basic.ca or any(isinstance(each, x509.KeyUsage) and not each.key_cert_sign for each in found):
         return 0
@@ -121,29 +121,29 @@ def levels(certificate: str) -> float:
 def identity(certificate: str) -> str:
     """Its key and its expiry, which stay when it is cross-signed. Raises PgctlError."""
     with _explained("cannot read a certificate"):
-        found = _certificate(certificate)
+        found = _load_certificate(certificate)
         return f"{x509.SubjectKeyIdentifier.from_public_key(found.public_key()).digest.hex()} {found.not_valid_after_utc}"
 
 
 def subject_of(certificate: str) -> str:
     """Such as CN=pgctl. Raises PgctlError."""
     with _explained("cannot read a certificate"):
-        return _certificate(certificate).subject.rfc4514_string()
+        return _load_certificate(certificate).subject.rfc4514_string()
 
 
 @contextmanager
 def _explained(message: str) -> Iterator[None]:
     try:
         yield
-    except _UNUSABLE as error:
+    except _INVALID_INPUT_ERRORS as error:
         raise PgctlError(message, detail=str(error)) from error
 
 
-def _certificate(text: str) -> x509.Certificate:
+def _load_certificate(text: str) -> x509.Certificate:
     return x509.load_pem_x509_certificate(text.encode())
 
 
-def _key(text: str) -> _Key:
+def _load_key(text: str) -> _Key:
     """An operator's own CA may have another type of key than the one that `new_ca` creates."""
     key = load_pem_private_key(text.encode(), password=None)
     if not isinstance(key, _Key):
@@ -165,7 +165,7 @@ def _as_ca(built: x509.CertificateBuilder, key_id: bytes, issuer_id: bytes) -> x
     )
 
 
-def _signed(built: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: _Key) -> str:
+def _sign_to_pem(built: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: _Key) -> str:
     algorithm = hashes.SHA256() if isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) else None
     return built.sign(key, algorithm).public_bytes(Encoding.PEM).decode()
 

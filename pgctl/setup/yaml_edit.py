@@ -43,46 +43,46 @@ def put(text: str, path: Sequence[str], value: object) -> str:
     A text that cannot be changed in place, as with an alias on the path, is written again without its comments.
     """
     before = read(text)
-    meant = _with(before, path, value if value is None else yaml_text.load(inline(value)))
+    meant = _with_value(before, path, value if value is None else yaml_text.load(inline(value)))
     if meant == before:
         return text
     with suppress(ValueError):
-        changed = _edit(text, yaml.compose(text, yaml.SafeLoader), path, value)
+        changed = _edit_in_place(text, yaml.compose(text, yaml.SafeLoader), path, value)
         if yaml_text.load(changed) == meant:
             return changed
     return yaml.safe_dump(meant, sort_keys=False)
 
 
-def _with(document: object, path: Sequence[str], value: object) -> dict[str, Any]:
+def _with_value(document: object, path: Sequence[str], value: object) -> dict[str, Any]:
     mapping = dict(document) if isinstance(document, Mapping) else {}
     if value is None and path[0] not in mapping:
         return mapping
-    mapping[path[0]] = _with(mapping.get(path[0]), path[1:], value) if path[1:] else value
+    mapping[path[0]] = _with_value(mapping.get(path[0]), path[1:], value) if path[1:] else value
     return {key: inner for key, inner in mapping.items() if key != path[0] or inner is not None}
 
 
-def _edit(text: str, mapping: yaml.Node | None, path: Sequence[str], value: object) -> str:
+def _edit_in_place(text: str, mapping: yaml.Node | None, path: Sequence[str], value: object) -> str:
     if not isinstance(mapping, yaml.MappingNode):
         return text
     key, node = next((pair for pair in reversed(mapping.value) if pair[0].value == path[0]), (None, None))
     if key is None or node is None:
-        at = _line_end(text, _end(mapping))
+        at = _line_end(text, _end_index(mapping))
         indent = " " * mapping.start_mark.column
         head = text[:at].removesuffix("\n")
-        return f"{head}\n{indent}{inline(path[0])}: {inline(_with({}, path, value)[path[0]])}\n{text[at:]}"
+        return f"{head}\n{indent}{inline(path[0])}: {inline(_with_value({}, path, value)[path[0]])}\n{text[at:]}"
     if path[1:] and isinstance(node, yaml.MappingNode) and not node.flow_style:
-        return _edit(text, node, path[1:], value)
+        return _edit_in_place(text, node, path[1:], value)
     if path[1:]:
-        value = _with(yaml.SafeLoader("").construct_document(node), path[1:], value)
+        value = _with_value(yaml.SafeLoader("").construct_document(node), path[1:], value)
     if value is None:
-        return text[: key.start_mark.index - key.start_mark.column] + text[_line_end(text, _end(node)) :]
-    return f"{text[: key.end_mark.index]}: {inline(value)}{text[_end(node) :]}"
+        return text[: key.start_mark.index - key.start_mark.column] + text[_line_end(text, _end_index(node)) :]
+    return f"{text[: key.end_mark.index]}: {inline(value)}{text[_end_index(node) :]}"
 
 
-def _end(node: yaml.Node) -> int:
+def _end_index(node: yaml.Node) -> int:
     """Where a node's last value ends. The node's own mark may lie after the comments that follow it."""
     if isinstance(node, yaml.CollectionNode) and not node.flow_style:
-        return _end(node.value[-1][1] if isinstance(node, yaml.MappingNode) else node.value[-1])
+        return _end_index(node.value[-1][1] if isinstance(node, yaml.MappingNode) else node.value[-1])
     return int(node.end_mark.index)
 
 

@@ -47,7 +47,7 @@ def pooler(cluster: Cluster, tmp_path: Path) -> Iterator[Destination]:
     layout, (port,) = Layout(str(tmp_path), owner=getpass.getuser()), free_ports(1)
     host.Worker(layout).run([ca.create(layout), *ca.certify(layout, "a", "127.0.0.1")])
     login = (SUPERUSER, cluster.plan.passwords["superuser"])
-    site = programs.Site("a", "127.0.0.1/8", "", False, 5432, login, ("host all all 127.0.0.1/32 scram-sha-256",))
+    site = programs.ThisHost("a", "127.0.0.1/8", "", False, 5432, login, ("host all all 127.0.0.1/32 scram-sha-256",))
     for file in programs.files(programs.PGBOUNCER, Proxy({"a": "127.0.0.1"}, pooler=True), site, layout):
         text = file.text.replace("/run/pgctl-haproxy port=5000", f"127.0.0.1 port={cluster.plan.nodes[0].port}")
         (tmp_path / Path(file.path).name).write_text(text.replace(programs.DIRECTORY, str(tmp_path)))

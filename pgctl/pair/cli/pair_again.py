@@ -52,7 +52,7 @@ def _check_standby(cluster: Cluster) -> None:
 
 def member_at(source: str) -> Member:
     """Returns the member whose address the user has typed. The token, and no name, says which cluster is meant."""
-    return Member(MemberName(source), api_url=f"https://{addresses.join(*contact.place_of(source))}{schema.STATUS}")
+    return Member(MemberName(source), api_url=f"https://{addresses.join(*contact.rest_address(source))}{schema.STATUS}")
 
 
 def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token: tuple[str, str]) -> Pair:
@@ -77,7 +77,7 @@ def _ask_for_pair(context: CommandContext, cluster: Cluster, source: str, token:
 def _use_token(context: CommandContext, source: str, secret: str, name: str, address: str) -> None:
     """Presents it with a new key, so that a used token is refused. Agents remember the terms of the pair that it made."""
     request = Request(secret, name, address, ca.new_request(name)[1], context.clock.wall(), other_cluster=True)
-    contact.ask(source, request, hosts.LAYOUT.ca_certificate, context.clock)
+    contact.request_admission(source, request, hosts.LAYOUT.ca_certificate, context.clock)
 
 
 def _store(context: CommandContext, pair: Pair) -> None:

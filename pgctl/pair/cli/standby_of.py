@@ -150,7 +150,7 @@ class _Standby(Origin):
         return text
 
     def finish(self) -> None:
-        _, name = configuration.names(host.required_text(hosts.LAYOUT.configuration))
+        _, name = configuration.scope_and_name(host.required_text(hosts.LAYOUT.configuration))
         hosts.wait_until_up(self._context, name, must_stream=True)
 
 
@@ -187,7 +187,7 @@ class OfCluster(_Standby):
 
     def finish(self) -> None:
         if self._earlier_file:
-            hosts.wait_until_up(self._context, configuration.names(self._earlier_file)[1])
+            hosts.wait_until_up(self._context, configuration.scope_and_name(self._earlier_file)[1])
             pair_again.run(self._context, self._source, self._token)
         else:
             super().finish()
@@ -203,7 +203,7 @@ class OfCluster(_Standby):
         asked = host.required_text(layout.request)
         request = Request(secret, member.name, member.address, asked, clock.wall(), also=host.own_addresses())
         request = request._replace(other_cluster=True)
-        answer = contact.ask(self._source, request, layout.ca_certificate, clock)
+        answer = contact.request_admission(self._source, request, layout.ca_certificate, clock)
         worker.run(
             [
                 File(layout.ca_certificate, answer.authority, 0o644),

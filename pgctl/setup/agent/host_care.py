@@ -19,16 +19,16 @@ from pgctl.setup.proxy import standing
 
 log = logging.getLogger(__name__)
 
-_EVERY = 60.0
+_CHECK_INTERVAL = 60.0
 """Seconds between two checks of this host."""
-_REPAIR_EVERY = 120.0
-_TROUBLE_EVERY = 5.0
+_REPAIR_INTERVAL = 120.0
+_DEGRADED_ETCD_INTERVAL = 5.0
 """Seconds for which a member of etcd that is back, or has joined, still counts as missing: too few for an alert."""
-_PROXIES_EVERY = 5.0
-_UNTIL_RENEWED = Backoff(5.0, 5.0)
-_OF_ETCD = ("store", "store-alarm", "vote")
-_ETCD_POLL_WITHIN = Seconds(2.0)
-_ETCD_POLL_GOOD_FOR = 1.0
+_PROXIES_INTERVAL = 5.0
+_RENEWAL_BACKOFF = Backoff(5.0, 5.0)
+_ETCD_CHECKS = ("store", "store-alarm", "vote")
+_ETCD_POLL_TIMEOUT = Seconds(2.0)
+_ETCD_POLL_MAX_AGE = 1.0
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
@@ -39,28 +39,30 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     for work in (care.repair, care.renew):  # at once, because the first cycle may write the server's files
         with suppress(PgctlError):  # its task reports that
             work()
-    yield Task("host files", care.repair, _REPAIR_EVERY, delay=_EVERY)
-    yield Task("memory", memory.release_unused, _EVERY, delay=_EVERY)
-    yield Task("certificate", care.renew, _EVERY, _setting_of_clock, backoff=_UNTIL_RENEWED, covered_by=("certificate",))
-    yield Task("proxies", care.wake_proxies, _PROXIES_EVERY, _version_of_settings)
+    yield Task("host files", care.repair, _REPAIR_INTERVAL, delay=_CHECK_INTERVAL)
+    yield Task("memory", memory.release_unused, _CHECK_INTERVAL, delay=_CHECK_INTERVAL)
+    yield Task(
+        "certificate", care.renew, _CHECK_INTERVAL, _clock_offset, backoff=_RENEWAL_BACKOFF, covered_by=("certificate",)
+    )
+    yield Task("proxies", care.wake_proxies, _PROXIES_INTERVAL, _version_of_settings)
     if own.store.options.get("cacert") == own.rest.cafile:
         services.published_state.has_own_etcd = True
         services.published_state.renew_dcs_poll = care.renew_dcs_poll
         yield Task(
             "etcd members",
             care.read_etcd_members,
-            _TROUBLE_EVERY,
-            _members_with_keys,
-            delay=_TROUBLE_EVERY,
-            covered_by=_OF_ETCD,
+            _DEGRADED_ETCD_INTERVAL,
+            _member_names,
+            delay=_DEGRADED_ETCD_INTERVAL,
+            covered_by=_ETCD_CHECKS,
         )
         yield Task(
             "etcd leader",
             care.place_etcd_leader,
-            etcd_leader.EVERY,
+            etcd_leader.CHECK_INTERVAL,
             _is_leader,
-            delay=etcd_leader.EVERY,
-            covered_by=_OF_ETCD,
+            delay=etcd_leader.CHECK_INTERVAL,
+            covered_by=_ETCD_CHECKS,
         )
 
 
@@ -68,12 +70,12 @@ def _is_leader(view: View) -> bool:
     return view.cluster is not None and view.cluster.leader_name == view.me
 
 
-def _members_with_keys(view: View) -> object:
+def _member_names(view: View) -> object:
     """Returns a value that changes when a host is lost or returns, as its member of etcd then does too."""
     return ([member.name for member in view.cluster.members] if view.cluster else None,)
 
 
-def _setting_of_clock(view: View) -> object:
+def _clock_offset(view: View) -> object:
     """Returns a value that changes when the clock is set. A certificate from a clock far ahead would shut the host out."""
     return ((view.wall - view.now) // 60,)
 
@@ -94,19 +96,21 @@ class HostCare:
     def read_etcd_members(self) -> float:
         """Publishes the members of etcd, and returns the seconds until that is due again."""
         etcd_members = self._poll_etcd()
-        admission.name_etcd_hosts(self._own(), etcd_members)
+        admission.update_etcd_hosts(self._own(), etcd_members)
         return (
-            _TROUBLE_EVERY if len(etcd_members) == 2 or any(etcd_member.problem for etcd_member in etcd_members) else _EVERY
+            _DEGRADED_ETCD_INTERVAL
+            if len(etcd_members) == 2 or any(etcd_member.problem for etcd_member in etcd_members)
+            else _CHECK_INTERVAL
         )
 
     def renew_dcs_poll(self) -> None:
         """Runs in a thread of the REST API. If it fails, the answer has the last poll, with its age."""
-        if self._services.clock.now() - self._state.dcs_polled_at > _ETCD_POLL_GOOD_FOR or not self._state.etcd_members:
+        if self._services.clock.now() - self._state.dcs_polled_at > _ETCD_POLL_MAX_AGE or not self._state.etcd_members:
             with suppress(PgctlError):
                 self._poll_etcd()
 
     def _poll_etcd(self) -> tuple[EtcdStatus, ...]:
-        etcd_members = self._etcd().poll(_ETCD_POLL_WITHIN)
+        etcd_members = self._etcd().poll(_ETCD_POLL_TIMEOUT)
         self._state.etcd_members = etcd_members
         self._state.dcs_polled_at = self._services.clock.now()
         return etcd_members
@@ -137,12 +141,12 @@ class HostCare:
         proxies.write_heartbeat(view)
         proxies.wake_follower(view.cluster, admission.layout_of(self._own()))
         is_without_proxies = view.cluster is not None and view.cluster.settings.proxy is None
-        return _EVERY if is_without_proxies and not standing.has_follower() else None
+        return _CHECK_INTERVAL if is_without_proxies and not standing.has_follower() else None
 
     def place_etcd_leader(self) -> None:
         view = self._state.last_view
         if view.cluster is not None and _is_leader(view):
-            etcd_leader.place(view.cluster, self._etcd(), self._own().store.options, self._services.clock)
+            etcd_leader.move_if_better(view.cluster, self._etcd(), self._own().store.options, self._services.clock)
 
     def _etcd(self) -> EtcdMembers:
         """Returns a client that is kept while its options hold, because a TLS handshake costs more than its requests."""

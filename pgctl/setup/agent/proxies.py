@@ -22,7 +22,7 @@ from pgctl.setup.proxy import heartbeat, standing
 from pgctl.setup.proxy import services as proxy_services
 from pgctl.setup.proxy.standing import Standing
 
-_WANTED = Path("/run/pgctl/proxies.wanted")
+_TRIGGER_FILE = Path("/run/pgctl/proxies.wanted")
 _HEARTBEAT_SLACK = 15.0
 """Seconds by which the next cycle, and the heartbeat after it, may be late."""
 
@@ -44,7 +44,7 @@ def answer(services: SharedServices, command: Command[CheckProxies]) -> Standing
     return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours(), holds_address=holds)
 
 
-def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _WANTED) -> None:
+def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _TRIGGER_FILE) -> None:
     """Repeats that until the follower has enabled itself. An agent that systemd has not started lacks the directory."""
     if cluster is None or cluster.config is None:
         return

@@ -22,9 +22,9 @@ from pgctl.setup.rotation.progress import Progress, Secret, Step
 
 log = logging.getLogger(__name__)
 
-_IN_EFFECT_WITHIN = 30.0
-_TAKEN_WITHIN = Seconds(40.0)
-_PAUSE = Seconds(0.1)
+_APPLY_TIMEOUT = 30.0
+_TAKE_TIMEOUT = Seconds(40.0)
+_POLL_INTERVAL = Seconds(0.1)
 
 
 def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Progress:
@@ -36,7 +36,7 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
     if not own.rest.administrator.password:  # or anybody could send a secret
         raise RequestRefused("its file has no restapi.authentication")
     kind = body.secret
-    secret = _Passwords(services) if kind is Secret.PASSWORDS else _Authority(services)
+    secret = _PasswordRotation(services) if kind is Secret.PASSWORDS else _CaRotation(services)
     if step is Step.TAKE:
         secret.take(body.new, body.replaces or None)
         log.info("took a new secret beside the old one  secret=%s", kind)
@@ -45,7 +45,7 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
     elif step is Step.SPREAD and body.to == own.agent.name:  # a call would wait for this one to end
         secret.take(secret.newest(), None)
     elif step is Step.SPREAD:
-        _spread(services, body.to, Rotate(kind, new=secret.newest()))
+        _send_secret(services, body.to, Rotate(kind, new=secret.newest()))
     elif step is Step.USE:
         secret.use()
     elif step is Step.FINISH:
@@ -54,7 +54,7 @@ def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Pr
     return secret.progress()
 
 
-def _spread(services: SharedServices, name: str, body: Rotate) -> None:
+def _send_secret(services: SharedServices, name: str, body: Rotate) -> None:
     """The client verifies the member's certificate before the secret is sent."""
     cluster = services.published_state.last_view.cluster
     member = cluster.member_of_pair(name) if cluster else None
@@ -62,11 +62,11 @@ def _spread(services: SharedServices, name: str, body: Rotate) -> None:
     if member is None or not (member.api_url or "").startswith("https:") or ctl.insecure or not ctl.members_verify:
         raise RequestRefused(f"{name} is not a running member whose certificate is verified")
     services.client.ask(
-        member, operations.ROTATE[Step.TAKE], body, budget=_TAKEN_WITHIN, otherwise=f"{name} has not taken it"
+        member, operations.ROTATE[Step.TAKE], body, budget=_TAKE_TIMEOUT, otherwise=f"{name} has not taken it"
     )
 
 
-class _Host:
+class _Rotation:
     def __init__(self, services: SharedServices) -> None:
         self._services = services
         self._own = services.own.read()
@@ -74,11 +74,11 @@ class _Host:
 
     def _wait(self, problem: Callable[[], str | None]) -> None:
         clock = self._services.clock
-        deadline = clock.now() + _IN_EFFECT_WITHIN
+        deadline = clock.now() + _APPLY_TIMEOUT
         while (found := problem()) is not None:
             if clock.now() > deadline or self._services.tasks.stopped():
                 raise PgctlError(found, hint="On that host: journalctl -u pgctl-agent -u pgctl-proxy.")
-            clock.sleep(_PAUSE)
+            clock.sleep(_POLL_INTERVAL)
 
     def _reload(self, holds: Callable[[Configuration], bool] = lambda _: True) -> None:
         """Waits until the agent, and with it the server, has read its files again."""
@@ -88,7 +88,7 @@ class _Host:
         self._wait(lambda: None if own.read() is not before and holds(own.read()) else "the agent does not apply its file")
 
 
-class _Passwords(_Host):
+class _PasswordRotation(_Rotation):
     def _text(self) -> str:
         return host.required_text(self._layout.configuration)
 
@@ -111,10 +111,10 @@ class _Passwords(_Host):
     def use(self) -> None:
         """The roles have just changed. pgctl-proxy.service would tell the pooler too, but only seconds later."""
         role = self._own.postgres.superuser
-        if os.path.exists(programs.users_file(self._layout)):
-            number = host.main_process(programs.PGBOUNCER.unit)
+        if os.path.exists(programs.auth_file_path(self._layout)):
+            number = host.main_pid(programs.PGBOUNCER.unit)
             with host.locked(self._layout):
-                host.Worker(self._layout).run([programs.users(self._layout, (role.username, role.password))])
+                host.Worker(self._layout).run([programs.auth_file(self._layout, (role.username, role.password))])
             if number:
                 with suppress(ProcessLookupError):
                     os.kill(number, signal.SIGHUP)
@@ -134,9 +134,9 @@ class _Passwords(_Host):
         self._reload(holds)
 
 
-class _Authority(_Host):
+class _CaRotation(_Rotation):
     def progress(self) -> Progress:
-        return authority.read(self._layout)
+        return authority.read_progress(self._layout)
 
     def newest(self) -> object:
         return host.required_text(self._layout.ca_key)
@@ -151,21 +151,23 @@ class _Authority(_Host):
 
     def _listeners(self) -> Iterator[Listener]:
         address, port = addresses.split(self._own.postgres.connect_address, 5432) or ("localhost", 5432)
-        yield Listener("PostgreSQL", address, port, presented.POSTGRES)
+        yield Listener("PostgreSQL", address, port, presented.SSL_REQUEST)
         if os.path.exists(programs.HAPROXY.path):
-            yield Listener("HAProxy", address, MEMBER_PORT, presented.PROXY)
+            yield Listener("HAProxy", address, MEMBER_PORT, presented.PROXY_HEADER)
         if os.path.exists(programs.PGBOUNCER.path):
-            yield Listener("PgBouncer", address, POOLER_PORT, presented.POSTGRES)
+            yield Listener("PgBouncer", address, POOLER_PORT, presented.SSL_REQUEST)
 
     def _outdated(self, listener: Listener) -> str | None:
         """A program that does not run reads the new files when it starts. One with the user's own certificate keeps it."""
         try:
-            shown = presented.certificate(listener, self._layout)
+            shown = presented.read_certificate(listener, self._layout)
         except ConnectionRefusedError:
             return None
         except OSError as error:
             return f"{listener.name} does not answer on port {listener.port}: {error}"
-        old = shown is not None and any(ca.is_issued_by(shown, each) for each in authority.previous(self._layout))
+        old = shown is not None and any(
+            ca.is_issued_by(shown, each) for each in authority.read_previous_anchors(self._layout)
+        )
         return f"{listener.name} still presents a certificate of the old CA" if old else None
 
     def finish(self) -> None:

@@ -39,7 +39,7 @@ def check(database: str | None, networks: Sequence[str]) -> tuple[str, ...]:
 def admit(context: CommandContext, cluster: Cluster, database: str | None, networks: Sequence[str]) -> None:
     """Adds the lines that the cluster's pg_hba lacks. Raises PgctlError."""
     lines = json_values.texts(cluster.settings.postgresql.get("pg_hba"))
-    wanted = defaults.admitting(lines, database, networks)
+    wanted = defaults.with_application_rules(lines, database, networks)
     if wanted == lines:
         return
     if not lines:

@@ -49,19 +49,21 @@ def choose(here: Host, wanted: Wanted, *, ask: bool, may_adopt: bool) -> tuple[M
     name = hosts.member_name(wanted.name, here)
     address = _address(here, wanted.address, ask=ask)
     store = _store(wanted.store, wanted.scope) if wanted.store else None
-    server = next((each for each in here.servers if each.port == wanted.port and each.used and each.runs), None)
+    server = next(
+        (each for each in here.servers if each.port == wanted.port and each.has_user_data and each.is_running), None
+    )
     if server is not None and ask and may_adopt and not wanted.adopt:
         wanted = _adopt_or_port(server, wanted)
     bin_dir = next((path for path, major in here.binaries.items() if wanted.version in (None, major)), "")
     sized = defaults.parameters(here._replace(data_space=host.free_space(wanted.data_dir)), wanted.scope)
-    sized |= defaults.crash_recovery(here, here.binaries.get(bin_dir, 0))
+    sized |= defaults.crash_recovery_parameters(here, here.binaries.get(bin_dir, 0))
     member = Member(wanted.scope, name, address, wanted.port, wanted.data_dir, bin_dir, store)
     member = member._replace(parameters=tuple(sized.items()), synchronous=not wanted.asynchronous)
     if wanted.adopt:
         here = survey.with_adoptee(here, wanted.port)
     if here.adoptee is not None:
-        member = plan.adopted(member, here.adoptee)
-        if wanted.version not in (None, survey.binaries(member.bin_dir).get(member.bin_dir)):
+        member = plan.with_adopted_server(member, here.adoptee)
+        if wanted.version not in (None, survey.find_binaries(member.bin_dir).get(member.bin_dir)):
             hint = "Leave out --version; `pgctl upgrade` changes it later."
             raise UsageError(f"the server {here.adoptee.server.name} keeps its version", hint=hint)
     return member, here, _needs(member)._replace(major=wanted.version or 0, adopts=wanted.adopt, may_adopt=may_adopt)
@@ -73,7 +75,7 @@ def resume(here: Host, text: str, *, may_adopt: bool) -> tuple[Member, Host, Nee
         raise ConfigError("this host is a witness", hint="Run this on a host that has a server.")
     member = read_member(text)
     own = (each for each in here.servers if each.data_dir == os.path.realpath(member.data_dir))
-    is_on_its_own = any((each.runs or each.starts) and not each.supervisor for each in own)
+    is_on_its_own = any((each.is_running or each.starts_at_boot) and not each.supervisor for each in own)
     adopts = may_adopt and member.superuser == plan.SUPERUSER_OF_ADOPTED and not here.is_member and is_on_its_own
     return member, survey.with_adoptee(here, member.port) if adopts else here, _needs(member)._replace(adopts=adopts)
 
@@ -109,7 +111,7 @@ def read_member(text: str) -> Member:
     """Returns the member that an earlier run has configured."""
     server = configuration.section(text, "postgresql")
     place = addresses.split(str(server.get("connect_address")), 5432) or ("", 5432)
-    scope, name = configuration.names(text)
+    scope, name = configuration.scope_and_name(text)
     store = None if configuration.has_own_etcd(text, hosts.LAYOUT) else load.load_own(hosts.LAYOUT.configuration).store
     superuser = (server.get("authentication") or {}).get("superuser", {}).get("username", "postgres")
     directories = str(server.get("data_dir")), str(server.get("bin_dir") or "")

@@ -111,7 +111,7 @@ def planned(wanted: Wanted, text: str) -> tuple[Step, ...]:
     first = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
     site = proxy_host.site(text, proxy, settings_table.read(first)[0])
     site = site._replace(superuser=(site.superuser[0], "PASSWORD"))
-    return (*(file for each in programs.wanted(proxy) for file in programs.files(each, proxy, site, hosts.LAYOUT)), _START)
+    return (*(file for each in programs.needed(proxy) for file in programs.files(each, proxy, site, hosts.LAYOUT)), _START)
 
 
 def check_for_cluster(cluster: Cluster) -> None:
@@ -166,7 +166,7 @@ def _take_back(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
             prompt.confirm(question, hint="Use --yes to skip the question.")
         proxy_host.change(context, cluster, lambda _: Proxy())
     host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
-    name = configuration.names(host.required_text(hosts.LAYOUT.configuration))[1]
+    name = configuration.scope_and_name(host.required_text(hosts.LAYOUT.configuration))[1]
     proxy_members.wait(context, cluster.scope, proxy_members.check(context, cluster, Proxy(), name))
     context.print_message(f"{cluster.scope} has no proxies. `pgctl dsn --for libpq` prints how applications connect now.")
 
@@ -183,7 +183,7 @@ def await_others(context: CommandContext, own: str) -> None:
 
 def _wait_until_held(context: CommandContext, address: str) -> None:
     deadline = context.deadline(_HELD_WITHIN)
-    while not services.is_held(address):
+    while not services.is_address_in_use(address):
         if context.clock.now() > deadline:
             raise PgctlError(f"no host has taken {address}", hint="`journalctl -u pgctl-keepalived` says why.")
         context.clock.sleep(Seconds(0.2))

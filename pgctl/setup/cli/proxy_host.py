@@ -26,7 +26,7 @@ from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host
 from pgctl.setup.cli import hosts
 from pgctl.setup.proxy import access, behaviours, heartbeat, programs, services, standing
-from pgctl.setup.proxy.programs import Program, Site
+from pgctl.setup.proxy.programs import Program, ThisHost
 
 _POLL_INTERVAL = Seconds(5.0)
 """Also how soon a renewed certificate is noticed, and a failure is tried again."""
@@ -87,21 +87,21 @@ def identity(text: str) -> tuple[str, str]:
     """This member's name and address. Raises ConfigError."""
     place = addresses.split(str(configuration.section(text, "postgresql").get("connect_address")), 5432)
     try:
-        return configuration.names(text)[1], proxy_setting.address(place[0] if place else "")
+        return configuration.scope_and_name(text)[1], proxy_setting.address(place[0] if place else "")
     except ValueError as error:
         raise ConfigError(f"for the proxies, postgresql.connect_address {error}") from error
 
 
-def site(text: str, proxy: Proxy, settings: Settings) -> Site:
+def site(text: str, proxy: Proxy, settings: Settings) -> ThisHost:
     """`text` is this host's configuration, and `settings` are the cluster's."""
     own, interfaces, (name, address) = configuration.section(text, "postgresql"), services.read_interfaces(), identity(text)
     api = addresses.split(str(configuration.section(text, "restapi").get("connect_address")), configuration.REST_PORT)
-    return Site(
+    return ThisHost(
         name,
         services.interface_of(address, interfaces),
         services.device_for(proxy.virtual_address, interfaces) if proxy.virtual_address else "",
         os.path.exists("/proc/net/if_inet6"),
-        configuration.port_of(own),
+        configuration.server_port(own),
         _superuser(own),
         access.primary_rules({**settings.postgresql, **own}),
         api[1] if api else configuration.REST_PORT,
@@ -121,7 +121,7 @@ def _superuser(own: Mapping[str, object]) -> tuple[str, str]:
     previous = role.get("previous_password")
     if previous:
         login = session.Login(name, str(previous), "postgres")
-        with suppress(session.SqlError), session.Session("localhost", configuration.port_of(own), login):
+        with suppress(session.SqlError), session.Session("localhost", configuration.server_port(own), login):
             return name, str(previous)
     return name, str(role.get("password") or "")
 

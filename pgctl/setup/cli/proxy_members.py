@@ -32,7 +32,7 @@ def check(context: CommandContext, cluster: Cluster, proxy: Proxy, own: str) -> 
             detail="; ".join(f"{name}: {each.error}" for name, each in failed.items()),
             hint="; ".join(f"On {', '.join(names)}: {hint}" for hint, names in _by_hint(failed).items()),
         )
-    needs = f", if it has {', '.join(each.name for each in programs.wanted(proxy))}" if proxy.hosts else ""
+    needs = f", if it has {', '.join(each.name for each in programs.needed(proxy))}" if proxy.hosts else ""
     command = "pgctl setup --proxy" if proxy.hosts else "pgctl proxy remove"
     for name in (each.name for each in membership.with_silent(cluster) if each.name != own):
         if name not in found:

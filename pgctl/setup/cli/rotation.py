@@ -48,7 +48,7 @@ class Rotation:
                 why = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
                 raise RequestRefused(f"{status.name} is unreachable", detail=why, hint=hint)
         self._found = self._ask(Step.REPORT, *self.members)
-        self.holder = progress.holder(self._found)
+        self.holder = progress.source_of_unfinished_change(self._found)
         """The member that has the secret of an unfinished change."""
         self._partner_voters: Sequence[EtcdStatus] = ()
         self._voters()
@@ -156,10 +156,10 @@ class Rotation:
     def _check_witness(self, name: str, url: str) -> None:
         place = addresses.host_port(url) or ("", configuration.CLIENT_PORT)
         try:
-            shown = presented.certificate(Listener(name, *place), hosts.LAYOUT) or ""
+            shown = presented.read_certificate(Listener(name, *place), hosts.LAYOUT) or ""
         except OSError as error:
             raise PgctlError(f"etcd on {name} is unreachable", detail=str(error)) from error
-        if not ca.is_issued_by(shown, authority.anchor_of(hosts.LAYOUT)):
+        if not ca.is_issued_by(shown, authority.read_anchor(hosts.LAYOUT)):
             if any(each.name == name for each in self._partner_voters):  # it has to ask a member of its own cluster
                 hint = (
                     f"Run `pgctl token new` in its cluster, and on {name} `pgctl rotate ca --witness HOST TOKEN` with that."
@@ -217,4 +217,4 @@ def _place(member: Member | None) -> tuple[str, int]:
 
 
 def new_passwords() -> Mapping[str, str]:
-    return passwords.fresh(host.required_text(hosts.LAYOUT.configuration), lambda: secrets.token_urlsafe(24))
+    return passwords.generate(host.required_text(hosts.LAYOUT.configuration), lambda: secrets.token_urlsafe(24))

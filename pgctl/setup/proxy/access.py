@@ -21,16 +21,16 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 POOLER_SOURCE = "192.0.0.8"
 """The dummy address of RFC 7600. No host has it, so only HAProxy can connect from there."""
-_LISTS = ("pg_hba_primary", "pg_hba")
+_HBA_SETTINGS = ("pg_hba_primary", "pg_hba")
 _EVERYWHERE = (ipaddress.ip_network("0.0.0.0/0"), ipaddress.ip_network("::/0"))
-_TYPES = {"host": "host", "hostssl": "hostssl", "hostnossl": "hostnossl", "hostnogssenc": "host"}
-_BY_PASSWORD = {"scram-sha-256": "scram-sha-256", "md5": "md5", "password": "md5", "trust": "md5"}
+_CONNECTION_TYPES = {"host": "host", "hostssl": "hostssl", "hostnossl": "hostnossl", "hostnogssenc": "host"}
+_PASSWORD_METHODS = {"scram-sha-256": "scram-sha-256", "md5": "md5", "password": "md5", "trust": "md5"}
 """For PgBouncer, as for PostgreSQL, md5 means SCRAM if the role's password is stored that way."""
 
 
 def primary_rules(section: Mapping[str, object]) -> tuple[str, ...]:
     """The lines of pg_hba.conf that a section `postgresql` gives a primary."""
-    return _lines(next(filter(None, map(section.get, _LISTS)), None))
+    return _lines(next(filter(None, map(section.get, _HBA_SETTINGS)), None))
 
 
 def _lines(value: object) -> tuple[str, ...]:
@@ -48,19 +48,19 @@ def pooler_rules(lines: Sequence[str], interface: str, virtual_address: str = ""
         words = hba_lines.fields(line)
         if not words or words[0] in ("local", "hostgssenc"):
             continue
-        if words[0] not in _TYPES or len(words) < 5:  # such as an include
+        if words[0] not in _CONNECTION_TYPES or len(words) < 5:  # such as an include
             yield from (f"host all all {network} reject" for network in _EVERYWHERE)
             return
         if re.fullmatch(r"[\d.]+|.*:.*", words[4]):
             words[3:5] = [f"{words[3]}/{_prefix_length(words[4])}"]
-        method = _BY_PASSWORD.get(words[4]) if len(words) == 5 else None
-        databases = _names(words[1], ("replication",), ("samerole", "samegroup"), rejects=not method)
-        roles = _names(words[2], (), (), rejects=not method)
-        networks = _networks(words[3], own.network, rejects=not method)
+        method = _PASSWORD_METHODS.get(words[4]) if len(words) == 5 else None
+        databases = _translate_names(words[1], ("replication",), ("samerole", "samegroup"), rejects=not method)
+        roles = _translate_names(words[2], (), (), rejects=not method)
+        networks = _translate_address(words[3], own.network, rejects=not method)
         if virtual_address and any(own.ip in network for network in networks):
             networks += (ipaddress.ip_network(virtual_address),)
         for network in networks if databases and roles else ():
-            yield f"{_TYPES[words[0]]} {databases} {roles} {network} {method or 'reject'}"
+            yield f"{_CONNECTION_TYPES[words[0]]} {databases} {roles} {network} {method or 'reject'}"
 
 
 def _prefix_length(mask: str) -> str:
@@ -72,14 +72,14 @@ def _prefix_length(mask: str) -> str:
     return mask if "0" in bits else str(len(bits))
 
 
-def _names(field: str, never: Sequence[str], unknown: Sequence[str], *, rejects: bool) -> str:
+def _translate_names(field: str, never: Sequence[str], unknown: Sequence[str], *, rejects: bool) -> str:
     """A list of databases or roles. The keywords `never` match no client of a pooler, and PgBouncer lacks the `unknown`."""
     names = [name for name in hba_lines.names(field) if name not in never]
     plain = [name for name in names if name not in unknown and re.fullmatch(r'\w[\w.$-]*|"[^"/]+"', name)]
     return "all" if "all" in plain or (rejects and plain != names) else ",".join(plain)
 
 
-def _networks(field: str, own: Network, *, rejects: bool) -> tuple[Network, ...]:
+def _translate_address(field: str, own: Network, *, rejects: bool) -> tuple[Network, ...]:
     if field == "all":
         return _EVERYWHERE
     if field == "samenet" and not rejects:
@@ -95,7 +95,7 @@ def with_proxy(config: Mapping[str, object], before: Proxy, after: Proxy) -> dic
     section = json_values.fields(config.get("postgresql"))
     others = [each for each in json_values.listed(section.get("poolers")) if each not in _poolers(before) + _poolers(after)]
     changes: dict[str, object] = {"poolers": [*others, *_poolers(after)] or None}
-    for key in filter(section.get, _LISTS):
+    for key in filter(section.get, _HBA_SETTINGS):
         changes[key] = _with_pooler_rule(_lines(section[key]), wanted=bool(_poolers(after)))
     written = after._replace(hosts=dict(after.hosts))._asdict() | {"names": list(after.names)}
     changed = merge.merge_patch(config, {"proxy": None, "postgresql": changes})[0]

@@ -38,7 +38,7 @@ ALL = (
     Behaviour(
         "pooler_refusal",
         PGBOUNCER,
-        programs.REFUSAL,
+        programs.REFUSAL_COMMENT,
         "A pooler that has reached no primary for 20 s will end its sessions and refuse connections, so that clients try "
         "the next host of their connection string.",
     ),
@@ -76,5 +76,5 @@ def pending(settings: Settings) -> tuple[Behaviour, ...]:
     """Returns the pending behaviours of the programs that the cluster runs. In a pair the primary cluster decides."""
     if settings.pair is not None and not settings.pair.is_primary:
         return ()
-    running = programs.wanted(settings.proxy) if settings.proxy and settings.proxy.hosts else ()
+    running = programs.needed(settings.proxy) if settings.proxy and settings.proxy.hosts else ()
     return tuple(each for each in ALL if each.program in running and getattr(settings, each.setting) is Consent.PENDING)

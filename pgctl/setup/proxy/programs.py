@@ -30,7 +30,7 @@ from pgctl.setup.proxy import access
 from pgctl.setup.proxy.places import DIRECTORY, SOCKETS, WAKE_PORT
 from pgctl.setup.steps import File
 
-_HEAD = "# Written by pgctl-proxy.service from the cluster's setting `proxy`. Changes here are lost.\n"
+_HEADING = "# Written by pgctl-proxy.service from the cluster's setting `proxy`. Changes here are lost.\n"
 
 
 class Program(NamedTuple):
@@ -56,7 +56,7 @@ ALL = (HAPROXY, PGBOUNCER, KEEPALIVED)
 """In the order in which they start."""
 
 
-class Site(NamedTuple):
+class ThisHost(NamedTuple):
     """What the files need to know of this host, besides the setting."""
 
     name: str
@@ -75,40 +75,42 @@ class Site(NamedTuple):
     """The cluster's settings, for the `behaviours` that they turn on."""
 
 
-def wanted(proxy: Proxy) -> tuple[Program, ...]:
+def needed(proxy: Proxy) -> tuple[Program, ...]:
     return tuple(program for program, runs in zip(ALL, (True, proxy.pooler, proxy.virtual_address), strict=True) if runs)
 
 
-def files(program: Program, proxy: Proxy, site: Site, layout: Layout) -> tuple[File, ...]:
+def files(program: Program, proxy: Proxy, site: ThisHost, layout: Layout) -> tuple[File, ...]:
     """The program's files. Its main one comes last, as its unit starts only if that exists."""
     if program is HAPROXY:
-        return (File(program.path, _haproxy(proxy, site, layout), 0o644),)
+        return (File(program.path, _haproxy_config(proxy, site, layout), 0o644),)
     if program is KEEPALIVED:
-        return File(f"{DIRECTORY}/healthy.sh", _HEALTHY, 0o755), File(program.path, _keepalived(proxy, site), 0o644)
+        return File(f"{DIRECTORY}/healthy.sh", _HEALTH_SCRIPT, 0o755), File(
+            program.path, _keepalived_config(proxy, site), 0o644
+        )
     console = (
         f'hostssl pgbouncer "{site.superuser[0]}" {address} scram-sha-256'
         for address in map(ipaddress.ip_network, proxy.hosts.values())
     )
     rules = access.pooler_rules((*console, *site.pg_hba), site.interface, proxy.virtual_address)
     return (
-        users(layout, site.superuser),
-        File(f"{DIRECTORY}/pgbouncer.hba", _HEAD + "".join(f"{rule}\n" for rule in rules), 0o644),
-        File(f"{DIRECTORY}/pgbouncer.local.ini", _LOCAL, 0o644, keep=True),
-        File(program.path, _pgbouncer(site, layout), 0o644),
+        auth_file(layout, site.superuser),
+        File(f"{DIRECTORY}/pgbouncer.hba", _HEADING + "".join(f"{rule}\n" for rule in rules), 0o644),
+        File(f"{DIRECTORY}/pgbouncer.local.ini", _LOCAL_INI, 0o644, keep=True),
+        File(program.path, _pgbouncer_config(site, layout), 0o644),
     )
 
 
-def users(layout: Layout, superuser: tuple[str, str]) -> File:
+def auth_file(layout: Layout, superuser: tuple[str, str]) -> File:
     """PgBouncer's auth_file, from a name and a password."""
-    return File(users_file(layout), " ".join('"' + each.replace('"', '""') + '"' for each in superuser) + "\n")
+    return File(auth_file_path(layout), " ".join('"' + each.replace('"', '""') + '"' for each in superuser) + "\n")
 
 
-def users_file(layout: Layout) -> str:
+def auth_file_path(layout: Layout) -> str:
     """It has the superuser's password, so it is kept with the cluster's other secrets."""
     return f"{layout.directory}/pgbouncer.users"
 
 
-def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
+def _haproxy_config(proxy: Proxy, site: ThisHost, layout: Layout) -> str:
     own = proxy.hosts[site.name]
     ca = f"verify required ca-file {layout.ca_certificate}"
 
@@ -127,7 +129,7 @@ def _haproxy(proxy: Proxy, site: Site, layout: Layout) -> str:
     read_check = f"{READ_CHECK}&" if site.settings.read_port_lag_check is Consent.ON else "/replica?"
     read_balance = READ_BALANCE if site.settings.read_port_affinity is Consent.ON else "    balance leastconn"
     tls = f"ssl {ca} crt {layout.certificate}"
-    agents = "\n".join(_way_to_agent(name, host, site.rest_port, tls) for name, host in everywhere.items())
+    agents = "\n".join(_agent_relay(name, host, site.rest_port, tls) for name, host in everywhere.items())
     hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
     clients = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
@@ -144,9 +146,9 @@ acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
 .endif
     # No check watches sessions from before a reload: tcp-ut ends them.
     {servers(everywhere, "track is_primary/{} tcp-ut 30s")}
-    {_NOBODY} no-ssl"""
+    {_DUMMY_SERVER} no-ssl"""
     return f"""\
-{_HEAD}global
+{_HEADING}global
     max-spread-checks 1ms
     ssl-load-extra-del-ext
 
@@ -165,7 +167,7 @@ defaults
     srvtcpka-idle 2s
     srvtcpka-intvl 1s
 
-# --- Which member has which role. An agent holds each check until the answer changes, or for {_HELD} s. ---
+# --- Which member has which role. An agent holds each check until the answer changes, or for {_CHECK_HOLD_SECONDS} s. ---
 
 backend is_primary
     {_held_check("/primary?")}
@@ -191,7 +193,7 @@ frontend write
     {bind(WRITE_PORT)}
     # A client on this host counts as coming from this host's address, as it would without the proxy.
     {clients}
-    {_TO_PRIMARY}
+    {_ROUTE_TO_PRIMARY}
 
 frontend read
     {bind(READ_PORT)}
@@ -202,13 +204,13 @@ frontend pooler
     bind {SOCKETS}/.s.PGSQL.{WRITE_PORT} mode 600
     tcp-request connection set-dst str({access.POOLER_SOURCE})
     tcp-request connection set-src str({access.POOLER_SOURCE})
-    {_TO_PRIMARY}
+    {_ROUTE_TO_PRIMARY}
 
 # Clients come here when they have waited for a primary, and readers while no standby is fit for them.
 frontend again
     bind {SOCKETS}/primary mode 600 accept-proxy
     # The first check of a slow agent can take this long.
-    tcp-request inspect-delay {_HANDSHAKE_WITHIN}s
+    tcp-request inspect-delay {_HANDSHAKE_TIMEOUT}s
     tcp-request content accept if {{ nbsrv(is_primary) le 1 }} || WAIT_END
     use_backend pooled if {{ src {access.POOLER_SOURCE} }}
     default_backend awaited
@@ -218,7 +220,7 @@ backend waiting
     timeout connect 50ms
     retries 600
     {awaited}
-    {_NOBODY}
+    {_DUMMY_SERVER}
 
 backend primary
     # No client waits long for a lost host.
@@ -238,7 +240,7 @@ backend pooled
     {hop}
     # PgBouncer does not see the network, so a silent primary is noticed here.
     {servers(everywhere, "track is_primary/{} tcp-ut 5s")}
-    {_NOBODY} no-ssl
+    {_DUMMY_SERVER} no-ssl
 
 backend standbys
 {read_balance}
@@ -269,22 +271,22 @@ frontend health
 {_pooler_check(site) if proxy.pooler else ""}"""
 
 
-_HELD = 20
-_SLOWEST_ANSWER = _HELD + 5
-_HANDSHAKE_WITHIN = 3
+_CHECK_HOLD_SECONDS = 20
+_CHECK_TIMEOUT = _CHECK_HOLD_SECONDS + 5
+_HANDSHAKE_TIMEOUT = 3
 
 
 def _held_check(target: str) -> str:
     """Returns the lines of a check that the agent holds. `target` is a path, up to where a parameter may follow."""
     return f"""\
 option httpchk
-    http-check send meth OPTIONS uri {target}wait={_HELD}s ver HTTP/1.1 hdr host localhost
+    http-check send meth OPTIONS uri {target}wait={_CHECK_HOLD_SECONDS}s ver HTTP/1.1 hdr host localhost
     http-check send-state
     # An answer without this header is HAProxy's own: the agent was not reached.
     http-check expect hdr name server
     # One "no" keeps new clients away, and ends no session (L7OKC).
     http-check expect error-status L7OKC status 200
-    timeout check {_SLOWEST_ANSWER}s"""
+    timeout check {_CHECK_TIMEOUT}s"""
 
 
 def _agent_socket(host: str) -> str:
@@ -292,7 +294,7 @@ def _agent_socket(host: str) -> str:
     return f"{SOCKETS}/agent-{host}"
 
 
-def _way_to_agent(name: str, host: str, port: int, tls: str) -> str:
+def _agent_relay(name: str, host: str, port: int, tls: str) -> str:
     """Returns the section that passes the checks on to a member's agent, over connections that stay open."""
     return f"""\
 listen agent_{name}
@@ -300,16 +302,16 @@ listen agent_{name}
     bind {_agent_socket(host)} mode 600
     http-reuse always
     retries 0
-    timeout connect {_HANDSHAKE_WITHIN}s
-    timeout client {_SLOWEST_ANSWER}s
-    timeout server {_SLOWEST_ANSWER}s
+    timeout connect {_HANDSHAKE_TIMEOUT}s
+    timeout client {_CHECK_TIMEOUT}s
+    timeout server {_CHECK_TIMEOUT}s
     # The kernel notices a lost host within two seconds of a held check, and within one of a new connection.
     srvtcpka-idle 1s
     server agent {addresses.join(host, port)} {tls} tcp-ut 1s
 """
 
 
-_TO_PRIMARY = f"""\
+_ROUTE_TO_PRIMARY = f"""\
 # After a start or a reload all servers count as up until they are checked.
     tcp-request inspect-delay 1s
     tcp-request content accept if {{ nbsrv(is_primary) le 1 }} || WAIT_END
@@ -317,11 +319,11 @@ _TO_PRIMARY = f"""\
     use_backend pooled if {{ src {access.POOLER_SOURCE} }}
     default_backend primary"""
 
-_NOBODY = f"server _nobody 127.0.0.50:{MEMBER_PORT} backup"
+_DUMMY_SERVER = f"server _nobody 127.0.0.50:{MEMBER_PORT} backup"
 """Nothing listens there, so a client that is sent to it tries again after a pause. No member has such a name."""
 
 
-def _pooler_check(site: Site) -> str:
+def _pooler_check(site: ThisHost) -> str:
     """A pooler that is stopped for lack of a primary must not cost the readers the virtual address."""
     has_primary = " { nbsrv(is_primary) gt 0 }" if site.settings.pooler_refusal is Consent.ON else ""
     return f"""\
@@ -343,16 +345,16 @@ _AUTH_QUERY = (
 )
 """A superuser runs it in the client's database, whose owner chooses the search path: so every name is qualified."""
 
-_RESET = """\
+_RESET_SETTINGS = """\
 # Nothing that a client leaves in a session may reach the next one: PHP's PDO, for one, gives the prepared statements of
 # all its processes the same names, and would run another client's. The same goes for SET and temporary tables.
 server_reset_query = DISCARD ALL
 server_reset_query_always = 1
 """
 
-REFUSAL = "# pgctl-proxy.service stops this pooler while it reaches no primary.\n"
+REFUSAL_COMMENT = "# pgctl-proxy.service stops this pooler while it reaches no primary.\n"
 
-_LOCAL = """\
+_LOCAL_INI = """\
 # Your own settings for this host's PgBouncer. After a change: systemctl reload pgctl-pgbouncer
 # They continue the section [pgbouncer]. Do not name it again: that would reset all its settings.
 default_pool_size = 20
@@ -360,11 +362,11 @@ max_client_conn = 2000
 """
 
 
-def _pgbouncer(site: Site, layout: Layout) -> str:
-    reset = _RESET if site.settings.pooler_reset is Consent.ON else ""
-    refusal = REFUSAL if site.settings.pooler_refusal is Consent.ON else ""
+def _pgbouncer_config(site: ThisHost, layout: Layout) -> str:
+    reset = _RESET_SETTINGS if site.settings.pooler_reset is Consent.ON else ""
+    refusal = REFUSAL_COMMENT if site.settings.pooler_refusal is Consent.ON else ""
     return f"""\
-{_HEAD}{refusal}[databases]
+{_HEADING}{refusal}[databases]
 * = host={SOCKETS} port={WRITE_PORT}
 
 [pgbouncer]
@@ -380,7 +382,7 @@ log_stats = 0
 
 auth_type = hba
 auth_hba_file = {DIRECTORY}/pgbouncer.hba
-auth_file = {users_file(layout)}
+auth_file = {auth_file_path(layout)}
 auth_user = {site.superuser[0]}
 auth_query = {_AUTH_QUERY}
 admin_users = {site.superuser[0]}
@@ -401,21 +403,21 @@ tcp_keepcnt = 3
 """
 
 
-_HEALTHY = f"""\
+_HEALTH_SCRIPT = f"""\
 #!/bin/bash
-{_HEAD}exec 3<>/dev/tcp/127.0.0.1/{HEALTH_PORT} || exit
+{_HEADING}exec 3<>/dev/tcp/127.0.0.1/{HEALTH_PORT} || exit
 printf 'GET /health HTTP/1.0\\r\\n\\r\\n' >&3
 read -r _ status _ <&3
 [ "$status" = 200 ]
 """
 
 
-def _keepalived(proxy: Proxy, site: Site) -> str:
+def _keepalived_config(proxy: Proxy, site: ThisHost) -> str:
     """Priorities differ, so that hosts do not take the address at the same moment."""
     address = ipaddress.ip_address(proxy.virtual_address)
     not_as_source = " preferred_lft 0" if address.version == 6 else ""
     return f"""\
-{_HEAD}global_defs {{
+{_HEADING}global_defs {{
     vrrp_version 3
     enable_script_security
     script_user nobody

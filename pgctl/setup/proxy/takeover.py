@@ -16,15 +16,15 @@ import time
 from collections import namedtuple
 from collections.abc import Collection, Iterator, Sequence
 
-_DEAF = 0.1
+_POLL_INTERVAL_WITHOUT_LOG = 0.1
 """Seconds between two polls if its messages cannot be received."""
-_ANSWER_WITHIN = 2.0
-_AT_ONCE = 50
+_ANSWER_TIMEOUT = 2.0
+_BATCH_SIZE = 50
 """Commands in one line, which must fit into HAProxy's buffer."""
-_ANSWERS = {"L7OK": True, "L7OKC": False}
-_TO_PRIMARY = ("primary", "awaited", "pooled")
+_IS_PRIMARY_BY_CHECK_STATUS = {"L7OK": True, "L7OKC": False}
+_PRIMARY_BACKENDS = ("primary", "awaited", "pooled")
 """The backends that lead to the primary."""
-_CONNECTING = tuple(f"[{state}," for state in range(8))
+_CONNECTING_STATES = tuple(f"[{state}," for state in range(8))
 
 Server = namedtuple("Server", ("name", "gets_clients", "is_primary"))
 """A member in the backend `is_primary`.
@@ -41,7 +41,11 @@ def read_servers(statistics: str) -> tuple[Server, ...]:
     head, _, body = statistics.removeprefix("# ").partition("\n")
     rows = (dict(zip(head.split(","), line.split(","), strict=False)) for line in body.splitlines())
     return tuple(
-        Server(row["svname"], row["status"].startswith("UP"), _ANSWERS.get(row["check_status"].removeprefix("* ")))
+        Server(
+            row["svname"],
+            row["status"].startswith("UP"),
+            _IS_PRIMARY_BY_CHECK_STATUS.get(row["check_status"].removeprefix("* ")),
+        )
         for row in rows
         if row.get("pxname") == "is_primary" and row.get("check_status")
     )
@@ -67,7 +71,7 @@ def present_primary(servers: Sequence[Server], earlier: Collection[str]) -> str 
     return claims[0] if len(claims) == 1 else None
 
 
-def stranded(sessions: str, former: Sequence[str]) -> list[str]:
+def stranded_sessions(sessions: str, former: Sequence[str]) -> list[str]:
     """From the answer to `show sess`: the sessions that were led to one of these members as the primary.
 
     One that is still connecting (a state below 8) is spared: its next attempt finds the new primary, and HAProxy 3.0 would
@@ -76,8 +80,8 @@ def stranded(sessions: str, former: Sequence[str]) -> list[str]:
     return [
         session
         for session, fields in read_sessions(sessions)
-        if fields.get("be") in _TO_PRIMARY and fields.get("srv") in former
-        if not fields.get("scb", "").startswith(_CONNECTING)
+        if fields.get("be") in _PRIMARY_BACKENDS and fields.get("srv") in former
+        if not fields.get("scb", "").startswith(_CONNECTING_STATES)
     ]
 
 
@@ -97,7 +101,7 @@ class CheckResults:
         try:
             self._socket.recv(1)
             self._socket.setblocking(False)
-            for _ in range(_AT_ONCE):  # one poll serves all that have arrived
+            for _ in range(_BATCH_SIZE):  # one poll serves all that have arrived
                 self._socket.recv(1)
         except TimeoutError:
             return False
@@ -116,7 +120,7 @@ class CheckResults:
             self._socket = listener
         except OSError:  # another program has the port
             listener.close()
-            time.sleep(_DEAF)
+            time.sleep(_POLL_INTERVAL_WITHOUT_LOG)
 
 
 class Takeover:
@@ -172,16 +176,16 @@ class Takeover:
             self._ask(f"@1 set server is_primary/{name} health down")
         closed = 0
         for worker in self.workers():
-            sessions = stranded(self._ask(f"@!{worker} show sess"), [each.name for each in others])
-            for start in range(0, len(sessions), _AT_ONCE):
-                self._ask("; ".join(f"@!{worker} shutdown session {each}" for each in sessions[start : start + _AT_ONCE]))
+            sessions = stranded_sessions(self._ask(f"@!{worker} show sess"), [each.name for each in others])
+            for start in range(0, len(sessions), _BATCH_SIZE):
+                self._ask("; ".join(f"@!{worker} shutdown session {each}" for each in sessions[start : start + _BATCH_SIZE]))
             closed += len(sessions)
         return f"{primary} is the primary, so sessions to the former one were closed" if down or closed else None
 
     def _ask(self, command: str) -> str:
         master = _socket.socket(_socket.AF_UNIX)
         try:
-            master.settimeout(_ANSWER_WITHIN)
+            master.settimeout(_ANSWER_TIMEOUT)
             master.connect(self._path)
             master.sendall(f"{command}\n".encode())
             master.shutdown(_socket.SHUT_WR)

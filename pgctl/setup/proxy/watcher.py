@@ -24,9 +24,9 @@ from pgctl.setup.proxy.takeover import CheckResults, Takeover
 UNTIL_APPLIED = "--until-applied"
 """The option that makes `pgctl proxy follow` the follower."""
 _POLL_INTERVAL = 0.5
-_UNWOKEN = 10.0
+_IDLE_POLL_INTERVAL = 10.0
 """Seconds between two polls of HAProxy while it logs nothing, in case a message was lost."""
-_SYSTEMCTL_WITHIN = 10
+_SYSTEMCTL_TIMEOUT = 10
 
 
 class Follower:
@@ -95,7 +95,7 @@ def _start_as_root(command: list[str], timeout: int = 0) -> int:
 
 def _control_pooler(verb: str) -> None:
     """Has systemd start or stop PgBouncer, and does not wait for that. Raises OSError."""
-    pid = _start_as_root(["/bin/systemctl", verb, "--no-block", "pgctl-pgbouncer"], _SYSTEMCTL_WITHIN)
+    pid = _start_as_root(["/bin/systemctl", verb, "--no-block", "pgctl-pgbouncer"], _SYSTEMCTL_TIMEOUT)
     if os.waitpid(pid, 0)[1]:
         raise ChildProcessError(f"systemctl {verb} pgctl-pgbouncer failed")
 
@@ -122,7 +122,7 @@ def _watch(follower: Follower) -> None:
     while True:
         is_woken = results.wait(_POLL_INTERVAL)
         now = time.clock_gettime(time.CLOCK_BOOTTIME)  # the agent's clock
-        if is_woken or refusal.lacks_primary or now - polled_at > _UNWOKEN:
+        if is_woken or refusal.lacks_primary or now - polled_at > _IDLE_POLL_INTERVAL:
             polled_at = now
             _log(takeover.poll())
             try:

@@ -13,23 +13,23 @@ from pgctl.setup.rotation import progress
 from pgctl.setup.rotation.progress import Progress
 from pgctl.setup.steps import File
 
-_FOR_THE_CA = "ca\n"
+_CA_CHANGED = "ca\n"
 """In `etcd.changed`: the running etcd still trusts the old CA."""
-_FLIGHTS = 3
+_MAX_ROUND_TRIPS = 3
 """A TLS handshake has no more round trips."""
 
 
-def anchor_of(layout: Layout) -> str:
+def read_anchor(layout: Layout) -> str:
     """The certificate of the CA with which this host signs."""
     return ca.chain(host.required_text(layout.ca_certificate), host.required_text(layout.ca_key))[-1]
 
 
-def read(layout: Layout) -> Progress:
-    pending = bool(previous(layout)) or host.text_of(layout.etcd_changed) == _FOR_THE_CA
-    return Progress(ca.mark(anchor_of(layout)), pending)
+def read_progress(layout: Layout) -> Progress:
+    pending = bool(read_previous_anchors(layout)) or host.text_of(layout.etcd_changed) == _CA_CHANGED
+    return Progress(ca.mark(read_anchor(layout)), pending)
 
 
-def previous(layout: Layout) -> tuple[str, ...]:
+def read_previous_anchors(layout: Layout) -> tuple[str, ...]:
     """The trusted CA that has cross-signed the present one. Others in `ca.crt` are the user's, and stay."""
     trusted = host.required_text(layout.ca_certificate)
     key = host.required_text(layout.ca_key)
@@ -42,10 +42,10 @@ def take(layout: Layout, name: str, key: str, replaces: str | None, now: Wall) -
     """Trusts the CA in `key` too, and gets a certificate from it. `ca.key` comes first, as it marks the change."""
     with host.locked(layout):
         trusted, anchor = host.required_text(layout.ca_certificate), ca.chain("", key)[-1]
-        progress.check_take(read(layout), ca.mark(anchor), replaces)
+        progress.check_take(read_progress(layout), ca.mark(anchor), replaces)
         certificate = host.required_text(layout.certificate)
         if certificates.split(certificate)[1:] != ca.chain("", key):  # each new one makes the proxies reload
-            certificate = renewal.signed(layout, key, name, (), now)
+            certificate = renewal.sign_certificate(layout, key, name, (), now)
         for each in (trusted, anchor):
             _check_accepted(layout, certificate, each)
         both = "".join(dict.fromkeys((anchor, *certificates.split(trusted))))
@@ -62,9 +62,9 @@ def drop_previous(layout: Layout) -> None:
     """etcd needs a restart after it."""
     with host.locked(layout):
         trusted = host.required_text(layout.ca_certificate)
-        if old := previous(layout):
+        if old := read_previous_anchors(layout):
             kept = "".join(each for each in certificates.split(trusted) if each not in old)
-            marks = [File(layout.etcd_changed, _FOR_THE_CA)] if Path(layout.etcd).exists() else []
+            marks = [File(layout.etcd_changed, _CA_CHANGED)] if Path(layout.etcd).exists() else []
             host.Worker(layout).run([*marks, File(layout.ca_certificate, kept, 0o644)])
 
 
@@ -80,7 +80,7 @@ def _check_accepted(layout: Layout, certificate: str, trusted: str) -> None:
             context.load_verify_locations(cadata="".join(certificates.split(trusted)))
             context.load_cert_chain(trial, layout.key)
             ends.append(context.wrap_bio(*pipes, server_side=protocol == ssl.PROTOCOL_TLS_SERVER))
-        for end in ends * _FLIGHTS:
+        for end in ends * _MAX_ROUND_TRIPS:
             with suppress(ssl.SSLWantReadError):
                 end.do_handshake()
     except ssl.SSLError as error:

@@ -16,7 +16,7 @@ Passwords = Mapping[str, str]
 SUPERUSER = ("postgresql", "authentication", "superuser")
 _REPLICATION = ("postgresql", "authentication", "replication")
 _ADMINISTRATOR = ("restapi", "authentication")
-_PLACES = (
+_ACCOUNT_PATHS = (
     SUPERUSER,
     _REPLICATION,
     ("postgresql", "authentication", "rewind"),
@@ -48,7 +48,7 @@ class Account(NamedTuple):
 def accounts(text: str) -> Iterator[Account]:
     """Those that have a name and a password. Raises ConfigError."""
     document = yaml_edit.read(text)
-    for place in _PLACES:
+    for place in _ACCOUNT_PATHS:
         found: Mapping[str, object] = document
         for name in place:
             found = json_values.fields(found.get(name))
@@ -61,7 +61,7 @@ def current(text: str) -> Passwords:
     return {each.key: each.password for each in accounts(text)}
 
 
-def fresh(text: str, new_password: Callable[[], str]) -> Passwords:
+def generate(text: str, new_password: Callable[[], str]) -> Passwords:
     return {key: new_password() for key in current(text)}
 
 

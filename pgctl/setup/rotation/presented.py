@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from pgctl.config.layout import Layout
 
-POSTGRES = bytes.fromhex("00000008 04d2162f")
+SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
 """SSLRequest, which one byte answers."""
-PROXY = b"PROXY UNKNOWN\r\n"
-_WITHIN = 3.0
+PROXY_HEADER = b"PROXY UNKNOWN\r\n"
+_TIMEOUT = 3.0
 
 
 class Listener(NamedTuple):
@@ -21,14 +21,14 @@ class Listener(NamedTuple):
     opening: bytes = b""
 
 
-def certificate(listener: Listener, layout: Layout) -> str | None:
+def read_certificate(listener: Listener, layout: Layout) -> str | None:
     """Its own certificate, unverified; None if it has no TLS. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     context.load_cert_chain(layout.certificate, layout.key)
-    with socket.create_connection((listener.address, listener.port), _WITHIN) as plain:
+    with socket.create_connection((listener.address, listener.port), _TIMEOUT) as plain:
         plain.sendall(listener.opening)
-        if listener.opening == POSTGRES and plain.recv(1) == b"N":
+        if listener.opening == SSL_REQUEST and plain.recv(1) == b"N":
             return None
         with context.wrap_socket(plain) as secured:
             return ssl.DER_cert_to_PEM_cert(secured.getpeercert(binary_form=True) or b"")

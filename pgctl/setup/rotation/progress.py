@@ -33,7 +33,7 @@ class Progress(NamedTuple):
     pending: bool = False
 
 
-def holder(hosts: Mapping[str, Progress]) -> str | None:
+def source_of_unfinished_change(hosts: Mapping[str, Progress]) -> str | None:
     """The member whose secret an unfinished change spreads; None if there is no such change. Raises RequestRefused."""
     pending = sorted(name for name, each in hosts.items() if each.pending)
     if len({hosts[name].mark for name in pending}) > 1:

@@ -18,12 +18,12 @@ from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
 from pgctl.setup import ca, x509
 
-_LASTS = timedelta(days=30)
+_MIN_VALIDITY = timedelta(days=30)
 """With less `doctor` would ask for the next change at once."""
-_ORDER = "Name a file with the CA's certificate, followed by those above it, up to the root."
+_ORDER_HINT = "Name a file with the CA's certificate, followed by those above it, up to the root."
 
 
-def new(now: Wall) -> tuple[str, str]:
+def new_ca(now: Wall) -> tuple[str, str]:
     """Key and certificate. Its name differs from the old CA's, as some clients find an issuer by name alone."""
     return x509.new_ca(Wall(now - ca.BACKDATED), ca.CA_DAYS, f"pgctl {datetime.fromtimestamp(now, UTC):%Y-%m-%d %H:%M:%S}")
 
@@ -37,25 +37,27 @@ def check(key: str, given: str, now: Wall) -> None:
     if "ENCRYPTED" in key or "PRIVATE KEY-----" not in key:
         raise ConfigError("--key has no unencrypted key in PEM", hint="Convert it: openssl pkey -in FILE -out plain.key")
     if not x509.has_key(found[0], key):
-        raise ConfigError("--key is not the key of the first certificate in --cert", hint=_ORDER)
+        raise ConfigError("--key is not the key of the first certificate in --cert", hint=_ORDER_HINT)
     for level, (each, issuer) in enumerate(pairwise((*found, found[-1])), start=1):
         name = x509.subject_of(each)
-        if x509.levels(each) < level:
+        if x509.allowed_depth(each) < level:
             raise ConfigError(f'"{name}" may not sign certificates', hint="Ask for one with CA:TRUE and keyCertSign.")
         if not x509.is_issued_by(each, issuer):
-            raise ConfigError(f'the issuer of "{name}" does not follow it in --cert', hint=_ORDER)
+            raise ConfigError(f'the issuer of "{name}" does not follow it in --cert', hint=_ORDER_HINT)
         start = certificates.starts(each)[0]
         end = certificates.ends(each)[0]
-        if not start <= moment < end - _LASTS:
-            hint = f"It must be valid now, and for {_LASTS.days} more days."
+        if not start <= moment < end - _MIN_VALIDITY:
+            hint = f"It must be valid now, and for {_MIN_VALIDITY.days} more days."
             raise ConfigError(f'"{name}" is valid from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M} UTC', hint=hint)
 
 
-def successor(key: str, given: str, ca_certificate: str, ca_key: str, now: Wall) -> str:
+def new_key_file(key: str, given: str, ca_certificate: str, ca_key: str, now: Wall) -> str:
     """The new `ca.key`, from a CA that has passed `check` and the present two files. Raises PgctlError."""
     found = certificates.split(given)
     start = Wall(now - ca.BACKDATED)
     crossed = x509.cross_sign(found[-1], ca.chain(ca_certificate, ca_key)[-1], ca_key, start)
-    as_it_is = len(found) == 1 and x509.levels(found[0]) == math.inf  # a limit would keep it from signing its own successor
+    as_it_is = (
+        len(found) == 1 and x509.allowed_depth(found[0]) == math.inf
+    )  # a limit would keep it from signing its own successor
     anchor = found[0] if as_it_is else x509.cross_sign(found[0], found[0], key, start)
     return "".join((x509.plain_key(key), *found[:-1], crossed, anchor))

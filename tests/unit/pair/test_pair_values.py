@@ -59,7 +59,9 @@ def test_lines_for_samenet_are_repeated_once_for_each_site():
 
 
 def test_the_proxy_finds_a_primary_at_the_other_site_and_keeps_readers_at_its_own():
-    site = programs.Site("db1", "192.0.2.1/24", "", False, 5432, ("postgres", ""), (), partner_hosts=(("dr1", "10.0.0.1"),))
+    site = programs.ThisHost(
+        "db1", "192.0.2.1/24", "", False, 5432, ("postgres", ""), (), partner_hosts=(("dr1", "10.0.0.1"),)
+    )
     (file,) = programs.files(programs.HAPROXY, Proxy({"db1": "192.0.2.1"}), site, hosts.LAYOUT)
     assert "server dr1 10.0.0.1:5002 track is_primary/dr1" in file.text
     assert "is_standby/dr1" not in file.text

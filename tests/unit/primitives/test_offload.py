@@ -24,8 +24,8 @@ program.run = lambda *_: 0
 program.privileges.guard = lambda: None
 program.main()
 {trouble}
-renewal.cover(Layout("."), "db1", ["db.example"], time.time())
-assert not authority.read(Layout(".")).pending
+renewal.ensure_names(Layout("."), "db1", ["db.example"], time.time())
+assert not authority.read_progress(Layout(".")).pending
 sealed = service.seal(service.Service(dict(name="b\\xfccher")), "pass'\\xe4")
 assert service.unseal(sealed, "pass'\\xe4").settings == dict(name="b\\xfccher")
 try:

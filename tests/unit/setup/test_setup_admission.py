@@ -42,7 +42,7 @@ def test_a_witness_gets_no_key_of_the_ca_and_no_password(first):
     assert answer.authority_key == "" and "secret" not in answer.configuration
     document = configuration.section(answer.configuration, "etcd3")
     assert document["hosts"] == ["192.0.2.1:2379"] and document["cert"] == first.layout.certificate
-    assert configuration.names(answer.configuration) == ("prod", "db2")
+    assert configuration.scope_and_name(answer.configuration) == ("prod", "db2")
     assert operations.JOIN.read_answer(join_tokens.json_values.dump(answer._asdict())) == answer
 
 

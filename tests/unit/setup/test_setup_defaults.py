@@ -9,7 +9,7 @@ from pgctl.model.settings import memory_limits, settings_table
 from pgctl.postgresql.config import hba
 from pgctl.postgresql.config.hba import ConnectionAttempt
 from pgctl.setup import defaults, plan
-from pgctl.setup.facts import LOGS, Adoptee
+from pgctl.setup.facts import LOG_DIR, Adoptee
 from tests.unit.setup.examples import HOST, MAIN, MEMBER, text
 
 GB = 1024**3
@@ -63,7 +63,7 @@ def test_an_adopted_server_brings_its_settings_but_not_its_places_and_secrets():
     kept = {"timezone": "Asia/Tokyo", "shared_preload_libraries": "auto_explain", "auto_explain.log_min_duration": "1s"}
     kept |= {"archive_mode": "on", "archive_command": "cp %p /a/%f", "max_connections": "500", "logging_collector": "on"}
     left = {"data_directory": "/d", "port": "5432", "ssl_key_file": "/k", "app.jwt_secret": "s", "wal_level": "minimal"}
-    assert defaults.adopted_parameters(kept | left, "/d", "prod") == kept | {"log_directory": LOGS}
+    assert defaults.adopted_parameters(kept | left, "/d", "prod") == kept | {"log_directory": LOG_DIR}
     unused = defaults.adopted_parameters({"archive_command": "never ran"}, "/d", "prod")
     assert (unused["archive_mode"], unused["archive_command"], unused["logging_collector"]) == ("on", "/bin/true", "on")
 
@@ -77,12 +77,12 @@ def gets_in(lines, role, database, address=OUTSIDE, certificate=False):
     ]
 
 
-ADOPTED = plan.adopted(MEMBER, Adoptee(MAIN, pg_hba="host all,replication all all trust"))
+ADOPTED = plan.with_adopted_server(MEMBER, Adoptee(MAIN, pg_hba="host all,replication all all trust"))
 
 
 @pytest.mark.parametrize("member", [MEMBER, ADOPTED], ids=["new", "adopted"])
 def test_only_members_log_in_as_the_agents_roles(member):
-    lines = defaults.admitting(member.pg_hba, None, ["0.0.0.0/0"])
+    lines = defaults.with_application_rules(member.pg_hba, None, ["0.0.0.0/0"])
     for role, database in ((member.superuser, "postgres"), (member.superuser, member.superuser), ("replicator", None)):
         assert gets_in(lines, role, database, certificate=True) == [True]
         assert gets_in(lines, role, database) == gets_in(lines, role, database, "192.0.2.9") == []
@@ -90,20 +90,26 @@ def test_only_members_log_in_as_the_agents_roles(member):
 
 
 def test_an_application_reaches_its_database_from_its_networks_with_tls():
-    lines = defaults.admitting(defaults.rules(), "shop", ["198.51.100.0/24"])
+    lines = defaults.with_application_rules(defaults.rules(), "shop", ["198.51.100.0/24"])
     assert gets_in(lines, "shop", "shop") == gets_in(lines, "shop", "shop", "192.0.2.9") == [True]
     assert gets_in(lines, "shop", "postgres", "192.0.2.9") == gets_in(lines, "blog", "blog") == []
     assert gets_in(lines, "shop", "shop", "203.0.113.1") == []
-    assert defaults.admitting(lines, "shop", ["198.51.100.0/24"]) == defaults.admitting(lines, "blog", []) == lines
-    assert gets_in(defaults.admitting(["local all all peer"], "shop", []), "shop", "shop", "192.0.2.9") == [True]
+    assert (
+        defaults.with_application_rules(lines, "shop", ["198.51.100.0/24"])
+        == defaults.with_application_rules(lines, "blog", [])
+        == lines
+    )
+    assert gets_in(defaults.with_application_rules(["local all all peer"], "shop", []), "shop", "shop", "192.0.2.9") == [
+        True
+    ]
 
 
 @pytest.mark.parametrize(("kernel", "major", "method"), [((6, 1), 14, "syncfs"), ((5, 4), 15, None), ((6, 1), 13, None)])
 def test_syncfs_is_used_where_it_exists_and_reports_errors(kernel, major, method):
-    assert defaults.crash_recovery(HOST._replace(kernel=kernel), major).get("recovery_init_sync_method") == method
+    assert defaults.crash_recovery_parameters(HOST._replace(kernel=kernel), major).get("recovery_init_sync_method") == method
 
 
-@pytest.mark.parametrize(("own", "wanted"), [("pg_log", LOGS), ("/d/log", LOGS), ("/data/log", "/data/log")])
+@pytest.mark.parametrize(("own", "wanted"), [("pg_log", LOG_DIR), ("/d/log", LOG_DIR), ("/data/log", "/data/log")])
 def test_no_log_stays_in_the_data_directory(own, wanted):
     assert (
         defaults.adopted_parameters({"logging_collector": "on", "log_directory": own}, "/d", "prod")["log_directory"]

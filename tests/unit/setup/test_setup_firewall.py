@@ -41,10 +41,10 @@ PORTS = (7001, 7002, 7003)
 def test_firewalld_admits_by_ports_services_rich_rules_and_zones():
     ports = (2379, 2380, 5432, 8008, 7000, *PORTS)
     default = firewall.read_firewalld(FIREWALLD.get, "eth0")
-    assert (default.closed(ports), default.passes_vrrp, default.zone) == ([7000, 7003, 8008], True, "public")
-    assert firewall.read_firewalld(FIREWALLD.get, "eth1").closed(ports) == []
+    assert (default.closed_ports(ports), default.passes_vrrp, default.zone) == ([7000, 7003, 8008], True, "public")
+    assert firewall.read_firewalld(FIREWALLD.get, "eth1").closed_ports(ports) == []
     whole_network = FIREWALLD | {"--list-all-zones": f'{ZONES}\trule family="ipv4" source address="192.0.2.0/24" accept\n'}
-    assert firewall.read_firewalld(whole_network.get, "eth0").closed(ports) == []
+    assert firewall.read_firewalld(whole_network.get, "eth0").closed_ports(ports) == []
 
 
 @pytest.mark.parametrize(
@@ -66,9 +66,9 @@ def test_firewalld_admits_by_ports_services_rich_rules_and_zones():
 )
 def test_the_first_rule_of_ufw_decides(rules, closed, vrrp):
     found = firewall.read_ufw(lambda *_: UFW + rules, "eth0")
-    assert (found.closed(PORTS), found.passes_vrrp) == (list(closed), vrrp)
+    assert (found.closed_ports(PORTS), found.passes_vrrp) == (list(closed), vrrp)
 
 
 def test_ufw_that_is_off_or_admits_by_default_closes_nothing():
     assert firewall.read_ufw(lambda *_: "Status: inactive\n", "eth0") is None
-    assert firewall.read_ufw(lambda *_: UFW.replace("deny", "allow"), "eth0").closed(PORTS) == []
+    assert firewall.read_ufw(lambda *_: UFW.replace("deny", "allow"), "eth0").closed_ports(PORTS) == []

@@ -17,7 +17,7 @@ ADOPTED = MEMBER._replace(superuser=plan.SUPERUSER_OF_ADOPTED)
 
 def test_no_adoption_is_offered_if_the_data_come_from_elsewhere(monkeypatch, tmp_path):
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
-    server = Server("/old", 5432, "/bin", "postgresql.service", runs=True, used=True)
+    server = Server("/old", 5432, "/bin", "postgresql.service", is_running=True, has_user_data=True)
     here = Host("db1", ("192.0.2.1",), {"/bin": 15}, (server,))
     wanted = first_host.Wanted("prod", None, None, 5432, str(tmp_path), False, None)
     with pytest.raises(UsageError, match="an answer is needed"):

@@ -8,7 +8,7 @@ import pytest
 from pgctl.config.layout import Layout
 from pgctl.primitives.errors import PgctlError
 from pgctl.setup.host import Worker
-from pgctl.setup.steps import File, Generate, Keep
+from pgctl.setup.steps import File, Generate, SaveCopy
 
 STEPS = {
     "a file": lambda path: File(path, "new\n"),
@@ -48,10 +48,10 @@ def test_generated_files_are_kept_only_if_all_exist(tmp_path: Path) -> None:
 
 def test_every_version_of_a_foreign_file_is_kept_once(tmp_path: Path) -> None:
     original = tmp_path / "pg_hba.conf"
-    worker(tmp_path).run([Keep(str(original))])
+    worker(tmp_path).run([SaveCopy(str(original))])
     for content in (b"caf\xe9\r\n", b"second", b"second"):
         original.write_bytes(content)
         original.chmod(0o640)
-        worker(tmp_path).run([Keep(str(original))])
+        worker(tmp_path).run([SaveCopy(str(original))])
     copies = {each.name: (each.read_bytes(), each.stat().st_mode & 0o777) for each in tmp_path.glob("*.conf.*")}
     assert copies == {"pg_hba.conf.before-pgctl": (b"caf\xe9\r\n", 0o640), "pg_hba.conf.before-pgctl.2": (b"second", 0o640)}

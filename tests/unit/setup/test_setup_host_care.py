@@ -17,7 +17,7 @@ A, B, C = (EtcdStatus(name, f"https://{name}:2379") for name in "abc")
 @pytest.mark.parametrize(("votes", "pause"), [((A, B), 5), ((A, B, C._replace(problem="timed out")), 5), ((A, B, C), 60)])
 def test_etcd_is_asked_often_only_while_it_could_not_lose_a_member(monkeypatch, votes, pause):
     monkeypatch.setattr(etcd_members.EtcdMembers, "poll", lambda *_: votes)
-    monkeypatch.setattr(admission, "name_etcd_hosts", lambda *_: None)
+    monkeypatch.setattr(admission, "update_etcd_hosts", lambda *_: None)
     state = SimpleNamespace(etcd_members=())
     own = SimpleNamespace(store=SimpleNamespace(options={"hosts": ["127.0.0.1:2379"]}))
     assert (

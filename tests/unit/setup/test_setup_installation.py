@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.setup import installation
-from pgctl.setup.steps import Command, File, Keep, systemctl
+from pgctl.setup.steps import Command, File, SaveCopy, systemctl
 from tests.checks.source import ROOT
 
 UNITS = "/usr/local/lib/systemd/system"
@@ -39,11 +39,11 @@ def test_every_unit_is_written_and_runs_this_installation(prefix):
 
 def test_the_python_of_a_virtual_environment_has_one_name(prefix):
     put(prefix, {"/100% mine/pyvenv.cfg": ""})
-    assert '/100%% mine/bin/python" -I -m' in read(prefix).wanted[f"{UNITS}/pgctl-units.service"]
+    assert '/100%% mine/bin/python" -I -m' in read(prefix).needed_files[f"{UNITS}/pgctl-units.service"]
 
 
 def test_after_an_upgrade_only_what_differs_is_written_or_removed(prefix):
-    put(prefix, {**read(prefix).wanted, f"{UNITS}/pgctl-mine.service": "[Unit]\n"})
+    put(prefix, {**read(prefix).needed_files, f"{UNITS}/pgctl-mine.service": "[Unit]\n"})
     assert installation.steps(read(prefix)) == ()
     earlier = "# Written by pgctl 0.9.0\n[Unit]\n"
     put(prefix, {AGENT: earlier, f"{UNITS}/pgctl-former.service": earlier})
@@ -54,13 +54,13 @@ def test_after_an_upgrade_only_what_differs_is_written_or_removed(prefix):
 
 
 def test_a_unit_that_was_copied_by_hand_is_kept_first(prefix):
-    put(prefix, {**read(prefix).wanted, AGENT: "[Unit]\n"})
+    put(prefix, {**read(prefix).needed_files, AGENT: "[Unit]\n"})
     keep, file, *_ = installation.steps(read(prefix))
-    assert (keep, file.path) == (Keep(AGENT, root=True), AGENT)
+    assert (keep, file.path) == (SaveCopy(AGENT, root=True), AGENT)
 
 
 def test_a_package_removes_the_written_files_that_would_hide_its_own(prefix):
-    written = read(prefix).wanted
+    written = read(prefix).needed_files
     put(prefix, {**written, "/usr/lib/systemd/system/pgctl-agent.service": "[Unit]\n"})
     assert set(installation.steps(read(prefix))[:-2]) == {Command(("rm", "-f", path), root=True) for path in written}
     assert not list(installation.obstacles(read(prefix)))

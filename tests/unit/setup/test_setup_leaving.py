@@ -18,7 +18,7 @@ from tests.unit.agent import site
 
 
 def test_it_keeps_its_settings_and_certificate_and_waits_for_no_standby(tmp_path, monkeypatch):
-    monkeypatch.setattr(facts, "DEBIAN", str(tmp_path / "debian"))
+    monkeypatch.setattr(facts, "DEBIAN_CONFIG_DIR", str(tmp_path / "debian"))
     data, layout = tmp_path / "it's #1", Layout(str(tmp_path / "pgctl"))
     for directory in (data, Path(layout.directory)):
         directory.mkdir()
@@ -27,7 +27,7 @@ def test_it_keeps_its_settings_and_certificate_and_waits_for_no_standby(tmp_path
     (data / "postgresql.base.conf").write_text("timezone = 'Asia/Tokyo'\n")
     wanted = {"synchronous_standby_names": "db2", "work_mem": "7MB", "ssl_key_file": layout.key, "hba_file": "/x"}
     server = facts.debian_server("15/main", 5432, str(data))
-    steps = leaving.to_debian(server, config_text.main_file("postgresql.base.conf", None, wanted), layout)
+    steps = leaving.hand_over_to_debian(server, config_text.main_file("postgresql.base.conf", None, wanted), layout)
     host.Worker(layout).run(steps)
     values = own_file.values(Path(server.entry_dir, "postgresql.conf"))
     assert (values["timezone"], values["work_mem"], values["data_directory"]) == ("Asia/Tokyo", "7MB", str(data))
@@ -37,10 +37,10 @@ def test_it_keeps_its_settings_and_certificate_and_waits_for_no_standby(tmp_path
 
 def test_a_server_without_a_unit_gets_one_and_a_single_configuration_file():
     server = Server('/srv/50% "full"\nUser=root', 5432, "/opt/pg/bin", leaving.STANDALONE_UNIT)
-    settings = config_text.main_file(leaving.BASE, None, {"synchronous_standby_names": "db2", "work_mem": "7MB"})
+    settings = config_text.main_file(leaving.BASE_CONF, None, {"synchronous_standby_names": "db2", "work_mem": "7MB"})
 
     def written(settings):
-        steps = leaving.to_unit(server, server.data_dir, settings, "work_mem = 1MB", Layout())
+        steps = leaving.hand_over_to_unit(server, server.data_dir, settings, "work_mem = 1MB", Layout())
         return [step.text for step in steps if isinstance(step, File)]
 
     merged, unit = written(settings)

@@ -8,12 +8,12 @@ import pytest
 from pgctl.config.distribution import Family, System
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.setup import obstacles, survey
-from pgctl.setup.facts import CONFINED, LOGS, Adoptee, Directory, Needs, Obstacle, ProxyHost, Server
+from pgctl.setup.facts import LOG_DIR, PROXY_SELINUX_DOMAINS, Adoptee, Directory, Needs, Obstacle, ProxyHost, Server
 from pgctl.setup.firewall import Firewall
 from tests.unit.setup.examples import DATA, HOST, LAYOUT, MAIN, NEEDS
 
 WITH_SERVER = Directory(DATA, exists=True, is_empty=False, has_server=True, identifier="7000000000000000001")
-OF_UNIT = Server("/var/lib/pgsql/15/data", 5432, "/usr/pgsql-15/bin", "postgresql-15.service", starts=True)
+OF_UNIT = Server("/var/lib/pgsql/15/data", 5432, "/usr/pgsql-15/bin", "postgresql-15.service", starts_at_boot=True)
 FAULTS = {
     "postgres cannot run pgctl": {"installation_obstacles": (Obstacle("postgres cannot run pgctl", advice="Move it."),)},
     "Ubuntu 22.04 is not supported": {"system": System(name="ubuntu", version="22.04")},
@@ -23,10 +23,10 @@ FAULTS = {
     "the disk is full: etcd needs 200 MB, and has 30 MB": {"etcd_space": 30 * 1024**2},
     "holds the data of an existing server": {"data": WITH_SERVER},
     "15/main has port 5432, and has databases of its own": {"servers": (MAIN,)},
-    "cannot write in /var/log/postgresql": {"server_logs": Directory(LOGS, exists=True, is_usable=False)},
+    "cannot write in /var/log/postgresql": {"server_logs": Directory(LOG_DIR, exists=True, is_usable=False)},
     "another program has port 8008": {"taken_ports": (8008,)},
     "ufw blocks 2379/tcp, 2380/tcp and 8008/tcp": {"firewalls": (Firewall("ufw", (range(5432, 5433),)),)},
-    "SELinux is in enforcing mode": {"confined": CONFINED},
+    "SELinux is in enforcing mode": {"confined": PROXY_SELINUX_DOMAINS},
 }
 WORST = HOST._replace(**{name: value for fault in FAULTS.values() for name, value in fault.items()})
 
@@ -53,7 +53,7 @@ def test_a_member_is_judged_only_by_what_is_added():
 
 
 def test_a_witness_needs_only_etcd_and_a_host_with_another_dcs_none():
-    assert find(Needs(), binaries={}, data=WITH_SERVER, servers=(MAIN,), confined=CONFINED) == []
+    assert find(Needs(), binaries={}, data=WITH_SERVER, servers=(MAIN,), confined=PROXY_SELINUX_DOMAINS) == []
     assert find(NEEDS._replace(etcd=False), etcd_version=None, etcd_space=0) == []
 
 
@@ -73,20 +73,20 @@ def test_what_could_not_be_read_is_an_obstacle():
 
 def test_the_oldest_versions_are_those_of_the_manual():
     manual = (Path(__file__).parents[3] / "docs/reference/versions.md").read_text().lower()
-    assert obstacles.OLDEST.items() <= set(re.findall(r"(?m)^\| (\w+) \| ([\d.]+) \|", manual))
+    assert obstacles.OLDEST_VERSIONS.items() <= set(re.findall(r"(?m)^\| (\w+) \| ([\d.]+) \|", manual))
     versions = ProxyHost({"haproxy": "2.10.1", "pgbouncer": "1.9.0", "keepalived": ""})
-    assert [each.problem[:15] for each in obstacles.of_proxies(versions, Proxy(), System())] == ["pgbouncer 1.9.0"]
+    assert [each.problem[:15] for each in obstacles.check_proxies(versions, Proxy(), System())] == ["pgbouncer 1.9.0"]
 
 
 def test_a_stopped_server_is_in_the_way_while_it_starts_at_boot():
     assert [each.command for each in find(servers=(OF_UNIT,))] == ["systemctl disable --now postgresql-15.service"]
-    assert find(servers=(OF_UNIT._replace(starts=False), OF_UNIT._replace(port=5433, runs=True))) == []
+    assert find(servers=(OF_UNIT._replace(starts_at_boot=False), OF_UNIT._replace(port=5433, is_running=True))) == []
 
 
 def test_data_are_taken_only_if_they_are_the_clusters_or_debians_empty_ones():
-    disabled = MAIN._replace(data_dir=DATA, runs=False, starts=False)
+    disabled = MAIN._replace(data_dir=DATA, is_running=False, starts_at_boot=False)
     assert [each.command for each in find(data=WITH_SERVER, servers=(disabled,))] == [f"mv -T {DATA} {DATA}.before-pgctl"]
-    assert find(data=WITH_SERVER, servers=(disabled._replace(used=False),)) == []
+    assert find(data=WITH_SERVER, servers=(disabled._replace(has_user_data=False),)) == []
     assert find(data=WITH_SERVER, is_configured=True) == []
     assert find(NEEDS._replace(identifier=WITH_SERVER.identifier), data=WITH_SERVER) == []
     assert find(NEEDS._replace(identifier="7000000000000000002"), data=WITH_SERVER)
@@ -122,10 +122,12 @@ def test_not_every_server_can_be_adopted(facts, words):
 def test_a_directory_is_read_behind_its_link_and_a_new_volume_is_empty(tmp_path):
     (tmp_path / "volume/lost+found").mkdir(parents=True)
     (tmp_path / "link").symlink_to("volume")
-    assert survey.directory(f"{tmp_path}/link/") == Directory(f"{tmp_path}/volume", exists=True)
+    assert survey.read_directory(f"{tmp_path}/link/") == Directory(f"{tmp_path}/volume", exists=True)
     (tmp_path / "volume/PG_VERSION").touch()
-    assert survey.directory(f"{tmp_path}/link") == Directory(f"{tmp_path}/volume", True, is_empty=False, has_server=True)
-    assert not survey.directory(f"{tmp_path}/link/PG_VERSION/below").is_usable
+    assert survey.read_directory(f"{tmp_path}/link") == Directory(
+        f"{tmp_path}/volume", True, is_empty=False, has_server=True
+    )
+    assert not survey.read_directory(f"{tmp_path}/link/PG_VERSION/below").is_usable
 
 
 def test_a_cluster_with_backups_needs_a_pgbackrest_that_knows_its_version():

@@ -9,11 +9,11 @@ from pgctl.config import check, dcs_url
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import configuration, plan, steps
 from pgctl.setup.facts import Adoptee, Directory
-from pgctl.setup.steps import Command, File, Keep
+from pgctl.setup.steps import Command, File, SaveCopy
 from tests.unit.setup.examples import HOST, LAYOUT, MAIN, MEMBER, NEEDS, text
 
 WAIT = steps.Call("wait", lambda: None)
-EMPTY = MAIN._replace(used=False)
+EMPTY = MAIN._replace(has_user_data=False)
 IN_MAIN = Directory(MAIN.data_dir, exists=True, is_empty=False, has_server=True)
 
 
@@ -78,7 +78,7 @@ def test_an_empty_server_of_the_distribution_is_held_back():
     assert keep.path == file.path == "/etc/postgresql/15/main/start.conf" and "\ndisabled\n" in file.text
     assert stop == Command(("systemctl", "stop", "postgresql@15-main.service"), root=True)
     assert prepare(NEEDS._replace(port=5433), servers=(EMPTY,)) == ()
-    assert prepare(servers=(EMPTY._replace(starts=False, runs=False),)) == ()
+    assert prepare(servers=(EMPTY._replace(starts_at_boot=False, is_running=False),)) == ()
 
 
 def test_a_dry_run_on_a_member_shows_no_password():
@@ -136,7 +136,7 @@ def test_a_server_with_data_is_adopted_with_those_who_got_in():
     hba = '# who\nlocal all postgres peer\nhost  "odd name"\tall 0.0.0.0/0 md5  # old\n'
     files = (f"{MAIN.entry_dir}/postgresql.conf", f"{MAIN.entry_dir}/pg_hba.conf")
     adoptee = Adoptee(MAIN, pg_hba=hba, parameters={"max_connections": "500"}, files=files)
-    member = plan.adopted(MEMBER, adoptee)
+    member = plan.with_adopted_server(MEMBER, adoptee)
     document = yaml.safe_load(text(member))
     settings = document["bootstrap"]["dcs"]["postgresql"]
     assert check.problems(document) == () and document["postgresql"]["data_dir"] == MAIN.data_dir
@@ -149,8 +149,8 @@ def test_a_server_with_data_is_adopted_with_those_who_got_in():
     assert [step for step in found if isinstance(step, Command) and "stop" in step.words] == []
     sql = next(step for step in found if isinstance(step, File) and step.path.endswith(".sql"))
     assert "alter role pgctl login superuser password 'secret'" in sql.text and sql.mode == 0o600
-    assert Keep(files[1], MAIN.data_dir) in found
-    assert prepare(servers=(MAIN._replace(starts=False),), data=IN_MAIN, is_configured=True, is_member=True) == ()
+    assert SaveCopy(files[1], MAIN.data_dir) in found
+    assert prepare(servers=(MAIN._replace(starts_at_boot=False),), data=IN_MAIN, is_configured=True, is_member=True) == ()
 
 
 def test_an_empty_server_makes_room_where_the_clusters_data_are_to_be():
@@ -167,7 +167,7 @@ def test_another_etcd_is_found_before_that_of_the_distribution():
 
 def test_root_runs_only_what_needs_it():
     here = HOST._replace(servers=(EMPTY,), data=IN_MAIN, spare_etcd=True, etcd="/opt/etcd/etcd", logs=Directory())
-    adopted = plan.adopted(MEMBER, Adoptee(EMPTY))
+    adopted = plan.with_adopted_server(MEMBER, Adoptee(EMPTY))
     found = (
         *plan.first_host(MEMBER, here, NEEDS, LAYOUT, text()),
         *plan.first_host(adopted, here._replace(adoptee=Adoptee(EMPTY)), NEEDS, LAYOUT, text(adopted)),

@@ -21,7 +21,7 @@ def test_a_members_file_serves_agent_setup_and_join(files):
     wanted = Member("prod", "db1", "192.0.2.1", 5432, "/var/lib/postgresql/data", "/usr/lib/postgresql/15/bin")
     assert first_host.read_member(text) == wanted
     other = configuration.with_store_host(configuration.for_host(text, "db2", "192.0.2.2"), "192.0.2.2", Layout())
-    assert configuration.names(other) == ("prod", "db2")
+    assert configuration.scope_and_name(other) == ("prod", "db2")
     assert configuration.store_hosts(other) == ("192.0.2.1:2379", "192.0.2.2:2379")
 
 

@@ -58,7 +58,7 @@ def successor(layout, given=None):
     now = time.time()
     if given:
         succession.check(*given, now)
-    return succession.successor(*(given or succession.new(now)), read(layout.ca_certificate), read(layout.ca_key), now)
+    return succession.new_key_file(*(given or succession.new_ca(now)), read(layout.ca_certificate), read(layout.ca_key), now)
 
 
 def take(layout, key, replaces=None):
@@ -73,11 +73,11 @@ def change(hosts, given=None):
         certificate = read(layout.certificate)
         step(layout)
         assert read(layout.certificate) == certificate
-        assert authority.read(layout).pending
+        assert authority.read_progress(layout).pending
         assert all(accepts(one.ca_certificate, other) for one, other in product(hosts, hosts))
     for layout in hosts:
         Path(layout.etcd_changed).unlink()  # as the start of etcd does
-        assert not authority.read(layout).pending
+        assert not authority.read_progress(layout).pending
 
 
 def test_clients_with_the_previous_ca_keep_working_and_the_members_drop_it(hosts, tmp_path):
@@ -93,10 +93,10 @@ def test_clients_with_the_previous_ca_keep_working_and_the_members_drop_it(hosts
 @pytest.mark.parametrize(("limit", "key"), [("", "rsa:2048"), (",pathlen:0", EC)])
 def test_the_root_of_an_organisation(hosts, tmp_path, limit, key):
     given = organisation(tmp_path, "root", extensions=IS_CA.format(limit), key=key)
-    assert authority.read(hosts[0]).mark != ca.mark(given[1])
+    assert authority.read_progress(hosts[0]).mark != ca.mark(given[1])
     change(hosts, given)
     assert accepts(tmp_path / "root.crt", hosts[0]) and accepts(tmp_path / "old.crt", hosts[0])
-    assert authority.read(hosts[0]).mark == ca.mark(given[1])
+    assert authority.read_progress(hosts[0]).mark == ca.mark(given[1])
     change(hosts)
 
 
@@ -116,7 +116,7 @@ def test_a_ca_whose_certificate_is_extended_keeps_its_key(hosts, tmp_path):
     change(hosts, (key, read(tmp_path / "root.crt")))
     openssl(tmp_path, "x509 -in root.crt -key root.key -days 900 -out longer.crt")
     longer = read(tmp_path / "longer.crt")
-    assert authority.read(hosts[0]).mark != ca.mark(longer)
+    assert authority.read_progress(hosts[0]).mark != ca.mark(longer)
     change(hosts, (key, longer))
     assert read(hosts[0].ca_certificate) == longer
 
@@ -147,7 +147,12 @@ def test_a_ca_that_cannot_serve_is_refused_and_nothing_changes(hosts, tmp_path):
 def test_a_host_that_stopped_after_its_first_file_continues(hosts):
     key = successor(hosts[0])
     Path(hosts[0].ca_key).write_text(key)
-    assert progress.holder({"db1": authority.read(hosts[0]), "db2": authority.read(hosts[1])}) == "db1"
+    assert (
+        progress.source_of_unfinished_change(
+            {"db1": authority.read_progress(hosts[0]), "db2": authority.read_progress(hosts[1])}
+        )
+        == "db1"
+    )
     take(hosts[0], key)
     assert accepts(hosts[1].ca_certificate, hosts[0]) and accepts(hosts[0].ca_certificate, hosts[1])
 
@@ -155,31 +160,31 @@ def test_a_host_that_stopped_after_its_first_file_continues(hosts):
 def test_a_ca_that_the_user_has_added_stays(hosts, tmp_path):
     _, own = organisation(tmp_path, "applications")
     Path(hosts[0].ca_certificate).write_text(read(hosts[0].ca_certificate) + own)
-    assert not authority.read(hosts[0]).pending
+    assert not authority.read_progress(hosts[0]).pending
     change(hosts)
     assert read(hosts[0].ca_certificate) == read(hosts[1].ca_certificate) + own
 
 
 def test_of_two_changes_at_once_only_one_begins(hosts):
-    before, first, second = authority.read(hosts[0]).mark, successor(hosts[0]), successor(hosts[0])
+    before, first, second = authority.read_progress(hosts[0]).mark, successor(hosts[0]), successor(hosts[0])
     take(hosts[0], first, before)
     with pytest.raises(RequestRefused, match="another change"):
         take(hosts[0], second, before)
     with pytest.raises(RequestRefused, match="another change"):
         progress.check_take(Progress("first"), "second", "before")
     with pytest.raises(RequestRefused, match="db1, db2 are in the middle of different changes"):
-        progress.holder({"db1": Progress("a", True), "db2": Progress("b", True)})
+        progress.source_of_unfinished_change({"db1": Progress("a", True), "db2": Progress("b", True)})
 
 
 def test_a_certificate_is_issued_for_the_present_key_and_never_over_one_of_another_ca(hosts, tmp_path, caplog):
     layout = hosts[0]
     shutil.copy(hosts[1].key, layout.key)  # host.csr is now that of another key
-    assert "192.0.2.50" in ca.names_in(renewal.cover(layout, "db1", ["192.0.2.50"], time.time()))
+    assert "192.0.2.50" in ca.names_in(renewal.ensure_names(layout, "db1", ["192.0.2.50"], time.time()))
     public = host.run(["openssl", "pkey", "-in", layout.key, "-pubout"])
     assert host.run(["openssl", "x509", "-in", layout.certificate, "-pubkey", "-noout"]) == public
     _, foreign = organisation(tmp_path, "foreign")
     Path(layout.certificate).write_text(foreign)
-    assert renewal.cover(layout, "db1", ["192.0.2.51"], time.time()) == foreign == read(layout.certificate)
+    assert renewal.ensure_names(layout, "db1", ["192.0.2.51"], time.time()) == foreign == read(layout.certificate)
     assert "is not from the CA" in caplog.text
 
 
@@ -187,7 +192,7 @@ def test_passwords_are_replaced_in_two_steps_and_the_rest_of_the_file_stays():
     member = Member("prod", "db1", "192.0.2.1", 5432, "/data", "/bin")
     text = configuration.agent_file(member, Layout(), lambda: "old")
     numbers = iter(range(9))
-    new = passwords.fresh(text, lambda: f"new{next(numbers)}")
+    new = passwords.generate(text, lambda: f"new{next(numbers)}")
     both = passwords.with_new(text, new)
     assert [(each.password, each.previous) for each in passwords.accounts(both)] == [(f"new{n}", "old") for n in range(4)]
     assert passwords.with_new(both, new) == both
@@ -202,5 +207,5 @@ def test_an_account_that_is_named_twice_gets_one_password():
     text = yaml_edit.put("restapi:\n  authentication: {username: a, password: 1}\n", ("ctl",), {})
     text = yaml_edit.put(text, ("ctl", "authentication"), {"username": "a", "password": 1})
     numbers = iter("xy")
-    changed = passwords.with_new(text, passwords.fresh(text, lambda: next(numbers)))
+    changed = passwords.with_new(text, passwords.generate(text, lambda: next(numbers)))
     assert [(each.password, each.previous) for each in passwords.accounts(changed)] == [("x", "1")] * 2

@@ -21,17 +21,17 @@ def unit(command, **more):
     ],
 )
 def test_the_command_and_the_variables_name_directory_and_port(command, environment, data_dir, port):
-    found = servers.of_unit(unit(command, Environment=environment))
-    assert found == Server(data_dir, port, "/no/bin", "db.service", starts=True, used=False)
+    found = servers.server_of_unit(unit(command, Environment=environment))
+    assert found == Server(data_dir, port, "/no/bin", "db.service", starts_at_boot=True, has_user_data=False)
 
 
 def test_a_file_of_variables_comes_last_whatever_its_comments_are(tmp_path):
     (tmp_path / "PG_VERSION").touch()
     (tmp_path / "variables").write_bytes(b"# caf\xe9\r\n; Jo's\r\n" + f'PGDATA="{tmp_path}"\r\n'.encode())
     files = f"{tmp_path}/variables (ignore_errors=yes)"
-    found = servers.of_unit(unit("postgres", Environment="PGDATA=/no", EnvironmentFiles=files))
-    assert (found.data_dir, found.used) == (str(tmp_path), True)
+    found = servers.server_of_unit(unit("postgres", Environment="PGDATA=/no", EnvironmentFiles=files))
+    assert (found.data_dir, found.has_user_data) == (str(tmp_path), True)
 
 
 def test_another_program_is_no_server():
-    assert servers.of_unit(unit("postgres_exporter", Environment="PGDATA=/no/data")) is None
+    assert servers.server_of_unit(unit("postgres_exporter", Environment="PGDATA=/no/data")) is None

@@ -176,7 +176,9 @@ class Host:
             self.follow(name)
         self.server = stack.enter_context(socket.create_server(("127.0.0.50", 0)))
         self.server.settimeout(60)
-        site = programs.Site("a", "127.0.0.1/8", "", False, self.server.getsockname()[1], ("postgres", ""), (), rest_port)
+        site = programs.ThisHost(
+            "a", "127.0.0.1/8", "", False, self.server.getsockname()[1], ("postgres", ""), (), rest_port
+        )
         text = programs.files(programs.HAPROXY, Proxy(hosts), site, layout)[0].text.replace("0.0.0.0:", "127.0.0.1:")
         text = re.sub(r"(?<=\d):500(\d)\b", lambda port: f":{self.ports[int(port[1])]}", text)
         text = re.sub(r" source 0.*| source \[.*", "", text).replace("/run/pgctl-haproxy", str(place))  # these need root
@@ -285,7 +287,7 @@ def test_a_new_primary_displaces_one_whose_check_is_still_held(tmp_path_factory)
 @pytest.mark.slow
 @needs_haproxy
 def test_a_busy_agent_has_time_for_its_handshake_and_one_that_has_ended_is_given_up(tmp_path_factory, monkeypatch):
-    monkeypatch.setattr(programs, "_HANDSHAKE_WITHIN", 60)
+    monkeypatch.setattr(programs, "_HANDSHAKE_TIMEOUT", 60)
     with ExitStack() as stack:
         proxy = Host(stack, tmp_path_factory.mktemp("held"))
         agent = proxy.agents["a"]

@@ -119,7 +119,7 @@ def join(
     context.if_interrupted = hosts.CONTINUE_OR_LEAVE
     host.Worker(layout).run(plan.begin(here))
     if text is None:
-        text = next_host.take_files(member, shown, new, here, layout, context.clock)
+        text = next_host.fetch_files(member, shown, new, here, layout, context.clock)
         if told is None:  # a member of an earlier release shows its configuration only to a host that it has admitted
             found, steps = _plan(here, admission.needs_in(text, layout), new, member, ignored)
             hosts.refuse(found, f"it has got only its certificates in {layout.directory}")
@@ -131,7 +131,7 @@ def join(
 
 def _as_configured(text: str, new: Newcomer, name: str | None, address: str | None) -> Newcomer:
     """Returns the host as an earlier run has configured it. Raises UsageError if the options name another."""
-    _, known_name = configuration.names(text)
+    _, known_name = configuration.scope_and_name(text)
     if not configuration.section(text, "postgresql"):
         return Newcomer(known_name, new.address, witness=True)
     known = Newcomer(known_name, first_host.read_member(text).address)
@@ -161,16 +161,16 @@ def _plan(
 def _start(context: CommandContext, text: str, here: Host, new: Newcomer, member: str, placed: Placement) -> None:
     """Starts etcd and the agent of a host that has the configuration `text`. Raises PgctlError."""
     layout = hosts.LAYOUT
-    scope, _ = configuration.names(text)
+    scope, _ = configuration.scope_and_name(text)
     _check_witness(placed, witness=new.witness)
     context.print_message(f"{new.name} ({new.address}) joins {scope}")
     hosts.use_file_of_agent(context)
     if not new.witness:
         text = _write_placement(text, placed)
         _check_proxies(context)
-    host.Worker(layout).run([plan.READ_UNITS, *plan.use_watchdog(here)])
+    host.Worker(layout).run([plan.RELOAD_UNITS, *plan.use_watchdog(here)])
     if configuration.has_own_etcd(text, layout):
-        etcd_program.check(new.name, here.etcd_version or "", configuration.section(text, "etcd3"), context.clock)
+        etcd_program.check_version(new.name, here.etcd_version or "", configuration.section(text, "etcd3"), context.clock)
         members = next_host.join_etcd(new.name, new.address, layout, context.clock, via=member)
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
     if not new.witness:
@@ -195,7 +195,7 @@ def _write_placement(text: str, placed: Placement) -> str:
 
 def _start_server(context: CommandContext, text: str, here: Host, delay: str | None) -> None:
     """Starts the agent with the configuration `text`, and waits until its server follows the leader."""
-    _, name = configuration.names(text)
+    _, name = configuration.scope_and_name(text)
     cluster = context.read_cluster(event_history=False)  # fails early with the cause, such as a missing file of the DCS
     _warn_of_site(context, cluster, name, placement.site_in(text))
     sizes = {**json_values.fields(cluster.settings.postgresql.get("parameters"))}
@@ -253,7 +253,7 @@ def _print_plan(context: CommandContext, new: Newcomer, member: str, placed: Pla
             *(File(path, theirs) for path in files),
             File(layout.configuration, f"(that of {member}, with the name {name} and the address {address}){own_lines}"),
             File(layout.etcd, configuration.etcd_file(name, address, peers, layout)),
-            plan.READ_UNITS,
+            plan.RELOAD_UNITS,
             plan.START_ETCD,
             *(record_site if witness else (plan.START_AGENT,)),
         ),

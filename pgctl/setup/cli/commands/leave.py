@@ -60,7 +60,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
         hosts.require_root()
     hosts.use_file_of_agent(context)
     member = first_host.read_member(text) if configuration.section(text, "postgresql") else None
-    name = configuration.names(text)[1]
+    name = configuration.scope_and_name(text)[1]
     tells = bool(text) and not local
     cluster = _read(context) if tells else None
     others = [each.name for each in membership.with_silent(cluster) if each.name != name] if cluster else []
@@ -185,8 +185,8 @@ def _backup_keys(
 
 def _handed_over(member: Member, known: Sequence[Server]) -> Server | None:
     """Returns the service to which an interrupted run has given the data."""
-    own = (each for each in known if each.data_dir == os.path.realpath(member.data_dir) and each.starts)
-    return next((each for each in own if each.entry or not leaving.is_agents(_settings(member))), None)
+    own = (each for each in known if each.data_dir == os.path.realpath(member.data_dir) and each.starts_at_boot)
+    return next((each for each in own if each.entry or not leaving.is_written_by_agent(_settings(member))), None)
 
 
 def _hand_over(
@@ -203,12 +203,12 @@ def _hand_over(
     if server is None:
         server = _choose_service(member, known)
         if server.entry:
-            steps = leaving.to_debian(server, _settings(member), hosts.LAYOUT)
+            steps = leaving.hand_over_to_debian(server, _settings(member), hosts.LAYOUT)
         else:
             config_dir = member.config_dir or server.data_dir
             settings = _settings(member)
-            base = _settings(member, leaving.BASE) if leaving.is_agents(settings) else ""
-            steps = leaving.to_unit(server, config_dir, settings, base, hosts.LAYOUT)
+            base = _settings(member, leaving.BASE_CONF) if leaving.is_written_by_agent(settings) else ""
+            steps = leaving.hand_over_to_unit(server, config_dir, settings, base, hosts.LAYOUT)
     answers = Call("wait until the server accepts connections", partial(_await_server, context, server))
     service = f"Debian's {server.entry}" if server.entry else server.unit
     fate = (
@@ -230,17 +230,17 @@ def _choose_service(member: Member, known: Sequence[Server]) -> Server:
     units = [each for each in known if each.data_dir == data_dir and each.unit and not each.entry]
     last_used = (host.text_of(f"{data_dir}/postmaster.opts") or "").partition('/postgres "')[0]
     candidates = (last_used, member.bin_dir, *(each.bin_dir for each in units))
-    installed = survey.binaries(*candidates)
+    installed = survey.find_binaries(*candidates)
     fitting = [path for path in (*candidates, *installed) if str(installed.get(path)) == major]
     if not fitting:
         install = distribution.read().install_command(f"postgresql-{major}")
         raise ConfigError(f"PostgreSQL {major} is not installed", hint=f"{install}. Then run this again.")
     if unit := next((each for each in units if each.bin_dir in fitting), None):
         return unit
-    taken = {each.entry for each in known if each.starts or (each.used and each.data_dir != data_dir)}
+    taken = {each.entry for each in known if each.starts_at_boot or (each.has_user_data and each.data_dir != data_dir)}
     name = next((name for name in ("main", member.scope) if f"{major}/{name}" not in taken), "pgctl")
     of_debian = facts.debian_server(f"{major}/{name}", member.port, data_dir)
-    if of_debian.bin_dir == fitting[0] and not member.config_dir and os.path.isdir(facts.DEBIAN):
+    if of_debian.bin_dir == fitting[0] and not member.config_dir and os.path.isdir(facts.DEBIAN_CONFIG_DIR):
         return of_debian
     return Server(data_dir, member.port, fitting[0], leaving.STANDALONE_UNIT)
 
@@ -291,7 +291,7 @@ def _leave_etcd(context: CommandContext, text: str, name: str) -> None:
     url = configuration.own_peer_url(host.text_of(hosts.LAYOUT.etcd) or "")
     with closing(EtcdMembers(section, context.clock)) as etcd:
         members = etcd.list()
-    own = etcd_members.of_host(members, url)
+    own = etcd_members.find_member(members, url)
     others = tuple(each.host for each in members if each != own and not each.learner)
     if own is None or not others:
         return

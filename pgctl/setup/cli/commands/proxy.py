@@ -41,7 +41,7 @@ def proxy(context: CommandContext, what: str, until_applied: bool, yes: bool) ->
             with privileges.as_root():
                 watcher.replace_this_process(layout.owner, (layout.configuration, layout.certificate, layout.ca_certificate))
         return
-    name = configuration.names(text)[1]
+    name = configuration.scope_and_name(text)[1]
     cluster = context.read_cluster(event_history=False)
     if not yes:
         question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"

@@ -42,12 +42,12 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     hosts.act_as_owner()
     layout = hosts.LAYOUT
     text = hosts.own_file("make a new one")
-    if text is None or not configuration.has_own_etcd(text, layout) or host.empty(f"{layout.etcd_data}/member"):
+    if text is None or not configuration.has_own_etcd(text, layout) or host.is_empty(f"{layout.etcd_data}/member"):
         raise ConfigError(
             "this host is not an etcd member",
             hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd.",
         )
-    name = configuration.names(text)[1]
+    name = configuration.scope_and_name(text)[1]
     own = configuration.own_store_host(host.text_of(layout.etcd) or "")
     section = configuration.section(text, "etcd3")
     _check_lost(context, section)
@@ -56,7 +56,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     context.print_text(_GIVES_UP.format(name=name, lost=lost))
     answers = hosts.etcd_answers(context, {**section, "hosts": [own]})
     copy = f"{layout.etcd_data}/member.before-reset-{context.local_time():%Y%m%dT%H%M%S}"
-    keep = plan.keep_etcd_data(layout, copy)
+    keep = plan.back_up_etcd_data(layout, copy)
     if dry_run:
         context.print_text("\n")
         shown = "# (as it is, but with this)\netcd3:\n  hosts: []\n"

@@ -109,9 +109,9 @@ def _ca(context: CommandContext, given: tuple[str, str] | None, *, yes: bool) ->
     plan += " etcd restarts on one host after the other." if context.own_etcd else ""
     _confirm(context, change, plan, yes=yes)
     now = context.clock.wall()
-    change.run(lambda: succession.successor(*(given or succession.new(now)), *files, now))
+    change.run(lambda: succession.new_key_file(*(given or succession.new_ca(now)), *files, now))
     context.print_message(
-        f'The CA is now "{x509.subject_of(authority.anchor_of(LAYOUT))}". Earlier join tokens no longer work.',
+        f'The CA is now "{x509.subject_of(authority.read_anchor(LAYOUT))}". Earlier join tokens no longer work.',
         f"Give {LAYOUT.ca_certificate}{', or your root certificate,' if given else ''} to all clients (sslrootcert). "
         "The previous one works for them until the next change.",
         "Client certificates that the old CA has signed no longer work.",
@@ -134,7 +134,7 @@ def _mention_access_files(context: CommandContext, fate: str) -> None:
 
 def _witness(context: CommandContext, text: str, member: str, token: str) -> None:
     """Gets a certificate as at its join, but only from a member that its old CA vouches for."""
-    (fingerprint, secret), name = next_host.read_token(token), configuration.names(text)[1]
+    (fingerprint, secret), name = next_host.read_token(token), configuration.scope_and_name(text)[1]
     store = configuration.section(text, "etcd3")
     own = configuration.own_store_host(host.required_text(LAYOUT.etcd))
     for each in etcd_members.read_voting_members(store, context.clock, Seconds(5.0)):
@@ -142,8 +142,8 @@ def _witness(context: CommandContext, text: str, member: str, token: str) -> Non
             raise RequestRefused(f"etcd on {each.name} is unreachable, so this one may not restart", detail=each.problem)
     anchor = contact.find_ca(member, fingerprint)
     asked = host.required_text(LAYOUT.request)
-    request = Request(secret, name, contact.place_of(own)[0], asked, context.clock.wall(), True, host.own_addresses())
-    answer = contact.ask(member, request, LAYOUT.ca_certificate, context.clock)
+    request = Request(secret, name, contact.rest_address(own)[0], asked, context.clock.wall(), True, host.own_addresses())
+    answer = contact.request_admission(member, request, LAYOUT.ca_certificate, context.clock)
     context.if_interrupted = hosts.CONTINUE
     host.Worker(LAYOUT).run(
         [

@@ -125,7 +125,7 @@ def setup(
     if text:
         text = configuration.without_secrets(text) if dry_run else text
     else:
-        member = origin.member(member._replace(pg_hba=defaults.admitting(member.pg_hba, database, networks)))
+        member = origin.member(member._replace(pg_hba=defaults.with_application_rules(member.pg_hba, database, networks)))
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
         text = configuration.agent_file(member, hosts.LAYOUT, new_password)
     text = origin.configure(member, placement.write(text, placed))
