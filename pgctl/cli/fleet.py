@@ -72,7 +72,7 @@ def read(
             elif to_judge and scope != scopes[0] and is_time_up(context):
                 yield Unread(scope, TIME_IS_UP)
             else:
-                cluster = ClusterStore(store, scope).cluster_in(snapshot, event_history=event_history)
+                cluster = ClusterStore(store, scope).parse_snapshot(snapshot, event_history=event_history)
                 yield Entry(cluster._replace(alarms=alarms), snapshot)
 
 

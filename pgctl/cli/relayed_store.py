@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from pgctl.dcs import relay, retry
 from pgctl.dcs.relay import RelayedReading
-from pgctl.dcs.store import NO_GUARD, Listener, ReadingComparison, Snapshot, Store
+from pgctl.dcs.store import NO_GUARD, ChangeReporter, Listener, Snapshot, Store
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.peer_status import AccessProblem
@@ -74,7 +74,7 @@ class RelayedStore(Store):
 
     def _ask(self, budget: Seconds, path: str) -> Iterator[CallResult]:
         """Yields the result of each agent as it comes. The next agent is asked once one has failed, or is slow."""
-        end = self._end(budget)
+        end = self._end_of_budget(budget)
         results: queue.SimpleQueue[CallResult] = queue.SimpleQueue()
 
         def ask(url: str) -> None:
@@ -111,11 +111,11 @@ class RelayedStore(Store):
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         """Polls, because an agent has no thread to spare for each client's watch."""
-        end = self._end(budget)
-        comparison = ReadingComparison(self._last, since, changed)
+        end = self._end_of_budget(budget)
+        reporter = ChangeReporter(self._last, since, changed)
         while end - self._clock.now() > _POLL_INTERVAL:
             self._clock.sleep(Seconds(_POLL_INTERVAL))
-            comparison.tell({key: item.revision for key, item in self.snapshot(budget=Seconds(_ROUND)).items.items()})
+            reporter.report({key: item.revision for key, item in self.snapshot(budget=Seconds(_ROUND)).items.items()})
         self._clock.sleep(Seconds(end - self._clock.now()))
 
     def close(self) -> None:

@@ -55,7 +55,7 @@ class ClusterStore:
         """What was read last, and the cluster in it. The keys of an idle cluster do not change."""
         self.revision = Revision(0)
         """Where a watch may continue after the last reading."""
-        self.renewed_after_readings = store.renewed_after_readings
+        self.renews_cheaply_after_read = store.renews_cheaply_after_read
         self.notes: tuple[str, ...] = ()
         """One sentence for each error that the last reading found in the settings or another document."""
 
@@ -64,10 +64,10 @@ class ClusterStore:
 
         With `event_history` False the event history, the longest document, is omitted. Raises StoreUnreachable.
         """
-        cluster = self.cluster_in(self._store.snapshot(budget=budget), event_history=event_history)
-        return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.alarmed else cluster
+        cluster = self.parse_snapshot(self._store.snapshot(budget=budget), event_history=event_history)
+        return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.may_have_alarms else cluster
 
-    def cluster_in(self, snapshot: Snapshot, *, event_history: bool = True) -> Cluster:
+    def parse_snapshot(self, snapshot: Snapshot, *, event_history: bool = True) -> Cluster:
         """Returns the cluster whose keys were read already, as `read` does."""
         source = (dict(snapshot.items), event_history)
         last = self._last_parsed
@@ -114,9 +114,9 @@ class ClusterStore:
         """See `Store.services`."""
         return self._store.services(budget=budget)
 
-    def removed(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
-        """See `Store.removed`."""
-        return self._store.removed(names, budget=budget)
+    def removed_members(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
+        """See `Store.removed_members`."""
+        return self._store.removed_members(names, budget=budget)
 
     def log_in_with(self, section: StoreSection) -> bool:
         """See `Store.log_in_with`."""
@@ -351,7 +351,7 @@ def read_clusters(store: Store, *, budget: Seconds, warn: Callable[[str], None] 
     if snapshot.denied:
         raise StoreUnreachable(f"the DCS does not let this login read {', '.join(sorted(snapshot.denied))}")
     return tuple(
-        ClusterStore(store, scope).cluster_in(Snapshot(items, snapshot.revision), event_history=False)
+        ClusterStore(store, scope).parse_snapshot(Snapshot(items, snapshot.revision), event_history=False)
         for scope, items in sorted(namespace.split(snapshot.items).items())
     )
 

@@ -57,7 +57,7 @@ class Endpoints:
         """The servers in the order in which they would be asked."""
         return self._urls
 
-    def give(self, urls: Sequence[str]) -> None:
+    def set_configured(self, urls: Sequence[str]) -> None:
         """Replaces the configured addresses, and forgets learnt ones that are not among them."""
         if urls:
             self._given, known = tuple(urls), self._urls
@@ -70,7 +70,7 @@ class Endpoints:
         kept = tuple(url for url in self._urls if url in self._given or url in urls)
         self._urls = (*kept, *(url for url in urls if url not in kept))
 
-    def distrust(self, url: str) -> None:
+    def ask_last(self, url: str) -> None:
         """Puts `url` last."""
         self._urls = tuple(sorted(self._urls, key=lambda known: known == url))
 
@@ -160,7 +160,7 @@ class Endpoints:
                 self._patience.pop(url, None)
             except NoReply as error:
                 if not repeatable:
-                    self.distrust(url)
+                    self.ask_last(url)
                     raise
                 failure = error
                 waited_in_vain[url] = self._clock.now() - began
@@ -169,7 +169,7 @@ class Endpoints:
                 self._patience = dict.fromkeys(urls, min(2 * took, max(_MOST_LEARNT, self._patience.get(url, 0.0))))
                 self._close_streams_left_behind()
                 return answer
-            self.distrust(url)
+            self.ask_last(url)
         self._patience |= {url: max(2 * waited, self._patience.get(url, 0.0)) for url, waited in waited_in_vain.items()}
         self._lost = True
         raise failure or NotSent("no server is configured")

@@ -32,7 +32,7 @@ class ListedMember(NamedTuple):
     peer_urls: tuple[str, ...]
 
 
-class OwnView(NamedTuple):
+class MemberMetrics(NamedTuple):
     """What a member's metrics say. `peers` has whether it is connected, for each member that it has ever reached."""
 
     id: str
@@ -61,23 +61,23 @@ def poll(
     return judge(members, [view for view in answers if view is not None], known_urls)
 
 
-def _ask(http: Http, timeout: Seconds, url: str) -> OwnView | None:
+def _ask(http: Http, timeout: Seconds, url: str) -> MemberMetrics | None:
     try:
         return read_metrics(http.request("GET", f"{url}/metrics", timeout=timeout).text)
     except (NotSent, NoReply):
         return None
 
 
-def read_metrics(text: str) -> OwnView | None:
+def read_metrics(text: str) -> MemberMetrics | None:
     """Returns None for a text that does not say whose metrics it has."""
     own_id = re.search(_OWN_ID, text)
     if own_id is None:
         return None
     peers = {peer: connections != "0" for peer, connections in re.findall(_PEER, text)}
-    return OwnView(own_id[1], "\netcd_server_has_leader 1" in text, "\netcd_server_is_learner 1" in text, peers)
+    return MemberMetrics(own_id[1], "\netcd_server_has_leader 1" in text, "\netcd_server_is_learner 1" in text, peers)
 
 
-def judge(members: Sequence[ListedMember], views: Collection[OwnView], known_urls: Collection[str]) -> DcsServers:
+def judge(members: Sequence[ListedMember], views: Collection[MemberMetrics], known_urls: Collection[str]) -> DcsServers:
     """Returns the members that vote, with their health. Views of any other etcd are ignored. Pure."""
     by_id = {view.id: view for view in views if any(view.id == member.id for member in members)}
     servers = []
@@ -91,7 +91,7 @@ def judge(members: Sequence[ListedMember], views: Collection[OwnView], known_url
     return DcsServers(PRODUCT, tuple(servers))
 
 
-def _health(member: ListedMember, views: Mapping[str, OwnView], *, is_expected_to_answer: bool) -> tuple[Health, str]:
+def _health(member: ListedMember, views: Mapping[str, MemberMetrics], *, is_expected_to_answer: bool) -> tuple[Health, str]:
     if member.id in views:
         return (Health.UP, "") if views[member.id].has_leader else (Health.DOWN, "it has no leader")
     witnesses = [view for view in views.values() if view.has_leader and view.peers]

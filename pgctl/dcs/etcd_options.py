@@ -31,10 +31,10 @@ class EtcdOptions:
     uses_proxies: bool = False
 
 
-def read_options(section: str, options: Mapping[str, object], *, agent: bool = False) -> EtcdOptions:
+def read_options(section: str, options: Mapping[str, object], *, is_agent: bool = False) -> EtcdOptions:
     """The section of that name as configured. Raises ConfigError.
 
-    An `agent` outlives members of etcd. A command does not, so it learns more of them only if it knows but one.
+    An `is_agent` outlives members of etcd. A command does not, so it learns more of them only if it knows but one.
     """
     by_dns = srv_domain(options)[0] != ""
     configured = next(
@@ -52,7 +52,7 @@ def read_options(section: str, options: Mapping[str, object], *, agent: bool = F
             f"{section}.hosts is missing", hint=f"List etcd's client addresses: {section}: {{hosts: [a:2379]}}."
         )
     uses_proxies = bool(options.get("proxy") or options.get("use_proxies"))
-    learns = bool(urls) and (agent or len(urls) == 1) and not uses_proxies
+    learns = bool(urls) and (is_agent or len(urls) == 1) and not uses_proxies
     cacert, cert, key = (str(options.get(name) or "") for name in ("cacert", "cert", "key"))
     return EtcdOptions(
         urls,
@@ -60,7 +60,7 @@ def read_options(section: str, options: Mapping[str, object], *, agent: bool = F
         str(options.get("username") or unquote(parts[0].username or "" if parts else "")),
         str(options.get("password") or unquote(parts[0].password or "" if parts else "")),
         Tls(cacert, cert, key) if by_dns or any(url.startswith("https:") for url in urls) else None,
-        agent,
+        is_agent,
         uses_proxies,
     )
 

@@ -12,7 +12,7 @@ _PROBE_WITHIN = 1.0
 
 
 @contextmanager
-def explained(section: str, url: str, timeout: Seconds, clock: Clock, *, is_known: bool) -> Iterator[None]:
+def explain_missing_tls(section: str, url: str, timeout: Seconds, clock: Clock, *, is_known: bool) -> Iterator[None]:
     """Names the cause if a request in the block fails for that reason. The error keeps its kind, and `timeout` holds.
 
     If etcd `is_known` to have answered before, no time is spent on that.

@@ -32,7 +32,7 @@ Id = TypeVar("Id", bound=Hashable)
 LEASE_ENDED = Rejected("the lease has ended")
 
 
-class LeaseTurn:
+class LeaseMutex:
     """Lets one thread at a time put keys on a lease, take them off or move them."""
 
     def __init__(self, clock: Clock) -> None:
@@ -40,7 +40,7 @@ class LeaseTurn:
         self._turn = threading.Lock()
 
     @contextlib.contextmanager
-    def turn(self, budget: Seconds) -> Iterator[Instant]:
+    def exclusive_use(self, budget: Seconds) -> Iterator[Instant]:
         """Waits for the turn; yields the instant at which the budget ends. Raises StoreUnreachable."""
         end = Instant(self._clock.now() + budget)
         if not self._turn.acquire(timeout=max(0.0, budget)):
@@ -59,7 +59,7 @@ class Grant(NamedTuple, Generic[Id]):
     deadline: Instant
 
 
-class GrantedLease(LeaseTurn, ABC, Generic[Id]):
+class GrantedLease(LeaseMutex, ABC, Generic[Id]):
     """The lease of one process in a DCS that grants leases of a fixed length."""
 
     def __init__(self, clock: Clock) -> None:
@@ -99,30 +99,30 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
         return frozenset(grant.id for grant in self._alive())
 
     def attach(
-        self, write: Callable[[Grant[Id], Instant], WriteResult], *, ttl: Seconds, leads: bool, budget: Seconds
+        self, write: Callable[[Grant[Id], Instant], WriteResult], *, ttl: Seconds, is_leader_key: bool, budget: Seconds
     ) -> WriteResult:
         """Calls `write`, which puts a key on the lease that it is given. An Applied result gets that lease's deadline.
 
-        With `leads` the key is the leader key, and the lease is extended to `ttl` from now. Otherwise `ttl` applies only to
+        With `is_leader_key` the key is the leader key, and the lease is extended to `ttl` from now. Otherwise `ttl` applies only to
         a new lease. If the DCS no longer knows the lease, it is replaced once.
         """
-        with self.turn(budget) as end:
+        with self.exclusive_use(budget) as end:
             for _ in range(2):
-                grant = self._lease(ttl, end, extend=leads)
-                if leads:
+                grant = self._lease(ttl, end, extend=is_leader_key)
+                if is_leader_key:
                     self._leads = True  # set first: the key may be written although the answer is lost
                 try:
                     answer = write(grant, end)
                 except LeaseGone:
                     self._forget(grant.id)
                 else:
-                    if leads:
+                    if is_leader_key:
                         with self._changed:
                             self._leads, self._lead_lost = isinstance(answer, Applied), False
                     return answer._replace(deadline=grant.deadline) if isinstance(answer, Applied) else answer
         raise _new_lease_lost()
 
-    def released(self) -> None:
+    def note_lock_released(self) -> None:
         """Notes that the leader key is released, whether or not the DCS deletes it."""
         with self._changed:
             self._leads = False
@@ -136,7 +136,7 @@ class GrantedLease(LeaseTurn, ABC, Generic[Id]):
             return self._prolong(grants[0], ttl, Instant(self._clock.now() + budget))
         if not grants:
             return LEASE_ENDED
-        with self.turn(budget) as end:
+        with self.exclusive_use(budget) as end:
             answer = self._extend(ttl, end)
         return LEASE_ENDED if self._lead_ended() else answer
 
@@ -240,7 +240,7 @@ class LeasedStore(Store, Generic[Id]):
                 return answer
             return Applied(found.revision) if found.mine and found.value == name else held_by(found.value)
 
-        return self._lease.attach(take, ttl=ttl, leads=True, budget=budget)
+        return self._lease.attach(take, ttl=ttl, is_leader_key=True, budget=budget)
 
     def _write(
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
@@ -249,10 +249,10 @@ class LeasedStore(Store, Generic[Id]):
             return self._change(grant, key, value, {} if expect is None else {key: expect}, end)
 
         if ttl is not None:
-            return self._lease.attach(write, ttl=ttl, leads=key == keys.LEADER, budget=budget)
+            return self._lease.attach(write, ttl=ttl, is_leader_key=key == keys.LEADER, budget=budget)
         if value is None and key == keys.LEADER:
-            self._lease.released()
-        return write(None, self._end(budget))
+            self._lease.note_lock_released()
+        return write(None, self._end_of_budget(budget))
 
     @abstractmethod
     def _change(

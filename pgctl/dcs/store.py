@@ -65,7 +65,7 @@ Listener = Callable[[frozenset[str]], None]
 ABSENT = Revision(0)
 """Expect the key not to exist."""
 
-UNREACHED = Revision(2**62)
+IMPOSSIBLE_REVISION = Revision(2**62)
 """No key is at this revision."""
 
 NO_GUARD: Mapping[str, Revision] = MappingProxyType({})
@@ -83,7 +83,7 @@ def held_by(name: str) -> Rejected:
     return Rejected(f"leader is held by {name}")
 
 
-def patience_for_server(end: Instant, clock: Clock) -> Seconds:
+def health_check_timeout(end: Instant, clock: Clock) -> Seconds:
     """Returns how long a server may take to show its health, which is what a lost host costs.
 
     Raises StoreUnreachable if so little time is left that a sound server might seem lost.
@@ -94,7 +94,7 @@ def patience_for_server(end: Instant, clock: Clock) -> Seconds:
     return Seconds(min(left, _MOST_PATIENCE))
 
 
-class ReadingComparison:
+class ChangeReporter:
     """Reports the keys that differ between readings, for a DCS whose watches do not name them.
 
     `last` is the last snapshot. If its revision is `since`, comparing starts there. Otherwise anything may have
@@ -107,7 +107,7 @@ class ReadingComparison:
         if last is not None and last.revision == since:
             self._before = {key: item.revision for key, item in last.items.items()}
 
-    def tell(self, now: Mapping[str, Revision]) -> None:
+    def report(self, now: Mapping[str, Revision]) -> None:
         """Compares the current revisions with the last."""
         before, self._before = self._before, now
         if before is None:
@@ -121,7 +121,7 @@ class Store(ABC):
 
     largest_value = 1000 * 1024
     """The most bytes in one value. ZooKeeper allows one MB for the whole request."""
-    renewed_after_readings = False
+    renews_cheaply_after_read = False
     """Whether a renewal takes one request right after a reading, and two at any other time."""
     pod_namespace = ""
     """The Kubernetes namespace, if the members are pods."""
@@ -189,7 +189,7 @@ class Store(ABC):
         """Ends watches and connections. The lease is left to expire; to release it, delete its keys first."""
 
     @property
-    def alarmed(self) -> bool:
+    def may_have_alarms(self) -> bool:
         """Whether an earlier answer is a reason to ask for `alarms`."""
         return False
 
@@ -216,7 +216,7 @@ class Store(ABC):
         """`primary` and `replica` → the host and port that the platform keeps pointed at that role, if it does."""
         return {}
 
-    def removed(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
+    def removed_members(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
         """Those of these members that the platform has removed on purpose."""
         return frozenset()
 
@@ -237,5 +237,5 @@ class Store(ABC):
     ) -> WriteResult:
         """As `put`; None removes the key."""
 
-    def _end(self, budget: Seconds) -> Instant:
+    def _end_of_budget(self, budget: Seconds) -> Instant:
         return Instant(self._clock.now() + budget)

@@ -17,12 +17,12 @@ from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.primitives.net import Stream
 from pgctl.primitives.units import Seconds
 
-_LIFE = 30.0
+_MAX_STREAM_AGE = 30.0
 OPEN_WITHIN = Seconds(5.0)
 """Seconds to open a stream, even for a shorter watch: the TLS handshake with a far server can outlast that watch."""
 
 
-class Opened(NamedTuple):
+class OpenedStream(NamedTuple):
     """A stream of the changes after `at`, and its server."""
 
     url: str
@@ -42,16 +42,16 @@ class Streams:
     def follow(
         self,
         at: Revision,
-        begin: Callable[[Revision, Seconds], Opened],
+        begin: Callable[[Revision, Seconds], OpenedStream],
         note: Callable[[bytes, Revision], Revision],
         *,
         budget: Seconds,
-        distrust: Callable[[str], None] = lambda url: None,
+        ask_last: Callable[[str], None] = lambda url: None,
         longest: int | None = None,
     ) -> None:
         """Calls `note` with each line and the revision reached so far. It returns the new revision, or 0 if that is lost.
 
-        `begin` opens a stream of the changes after a revision. `distrust` is called with the server of a broken stream.
+        `begin` opens a stream of the changes after a revision. `ask_last` is called with the server of a broken stream.
         `longest` limits the lines of one stream. Raises StoreUnreachable if streams keep breaking.
         """
         end = self._clock.now() + budget
@@ -65,7 +65,7 @@ class Streams:
                     try:
                         if self.closed.is_set():  # `close` may have missed this stream
                             return
-                        for line in islice(stream.lines(Seconds(min(left, _LIFE))), longest):
+                        for line in islice(stream.lines(Seconds(min(left, _MAX_STREAM_AGE))), longest):
                             if not (at := note(line, at)):
                                 break
                     finally:
@@ -73,7 +73,7 @@ class Streams:
                         stream.close()
                 return
             except (NotSent, NoReply, Refusal) as error:
-                distrust(url)
+                ask_last(url)
                 broken = str(error)
         if not self.closed.is_set():
             raise StoreUnreachable(f"{self._store} cannot be watched", detail=broken)

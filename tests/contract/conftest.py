@@ -200,7 +200,7 @@ def backend_of(section: StoreSection) -> Backend:
 @pytest.fixture
 def namespace(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> Iterator[Namespace]:
     # An agent leaves labels and Services to its next renewal after a second. Tests renew once, also on a slow server.
-    monkeypatch.setattr("pgctl.dcs.kubernetes.store._AROUND_WITHIN", SOON)
+    monkeypatch.setattr("pgctl.dcs.kubernetes.store._ROUTING_WITHIN", SOON)
     server = servers.get("kubernetes")
     assert isinstance(server, KubeApi)
     found = Namespace(server)

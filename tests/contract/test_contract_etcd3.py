@@ -191,7 +191,7 @@ def test_space_that_ran_out_is_told_and_nothing_was_written(tmp_path: Path, open
         assert other.with_alarms(unasked, budget=SOON).alarms == (alarm,)
         (raised,) = node.post("/v3/maintenance/alarm", {"action": "GET"})["alarms"]
         node.post("/v3/maintenance/alarm", {**raised, "action": "DEACTIVATE"})
-        assert store.alarms(budget=SOON) == () and not store.alarmed
+        assert store.alarms(budget=SOON) == () and not store.may_have_alarms
 
 
 # --- three nodes ---

@@ -102,7 +102,7 @@ def test_a_watch_at_a_frozen_member_goes_on_at_another_one(
     three: Sequence[Etcd], opened: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its stream stays open and silent, and so is not read for long."""
-    monkeypatch.setattr(streams, "_LIFE", 1.0)
+    monkeypatch.setattr(streams, "_MAX_STREAM_AGE", 1.0)
     frozen, others = three[0], three[1:]
     store, writer = opened(three), opened(others)
     assert isinstance(settled(lambda: writer.put("config", "0", budget=SOON)), Applied)

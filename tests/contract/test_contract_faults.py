@@ -141,7 +141,7 @@ def test_a_short_watch_of_a_frozen_server_fails(breakable: BreakableBackend) -> 
 def test_a_watch_follows_the_requests_away_from_a_lost_host(
     breakable: BreakableBackend, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(streams, "_LIFE", 3600.0)
+    monkeypatch.setattr(streams, "_MAX_STREAM_AGE", 3600.0)
     hosts = [f"127.0.0.1:{port}" for port in (breakable.proxy.port, breakable.server.port)]
     store, other = backend_of(breakable.direct.section._replace(options={"hosts": hosts})).open(), breakable.direct.open()
     with watching(store, store.snapshot(budget=SOON).revision) as heard:

@@ -90,7 +90,7 @@ def lives(namespace: Namespace, way: str, patience: float) -> None:
     )
     wait_for(lambda: {"sync", "members/a"} <= frozenset().union(*heard), within=patience, what="the changes")
     assert store.services(budget=SOON).get("replica") == (f"reads.{namespace.name}.svc", 5432)
-    assert store.removed(["prod-0", "prod-1"], budget=SOON) == {"prod-1"}
+    assert store.removed_members(["prod-0", "prod-1"], budget=SOON) == {"prod-1"}
     applied(store.delete("leader", budget=SOON))
     store.close()
     watching.join()

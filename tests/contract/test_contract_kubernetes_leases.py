@@ -56,7 +56,7 @@ def test_the_service_follows_the_leader_lock(namespace: Namespace) -> None:
 
 def test_slices_that_a_selector_left_are_emptied(namespace: Namespace, monkeypatch: pytest.MonkeyPatch) -> None:
     """Kubernetes forgets them when a Service loses its selector, and they would go on leading to a former leader."""
-    monkeypatch.setattr(service, "LOOK_AGAIN", Seconds(0.0))
+    monkeypatch.setattr(service, "_CHECK_SLICE_EVERY", Seconds(0.0))
     path = f"/apis/discovery.k8s.io/v1/namespaces/{namespace.name}/endpointslices"
     left = {
         "metadata": {"name": "prod-x7", "labels": {"kubernetes.io/service-name": "prod"}},

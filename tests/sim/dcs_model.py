@@ -36,7 +36,7 @@ class MemberStore(InprocStore):
         self._observer = observer
         servers = sorted(node.world.voters, key=lambda name: name != node.name) or SERVERS
         self._endpoints = Endpoints("the DCS", servers, node.clock)
-        self.renewed_after_readings = node.world.seed % 2 == 1
+        self.renews_cheaply_after_read = node.world.seed % 2 == 1
         """As with etcd, in every other history."""
         self._last_renewal = Instant(0)
         self._old: Snapshot | None = None
@@ -50,7 +50,7 @@ class MemberStore(InprocStore):
 
     def _call(self, verb: str, budget: Seconds, apply: Callable[[], T | None]) -> T:
         repeatable = verb not in ("put", "delete", "hold")
-        return self._endpoints.until_answered(partial(self._ask, apply), self._end(budget), repeatable=repeatable)
+        return self._endpoints.until_answered(partial(self._ask, apply), self._end_of_budget(budget), repeatable=repeatable)
 
     def _ask(self, apply: Callable[[], T | None], server: str, timeout: Seconds) -> T:
         """Sends one request to one server. `apply` returns None if the server does not answer it."""
@@ -126,7 +126,7 @@ class MemberStore(InprocStore):
     def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
         """Only etcd can say that. It gives whole seconds."""
         row, sent = self._leader_row, self._clock.now()
-        if not self.renewed_after_readings or row is None:
+        if not self.renews_cheaply_after_read or row is None:
             return None
 
         def seconds_left() -> int:

@@ -109,7 +109,7 @@ class LeaseRenewer(threading.Thread):
         lease = self._lease.read()
         ttl = progress.settings.ttl
         within = self._watchdog.lead_duration(ttl) if lease.held else ttl
-        after_readings = self._services.store.renewed_after_readings
+        after_readings = self._services.store.renews_cheaply_after_read
         now = self._clock.now()
         term = self._lease.token()
         return LeaseStatus(

@@ -31,7 +31,7 @@ def _gone_members(view: View) -> tuple[str, ...]:
 def _forget_removed(services: SharedServices) -> None:
     """Asks the loop to forget each removed member. It checks that as it does `pgctl forget`. Raises PgctlError."""
     gone = _gone_members(services.published_state.last_view)
-    for name in sorted(services.store.removed(gone, budget=_DCS_TIMEOUT) if gone else ()):
+    for name in sorted(services.store.removed_members(gone, budget=_DCS_TIMEOUT) if gone else ()):
         deadline = Instant(services.clock.now() + _CHECK_INTERVAL)
         on_reply = partial(_log_reply, name)
         services.command_queue.put(Command(operations.FORGET, Forget(name), on_reply, deadline, requested_by="scaling down"))

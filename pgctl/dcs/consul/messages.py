@@ -38,7 +38,7 @@ class TtlBounds(NamedTuple):
     longest: Seconds
 
 
-def is_at(key: str, revision: Revision) -> Operation:
+def revision_check(key: str, revision: Revision) -> Operation:
     """An operation that checks that the key is at this revision; 0 means absent."""
     return _kv("check-index", key, Index=revision) if revision else _kv("check-not-exists", key)
 
@@ -111,7 +111,7 @@ def lock_failed(reasons: Iterable[str]) -> bool:
     return any(reason.startswith("failed to lock") for reason in reasons)
 
 
-def outcome(status: int, text: str) -> RequestOutcome:
+def classify_error(status: int, text: str) -> RequestOutcome:
     """Classifies an error answer other than a rollback. The text takes precedence over the status."""
     lowered = _original(text).lower()
     if lowered.startswith("invalid session ttl"):

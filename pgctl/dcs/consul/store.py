@@ -97,11 +97,11 @@ class ConsulStore(LeasedStore[Sessions]):
         return True
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
-        end = self._end(budget)
+        end = self._end_of_budget(budget)
         rights.check(self._client, self._base + keys.member(member), self._service.name, end=end)
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        end = self._end(budget)
+        end = self._end_of_budget(budget)
         try:
             current, is_filtered = self._client.read_prefix(self._base, end=end)
         except StoreUnreachable:
@@ -117,7 +117,7 @@ class ConsulStore(LeasedStore[Sessions]):
         self, grant: Grant[Sessions] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
         path = self._base + key
-        compare = [messages.is_at(self._base + name, revision) for name, revision in expected.items()]
+        compare = [messages.revision_check(self._base + name, revision) for name, revision in expected.items()]
         if grant is None or value is None:
             change = messages.delete(path) if value is None else messages.put(path, value, self._unique_flags())
             answer = self._client.transact([*compare, change], end=end)
@@ -145,8 +145,8 @@ class ConsulStore(LeasedStore[Sessions]):
         A query waits at most fifteen seconds. A frozen agent keeps its connection open, so an unanswered query does not
         prove that nothing changed.
         """
-        comparison = store.ReadingComparison(self._last, since, changed)
-        end = self._end(budget)
+        reporter = store.ChangeReporter(self._last, since, changed)
+        end = self._end_of_budget(budget)
         while not self._closed.is_set() and (left := end - self._clock.now()) > 0:
             try:
                 listing = self._client.wait_for_change(self._base, since, Seconds(min(left, _LONGEST_QUERY)))
@@ -158,18 +158,20 @@ class ConsulStore(LeasedStore[Sessions]):
             found = messages.read_snapshot(listing, self._base, ())
             since = max(found.revision, Revision(1))  # the index may fall after a restore
             if not self._closed.is_set():
-                comparison.tell({key: item.revision for key, item in found.items.items()})
+                reporter.report({key: item.revision for key, item in found.items.items()})
             if end - self._clock.now() < _SHORTEST_QUERY:
                 self._closed.wait(max(0.0, end - self._clock.now()))
 
     def servers(self, *, budget: Seconds) -> DcsServers:
-        return health.poll(self._client, self._end(budget))
+        return health.poll(self._client, self._end_of_budget(budget))
 
     def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
         if self._checks:  # they tie the sessions whatever the token may do
             return None
         leader = self._base + keys.LEADER
-        return rights.failover_delay(self._client, leader, has_members_token=has_members_login, end=self._end(budget))
+        return rights.failover_delay(
+            self._client, leader, has_members_token=has_members_login, end=self._end_of_budget(budget)
+        )
 
     def close(self) -> None:
         self._closed.set()

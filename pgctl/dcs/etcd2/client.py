@@ -159,12 +159,12 @@ class Etcd2Client:
         listed = rows(fields(load(self._endpoints.until_answered(ask, end, repeatable=True))).get("members"))
         members = [etcd_health.listed_member(str(row.get("id")), row) for row in listed]
         return etcd_health.poll(
-            members, self._endpoints.urls, self._access, self._http, store.patience_for_server(end, self._clock)
+            members, self._endpoints.urls, self._access, self._http, store.health_check_timeout(end, self._clock)
         )
 
-    def distrust(self, url: str) -> None:
+    def ask_last(self, url: str) -> None:
         """Asks this server last from now on."""
-        self._endpoints.distrust(url)
+        self._endpoints.ask_last(url)
 
     def close(self) -> None:
         self._http.close()
@@ -182,10 +182,10 @@ class Etcd2Client:
         def attempt(url: str, timeout: Seconds) -> Any:
             client = _Client(self._http, url, self._headers(), timeout, self._check_cluster)
             try:
-                with etcd_tls.explained("etcd", url, timeout, self._clock, is_known=bool(self.index)):
+                with etcd_tls.explain_missing_tls("etcd", url, timeout, self._clock, is_known=bool(self.index)):
                     answer = call(client)
             except etcd.EtcdException as error:
-                _check_comparison(fields(error.payload), client.status)
+                _raise_unless_comparison_failed(fields(error.payload), client.status)
                 answer = None
             except (ValueError, KeyError, TypeError, AttributeError) as error:
                 raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"status {client.status}") from error
@@ -234,7 +234,7 @@ def _node(result: Any) -> Etcd2Node:
     )
 
 
-def _check_comparison(said: Mapping[str, object], status: int) -> None:
+def _raise_unless_comparison_failed(said: Mapping[str, object], status: int) -> None:
     """Raises NotSent, NoReply or StoreUnreachable for any error answer except a failed comparison.
 
     An unknown error may follow an applied write.

@@ -27,9 +27,9 @@ from pgctl.config.sections import StoreSection
 from pgctl.dcs import etcd_options, keys, store
 from pgctl.dcs.endpoints import Finder
 from pgctl.dcs.etcd2.client import ComparedWrite, Etcd2Client, Etcd2Node
-from pgctl.dcs.leases import LEASE_ENDED, LeaseTurn
+from pgctl.dcs.leases import LEASE_ENDED, LeaseMutex
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
-from pgctl.dcs.streams import Opened, Streams
+from pgctl.dcs.streams import OpenedStream, Streams
 from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
@@ -50,7 +50,7 @@ class LeasedKey:
         return node.created == self.created if self.created else node.value == self.value and node.created > self.sent_after
 
 
-class Etcd2Lease(LeaseTurn):
+class Etcd2Lease(LeaseMutex):
     """Emulates the lease of one process: each key has its own ttl, and all are refreshed together. Keys are absolute.
 
     The deadline is that of the key that expires first, counted from before the first refresh was sent. The lease ends when
@@ -180,22 +180,24 @@ class Etcd2Store(Store):
         """`find` locates etcd by DNS. Raises ConfigError for wrong options. Sends no request."""
         super().__init__(clock)
         self._client = Etcd2Client(
-            etcd_options.read_options("etcd", section.options, agent=bool(section.member)), clock, find
+            etcd_options.read_options("etcd", section.options, is_agent=bool(section.member)), clock, find
         )
         self._base = keys.base_path(section.namespace, section.scope)
         self._lease = Etcd2Lease(self._client, f"{self._base}/{keys.LEADER}", clock)
         self._streams = Streams("etcd", clock)
 
     def log_in_with(self, section: StoreSection) -> bool:
-        self._client.log_in_with(etcd_options.read_options("etcd", section.options, agent=bool(section.member)))
+        self._client.log_in_with(etcd_options.read_options("etcd", section.options, is_agent=bool(section.member)))
         return True
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
         """etcd checks the right before the comparison, which fails."""
-        self._client.delete(f"{self._base}/{keys.member(member)}", store.UNREACHED, end=self._end(budget))
+        self._client.delete(
+            f"{self._base}/{keys.member(member)}", store.IMPOSSIBLE_REVISION, end=self._end_of_budget(budget)
+        )
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        tree = self._client.read_tree(self._base, end=self._end(budget))
+        tree = self._client.read_tree(self._base, end=self._end_of_budget(budget))
         items = {
             node.key.removeprefix(f"{self._base}/"): Item(node.value, node.revision, self._lease.owns(node))
             for node in tree.nodes
@@ -207,11 +209,11 @@ class Etcd2Store(Store):
     ) -> WriteResult:
         path = f"{self._base}/{key}"
         if value is None:
-            return self._remove(key, expect, self._end(budget))
+            return self._remove(key, expect, self._end_of_budget(budget))
         if ttl is None:
-            end = self._end(budget)
+            end = self._end_of_budget(budget)
             return self._compared(key, expect, lambda at: self._client.write(path, value, at, end=end), end)
-        with self._lease.turn(budget) as end:
+        with self._lease.exclusive_use(budget) as end:
             left = self._lease.ttl_for_key(ttl)
             result = self._compared(key, expect, lambda at: self._lease.write(path, value, left, at, end), end)
         return result._replace(deadline=self._lease.deadline) if isinstance(result, Applied) else result
@@ -230,7 +232,7 @@ class Etcd2Store(Store):
     ) -> WriteResult:
         """Checks the guards just before and after the write: see point 4 at the head of this file."""
         path = f"{self._base}/{keys.LEADER}"
-        with self._lease.turn(budget) as end:
+        with self._lease.exclusive_use(budget) as end:
             self._lease.extend(ttl, end)
             if guard and self._client.read_node(path, end=end) is None and not self._guards_hold(guard, end):
                 return store.COMPARISON_FAILED
@@ -250,7 +252,7 @@ class Etcd2Store(Store):
         It keeps the last thousand changes. If `since` is older, anything may have changed.
         """
 
-        def begin(at: Revision, timeout: Seconds) -> Opened:
+        def begin(at: Revision, timeout: Seconds) -> OpenedStream:
             url, stream = self._client.open_watch(self._base, at, timeout)
             header = stream.headers.get("x-etcd-index", "0")
             if not header.isdecimal():
@@ -262,7 +264,7 @@ class Etcd2Store(Store):
                 return begin(Revision(0), timeout)
             if not at:
                 changed(frozenset())
-            return Opened(url, stream, at or index)
+            return OpenedStream(url, stream, at or index)
 
         def note(line: bytes, at: Revision) -> Revision:
             try:
@@ -277,10 +279,10 @@ class Etcd2Store(Store):
             changed(frozenset() if name == key else frozenset({name}))
             return max(modified, at)
 
-        self._streams.follow(since, begin, note, budget=budget, distrust=self._client.distrust, longest=1)
+        self._streams.follow(since, begin, note, budget=budget, ask_last=self._client.ask_last, longest=1)
 
     def servers(self, *, budget: Seconds) -> DcsServers:
-        return self._client.poll_members(self._end(budget))
+        return self._client.poll_members(self._end_of_budget(budget))
 
     def close(self) -> None:
         self._streams.close()

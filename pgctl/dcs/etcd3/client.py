@@ -45,7 +45,7 @@ class Etcd3Client:
         self._without_http: set[str] = set()
         """Advertised addresses that speak only gRPC, and have been logged."""
         self._token = ""
-        self.alarmed = False
+        self.may_have_alarms = False
         """Whether etcd has refused a request for lack of space."""
         self._confirmed: dict[str, Instant] = {}
         """Member → when the last request in `_BY_MAJORITY` that it answered was sent."""
@@ -57,7 +57,7 @@ class Etcd3Client:
         """
         last, self._http = self._http, Http(access.tls, clock=self._clock)
         if (access.urls, access.learn_members) != (self._access.urls, self._access.learn_members):
-            self._endpoints.give(access.urls)
+            self._endpoints.set_configured(access.urls)
             self._cluster, self._prefixes = "", {}
         self._access, self._token = access, ""
         last.close()
@@ -74,7 +74,7 @@ class Etcd3Client:
             try:
                 return self._post(url, path, body, timeout)
             except Refusal as error:
-                self.alarmed = self.alarmed or messages.NO_SPACE in error.detail
+                self.may_have_alarms = self.may_have_alarms or messages.NO_SPACE in error.detail
                 if error.outcome is not RequestOutcome.TOKEN_REFUSED or renewed or not self._access.username:
                     raise
                 renewed = True
@@ -91,10 +91,10 @@ class Etcd3Client:
         listed = rows(self.call("/cluster/member/list", {}, end=end, repeatable=True).get("members"))
         voters = [etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in listed if not row.get("isLearner")]
         return etcd_health.poll(
-            voters, self._endpoints.urls, self._access, self._http, store.patience_for_server(end, self._clock)
+            voters, self._endpoints.urls, self._access, self._http, store.health_check_timeout(end, self._clock)
         )
 
-    def confirmed(self, member: str | None = None) -> Instant:
+    def quorum_confirmed_at(self, member: str | None = None) -> Instant:
         """When the last request that needs a majority was sent, of those that this or any member answered; 0 if none."""
         known = tuple(self._confirmed.values()) if member is None else (self._confirmed.get(member, Instant(0)),)
         return max(known, default=Instant(0))
@@ -106,9 +106,9 @@ class Etcd3Client:
         except (NotSent, NoReply, Refusal) as error:
             raise StoreUnreachable("etcd cannot be watched", detail=str(error)) from error
 
-    def distrust(self, url: str) -> None:
+    def ask_last(self, url: str) -> None:
         """Asks this endpoint last from now on, and authenticates again: the stream may have ended with its token."""
-        self._endpoints.distrust(url)
+        self._endpoints.ask_last(url)
         self._token = ""
 
     def close(self) -> None:
@@ -125,7 +125,7 @@ class Etcd3Client:
         answer = messages.read_answer(response.status, response.body, path)
         if path in _BY_MAJORITY:
             member = messages.member(answer)
-            self._confirmed[member] = max(sent, self.confirmed(member))
+            self._confirmed[member] = max(sent, self.quorum_confirmed_at(member))
         return answer
 
     def _open_stream(self, path: str, body: Document, url: str, timeout: Seconds) -> Stream:
@@ -146,7 +146,7 @@ class Etcd3Client:
             prefix, until = self._prefixes.get(url, ("", Instant(0)))
             if self._clock.now() >= until:
                 timeout = Seconds((deadline - self._clock.now()) / 2)
-                with etcd_tls.explained("etcd3", url, timeout, self._clock, is_known=bool(self._prefixes)):
+                with etcd_tls.explain_missing_tls("etcd3", url, timeout, self._clock, is_known=bool(self._prefixes)):
                     prefix = self._find_prefix(url, timeout)
             token = self._token or self._authenticate(url + prefix, Seconds(deadline - self._clock.now()))
         except NoReply as error:

@@ -113,7 +113,7 @@ def lease_of(reply: Document, key: str) -> int:
     return next((number(row.get("lease")) for row in rows(reply.get("kvs")) if row.get("key") == encoded), 0)
 
 
-def is_at(key: str, revision: Revision) -> dict[str, object]:
+def revision_check(key: str, revision: Revision) -> dict[str, object]:
     """A comparison that the key is at this revision; 0 means absent."""
     if revision:
         return {"key": b64(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(revision)}
@@ -171,7 +171,7 @@ def _plain_error(status: int, body: bytes) -> NotSent | NoReply | Refusal:
     return client_errors.error_for("etcd", f"status {status}, not JSON", RequestOutcome.UNKNOWN)
 
 
-def outcome(code: int, text: str) -> RequestOutcome:
+def classify_error(code: int, text: str) -> RequestOutcome:
     """Classifies a gRPC error. The text takes precedence, because etcd uses some codes for several things."""
     if any(words in text for words in _TOKEN_TEXTS):
         return RequestOutcome.TOKEN_REFUSED

@@ -18,7 +18,7 @@ from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.leases import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
-from pgctl.dcs.streams import Opened, Streams
+from pgctl.dcs.streams import OpenedStream, Streams
 from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.model.values.json_values import number
@@ -66,13 +66,13 @@ class Etcd3Lease(GrantedLease[int]):
         began = self._clock.now()
         needed = oldest = began - ttl * (_RECENT if self._leads else _RECENT_FOLLOWER)
         while True:
-            if self._client.confirmed() < needed:
+            if self._client.quorum_confirmed_at() < needed:
                 self._client.call("/kv/range", self._readable, end=end, repeatable=True)
             try:
                 reply = self._client.call("/lease/keepalive", {"ID": str(grant.id)}, end=end, repeatable=True)
             except LeaseGone:
                 return None
-            confirmed = self._client.confirmed(messages.member(reply))
+            confirmed = self._client.quorum_confirmed_at(messages.member(reply))
             if confirmed >= oldest:
                 granted = min(ttl, number(reply.get("TTL")))
                 return Seconds(granted - max(0.0, began - confirmed)) if granted > 0 else None
@@ -87,13 +87,13 @@ class Etcd3Lease(GrantedLease[int]):
 class Etcd3Store(LeasedStore[int]):
     """One cluster in etcd."""
 
-    renewed_after_readings = True
+    renews_cheaply_after_read = True
     """`Etcd3Lease` has the proof."""
 
     def __init__(self, section: StoreSection, clock: Clock, find: Finder | None = None) -> None:
         """`find` locates etcd by DNS. Raises ConfigError for wrong options. Sends no request."""
         self._client = Etcd3Client(
-            etcd_options.read_options("etcd3", section.options, agent=bool(section.member)), clock, find
+            etcd_options.read_options("etcd3", section.options, is_agent=bool(section.member)), clock, find
         )
         base = keys.base_path(section.namespace, section.scope)
         super().__init__(base, Etcd3Lease(self._client, f"{base}/{keys.LEADER}", clock), clock)
@@ -101,15 +101,17 @@ class Etcd3Store(LeasedStore[int]):
         self._leader_lease = 0
 
     def log_in_with(self, section: StoreSection) -> bool:
-        self._client.log_in_with(etcd_options.read_options("etcd3", section.options, agent=bool(section.member)))
+        self._client.log_in_with(etcd_options.read_options("etcd3", section.options, is_agent=bool(section.member)))
         return True
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
         """etcd checks the right before the comparison, which fails."""
-        self.delete(keys.member(member), expect=store.UNREACHED, budget=budget)
+        self.delete(keys.member(member), expect=store.IMPOSSIBLE_REVISION, budget=budget)
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        reply = self._client.call("/kv/range", messages.prefix_range(self._base), end=self._end(budget), repeatable=True)
+        reply = self._client.call(
+            "/kv/range", messages.prefix_range(self._base), end=self._end_of_budget(budget), repeatable=True
+        )
         self._leader_lease = messages.lease_of(reply, self._base + keys.LEADER)
         return messages.read_snapshot(reply, self._base, self._lease.ids())
 
@@ -119,24 +121,26 @@ class Etcd3Store(LeasedStore[int]):
             return None
         sent = self._clock.now()
         try:
-            reply = self._client.call("/lease/timetolive", {"ID": str(lease)}, end=self._end(budget), repeatable=True)
+            reply = self._client.call(
+                "/lease/timetolive", {"ID": str(lease)}, end=self._end_of_budget(budget), repeatable=True
+            )
         except LeaseGone:
             return None
         return Instant(sent + number(reply.get("TTL")))
 
     @property
-    def alarmed(self) -> bool:
-        return self._client.alarmed
+    def may_have_alarms(self) -> bool:
+        return self._client.may_have_alarms
 
     def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
-        self._client.alarmed = False  # a user who may not ask for them does so once for each refused write
-        reply = self._client.call(messages.ALARM, {"action": "GET"}, end=self._end(budget), repeatable=True)
+        self._client.may_have_alarms = False  # a user who may not ask for them does so once for each refused write
+        reply = self._client.call(messages.ALARM, {"action": "GET"}, end=self._end_of_budget(budget), repeatable=True)
         found = messages.read_alarms(reply)
-        self._client.alarmed = bool(found)
+        self._client.may_have_alarms = bool(found)
         return found
 
     def servers(self, *, budget: Seconds) -> DcsServers:
-        return self._client.poll_members(self._end(budget))
+        return self._client.poll_members(self._end_of_budget(budget))
 
     def _change(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
@@ -146,15 +150,15 @@ class Etcd3Store(LeasedStore[int]):
             change: Document = {"request_delete_range": {"key": messages.b64(path)}}
         else:
             change = {"request_put": messages.put_body(path, value, grant.id if grant else 0)}
-        compare = [messages.is_at(self._base + name, revision) for name, revision in expected.items()]
+        compare = [messages.revision_check(self._base + name, revision) for name, revision in expected.items()]
         reply = self._client.call("/kv/txn", {"compare": compare, "success": [change]}, end=end, repeatable=False)
         return Applied(messages.header_revision(reply)) if reply.get("succeeded") else store.COMPARISON_FAILED
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        def begin(at: Revision, timeout: Seconds) -> Opened:
+        def begin(at: Revision, timeout: Seconds) -> OpenedStream:
             start = {"start_revision": str(at + 1)} if at else {}  # else it begins now
             body = {"create_request": {**messages.prefix_range(self._base), **start}}
-            return Opened(*self._client.stream("/watch", body, budget=timeout), at)
+            return OpenedStream(*self._client.stream("/watch", body, budget=timeout), at)
 
         def note(line: bytes, at: Revision) -> Revision:
             message = messages.read_watch_message(messages.read_answer(200, line))
@@ -168,7 +172,7 @@ class Etcd3Store(LeasedStore[int]):
                 changed(frozenset(key.removeprefix(self._base) for key in fresh))
             return max([at or message.revision, *fresh.values()])
 
-        self._streams.follow(since, begin, note, budget=budget, distrust=self._client.distrust)
+        self._streams.follow(since, begin, note, budget=budget, ask_last=self._client.ask_last)
 
     def close(self) -> None:
         self._streams.close()

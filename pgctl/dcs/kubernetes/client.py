@@ -243,14 +243,14 @@ class KubernetesClient:
                 _LOG.warning("bypass_api_service has no effect, for a right is missing: %s", error.detail)
             return
         except (NotSent, NoReply):
-            self._endpoints.distrust(self._endpoints.urls[0])
+            self._endpoints.ask_last(self._endpoints.urls[0])
             return
         urls = [url for url in server_urls(document) if url != service]
         if urls and set(urls) | {service} != set(self._endpoints.urls):
             tls = self._access.tls  # servers behind a service are called by their addresses
             self._http = Http(replace(tls, check_host=False), clock=self._clock) if tls else self._http
-            self._endpoints.give([*urls, service])
-            self._endpoints.distrust(service)
+            self._endpoints.set_configured([*urls, service])
+            self._endpoints.ask_last(service)
 
 
 def server_urls(endpoints: Document) -> list[str]:

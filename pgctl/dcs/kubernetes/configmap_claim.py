@@ -24,7 +24,7 @@ from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Instant
 
 
-class ConfigMapLead:
+class ConfigMapClaim:
     """The claim of one cluster's ConfigMap."""
 
     def __init__(self, objects: KubernetesObjects) -> None:
@@ -43,7 +43,7 @@ class ConfigMapLead:
                 return Rejected(f"leader is held by {held.value}, on a ConfigMap")
             self._stamp, before = self._objects.stamps.token(), metadata.annotations if metadata else None
             return ObjectChange(
-                layouts.lead_annotations(name, self._stamp, layouts.ENDLESS, self._objects.stamps.time(), before)
+                layouts.acquisition_annotations(name, self._stamp, layouts.ENDLESS, self._objects.stamps.time(), before)
             )
 
         outcome = self._objects.write_checked(LEADER_ON_CONFIGMAP, plan, end, repeatable=True)

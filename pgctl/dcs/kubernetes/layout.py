@@ -200,7 +200,7 @@ def _request_digest(annotations: Mapping[str, str | None]) -> str:
     return f"{hashlib.blake2b(json.dumps(request).encode(), digest_size=6).hexdigest()} "
 
 
-def lead_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | None) -> dict[str, str | None]:
+def acquisition_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | None) -> dict[str, str | None]:
     """The annotations by which `name` acquires the leader lock. `before` has the object's, or is None if it is new.
 
     As with Patroni, a new holder adds a transition and resets `acquireTime`. Times are for people, and are never compared

@@ -27,10 +27,10 @@ from dataclasses import dataclass, replace
 from pgctl.dcs import keys, store
 from pgctl.dcs.kubernetes import layout as layouts
 from pgctl.dcs.kubernetes import objects
-from pgctl.dcs.kubernetes.configmap_claim import ConfigMapLead
+from pgctl.dcs.kubernetes.configmap_claim import ConfigMapClaim
 from pgctl.dcs.kubernetes.layout import ObjectMetadata, StoredKey
 from pgctl.dcs.kubernetes.objects import KubernetesObjects, ObjectChange
-from pgctl.dcs.leases import LEASE_ENDED, Grant, LeaseTurn
+from pgctl.dcs.leases import LEASE_ENDED, Grant, LeaseMutex
 from pgctl.dcs.store import Applied, Rejected, WriteResult
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
@@ -42,7 +42,7 @@ Subsets = Callable[[Instant], list[object] | None]
 
 
 @dataclass(frozen=True, slots=True)
-class HeldLead:
+class HeldLock:
     """A leader lock that may be ours: a write to acquire it was sent on this `version` of its object (0 if there was none).
 
     `guard` has the revisions that must be compared again before the leader lock is used.
@@ -53,11 +53,11 @@ class HeldLead:
     guard: Mapping[str, Revision] | None
 
 
-class KubernetesLease(LeaseTurn):
+class KubernetesLease(LeaseMutex):
     """Kept by renewing the leader key. `claims` is given if the leader lock is on a Lease."""
 
     def __init__(
-        self, kubernetes_objects: KubernetesObjects, clock: Clock, subsets: Subsets, claims: ConfigMapLead | None
+        self, kubernetes_objects: KubernetesObjects, clock: Clock, subsets: Subsets, claims: ConfigMapClaim | None
     ) -> None:
         super().__init__(clock)
         self._objects = kubernetes_objects
@@ -65,7 +65,7 @@ class KubernetesLease(LeaseTurn):
         self._claims = claims
         self._state = threading.RLock()
         self._grant: Grant[str] | None = None
-        self._held: HeldLead | None = None
+        self._held: HeldLock | None = None
 
     def granted(self) -> Grant[str] | None:
         """The lease, unless it has ended. The leader lock ends with it."""
@@ -91,7 +91,7 @@ class KubernetesLease(LeaseTurn):
         """The name under which this process holds the leader lock, as far as is known."""
         return self._held.name if self.granted() and self._held else None
 
-    def forget_lead(self) -> None:
+    def forget_lock(self) -> None:
         """Notes that the leader lock is released."""
         self._held = None
 
@@ -99,7 +99,7 @@ class KubernetesLease(LeaseTurn):
         self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
     ) -> WriteResult:
         """As `store.Store.hold`. With `expect`, takes over a leader key of that revision that an earlier process left."""
-        with self.turn(budget) as end:
+        with self.exclusive_use(budget) as end:
             self._objects.observed.ttl = ttl
             self._objects.read_cluster(end)
             lease, subsets, sent = self.granted_or_new(ttl)._replace(ttl=ttl), self._subsets(end), self._clock.now()
@@ -174,7 +174,7 @@ class KubernetesLease(LeaseTurn):
         held = self._held
         metadata = self._objects.observed.metadata(self._objects.layout.object_of(keys.LEADER))
         if held is not None and not self._is_ours() and held.version != (metadata.version if metadata else 0):
-            self.forget_lead()
+            self.forget_lock()
 
     def _taking(
         self,
@@ -185,11 +185,11 @@ class KubernetesLease(LeaseTurn):
         guard: Mapping[str, Revision] | None,
     ) -> ObjectChange:
         """Returns the write that acquires the leader lock. It is recorded first, because it may never be answered."""
-        self._held = HeldLead(name, metadata.version if metadata else 0, guard)
+        self._held = HeldLock(name, metadata.version if metadata else 0, guard)
         before = metadata.annotations if metadata else None
         now = self._objects.stamps.time()
         seconds = math.ceil(lease.ttl)
-        return ObjectChange(layouts.lead_annotations(name, lease.id, seconds, now, before), subsets=subsets)
+        return ObjectChange(layouts.acquisition_annotations(name, lease.id, seconds, now, before), subsets=subsets)
 
     def _renewal(self, ttl: Seconds, subsets: list[object] | None) -> ObjectChange:
         return ObjectChange({"ttl": str(math.ceil(ttl)), "renewTime": self._objects.stamps.time()}, subsets=subsets)

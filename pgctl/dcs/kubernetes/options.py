@@ -31,13 +31,13 @@ class LabelNames(NamedTuple):
     bootstrap_labels: Mapping[str, str] = {}
 
 
-def pod_labels(names: LabelNames, document: str, *, leads: bool) -> Labels:
-    """The labels of the pod with this member document; `leads`: it holds the leader key."""
+def pod_labels(names: LabelNames, document: str, *, is_leader: bool) -> Labels:
+    """The labels of the pod with this member document; `is_leader`: it holds the leader key."""
     member = member_document.read_member("", document)
     state = member.state
     role = member.role
     plain = value = None
-    if leads:
+    if is_leader:
         plain = "primary"
         value = names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value
     elif state == "running" and role and role != "primary" and not member.drained:  # no Service is to lead to it
@@ -51,14 +51,14 @@ def pod_labels(names: LabelNames, document: str, *, leads: bool) -> Labels:
     return {**labels, names.role_label: value}
 
 
-def leaders_labels(names: LabelNames, labels: Mapping[str, str]) -> Labels:
+def leader_label_removal(names: LabelNames, labels: Mapping[str, str]) -> Labels:
     """The change that takes the labels of a leader off a pod that has `labels`; empty if it has none of them."""
     values = {names.leader_label_value, names.standby_leader_label_value} - {names.follower_label_value}
     of_leader = {names.role_label: values, names.tmp_role_label: {"primary"}}
     return {name: None for name, value in labels.items() if value in of_leader.get(name, ())}
 
 
-def differ(labels: Mapping[str, str], wanted: Labels) -> bool:
+def needs_relabeling(labels: Mapping[str, str], wanted: Labels) -> bool:
     return any(labels.get(name) != value for name, value in wanted.items())
 
 

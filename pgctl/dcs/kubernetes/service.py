@@ -29,7 +29,7 @@ from pgctl.primitives.units import Instant, Seconds
 _LOG = logging.getLogger(__name__)
 _CONTROLLERS_MARK = "endpoints.kubernetes.io/last-change-trigger-time"
 """The annotation that the controller leaves on Endpoints that it writes."""
-LOOK_AGAIN = Seconds(30.0)
+_CHECK_SLICE_EVERY = Seconds(30.0)
 """How often a leader checks its EndpointSlice. Not at every renewal, which must be quick."""
 _GROUP = "/apis/discovery.k8s.io"
 _SERVICE = "kubernetes.io/service-name"
@@ -144,7 +144,7 @@ class LeaderSlice:
                     return
                 with suppress(KubernetesRefusal):  # another program has written or removed one: all are read again
                     self._write(family, address, rows(found.get("items")), end)
-                    self._due = Instant(self._clock.now() + LOOK_AGAIN)
+                    self._due = Instant(self._clock.now() + _CHECK_SLICE_EVERY)
                     return
 
     def _write(self, family: str, address: Mapping[str, object] | None, slices: Sequence[Document], end: Instant) -> None:

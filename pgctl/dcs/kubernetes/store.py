@@ -20,7 +20,7 @@ from pgctl.dcs.kubernetes import layout as layouts
 from pgctl.dcs.kubernetes import objects, pods, service
 from pgctl.dcs.kubernetes import options as kubernetes_options
 from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal
-from pgctl.dcs.kubernetes.configmap_claim import ConfigMapLead
+from pgctl.dcs.kubernetes.configmap_claim import ConfigMapClaim
 from pgctl.dcs.kubernetes.layout import ObjectMetadata, ObjectRef
 from pgctl.dcs.kubernetes.lease import KubernetesLease
 from pgctl.dcs.kubernetes.objects import KubernetesObjects, ObjectChange
@@ -36,7 +36,7 @@ from pgctl.primitives.errors import PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 _LOG = logging.getLogger(__name__)
-_AROUND_WITHIN = Seconds(1.0)
+_ROUTING_WITHIN = Seconds(1.0)
 """The time limit for labels and Services, which can wait for the next renewal."""
 
 
@@ -58,7 +58,7 @@ class KubernetesStore(Store):
         self._told = ""
         """The last logged reason why this member cannot be the leader."""
         self._objects = KubernetesObjects(client, self._layout, member, clock)
-        self._claims = ConfigMapLead(self._objects) if self._layout.leases else None
+        self._claims = ConfigMapClaim(self._objects) if self._layout.leases else None
         self._lease = KubernetesLease(self._objects, clock, self._subsets, self._claims)
         self._services = EndpointsServices(client, self._layout, options.ports, clock)
         self._slice = LeaderSlice(client, self._layout, options.ports, clock)
@@ -67,7 +67,7 @@ class KubernetesStore(Store):
         self._watches: set[KubernetesWatch] = set()
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        end = self._end(budget)
+        end = self._end_of_budget(budget)
         versions = [self._objects.read_all(resource, end) for resource in (*self._layout.resources, "pods")]
         found = self._objects.observed.keys(self._clock.now())
         items = {key: Item(stored.value, stored.revision, self._lease.owns(stored)) for key, stored in found.items()}
@@ -82,7 +82,7 @@ class KubernetesStore(Store):
     def _write(
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
     ) -> WriteResult:
-        end = self._end(budget)
+        end = self._end_of_budget(budget)
         if value is None:
             return self._remove(key, expect, end)
         if ttl is None:
@@ -96,7 +96,7 @@ class KubernetesStore(Store):
     def _lead(
         self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
     ) -> WriteResult:
-        end = self._end(budget)
+        end = self._end_of_budget(budget)
         outcome = self._lease.take(name, ttl, guard, expect, budget)
         if isinstance(outcome, Applied):
             self._lead_service_to(self._own_address(end), end)
@@ -110,13 +110,13 @@ class KubernetesStore(Store):
         if expect is not None or self._objects.read(self._layout.object_of(key), end) is not None:
             outcome = self._write_compared(key, expect, objects.removal(self._layout, key), end)
         if key == keys.LEADER and isinstance(outcome, Applied):
-            self._lease.forget_lead()
+            self._lease.forget_lock()
             if self._claims:
                 self._claims.leave(end)
         return outcome
 
     def renew(self, *, ttl: Seconds, budget: Seconds) -> WriteResult:
-        end = self._end(budget)
+        end = self._end_of_budget(budget)
         outcome = self._lease.renew(ttl, budget)
         if isinstance(outcome, Rejected) or not self._member:
             return outcome
@@ -129,7 +129,7 @@ class KubernetesStore(Store):
             if self._slice.due:
                 self._lead_service_to(self._own_address(soon), soon)
             if refused := self._claims.correct(leader, soon):
-                self._lease.forget_lead()
+                self._lease.forget_lock()
                 return refused
         return outcome
 
@@ -138,7 +138,7 @@ class KubernetesStore(Store):
         self._watches.add(watch)
         try:
             if not self._closed:
-                watch.run(since, store.ReadingComparison(self._last, since, changed), budget)
+                watch.run(since, store.ChangeReporter(self._last, since, changed), budget)
         finally:
             self._watches.discard(watch)
             watch.close()
@@ -148,17 +148,19 @@ class KubernetesStore(Store):
 
     def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
         try:
-            found = self._client.call("GET", f"/api/v1/namespaces/{self.pod_namespace}/services", self._end(budget))
+            found = self._client.call(
+                "GET", f"/api/v1/namespaces/{self.pod_namespace}/services", self._end_of_budget(budget)
+            )
         except KubernetesRefusal:  # the right to list them is optional
             return {}
         return pods.services(rows(found.get("items")), self._options)
 
-    def removed(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
+    def removed_members(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
         own = self._objects.observed.metadata(ObjectRef("pods", self._member))
         if own is None or not (owner := pods.stateful_set(own.pod)):
             return frozenset()
         path = f"/apis/apps/v1/namespaces/{self.pod_namespace}/statefulsets/{owner}"
-        return pods.scaled_away(self._client.call("GET", path, self._end(budget)), names)
+        return pods.scaled_away(self._client.call("GET", path, self._end_of_budget(budget)), names)
 
     def close(self) -> None:
         self._closed = True
@@ -224,7 +226,7 @@ class KubernetesStore(Store):
     def _labels(self, document: str) -> Labels:
         """The labels of this member's own pod, with its document."""
         leads = self._lease.leader() == self._member
-        return kubernetes_options.pod_labels(self._options.label_names, document, leads=leads)
+        return kubernetes_options.pod_labels(self._options.label_names, document, is_leader=leads)
 
     def _correct_labels(self, end: Instant) -> None:
         """Corrects the labels that the pod had when last read. A failure is retried at the next renewal."""
@@ -233,7 +235,7 @@ class KubernetesStore(Store):
         if pod is None or "status" not in pod.annotations or self._clock.now() >= end:
             return
         wanted = self._labels(pod.annotations["status"])
-        if kubernetes_options.differ(pod.labels, wanted):
+        if kubernetes_options.needs_relabeling(pod.labels, wanted):
             with contextlib.suppress(PgctlError):
                 self._objects.write(ref, ObjectChange({}, wanted), end)
 
@@ -243,10 +245,10 @@ class KubernetesStore(Store):
         The write compares a version that was read before the lease was checked, so it spares a later leader.
         """
         for pod in self._objects.observed.objects("pods"):
-            labels = kubernetes_options.leaders_labels(self._options.label_names, pod.labels)
+            labels = kubernetes_options.leader_label_removal(self._options.label_names, pod.labels)
             if labels and self._lease.leader() == self._member != pod.ref.name and self._clock.now() < end:
                 with contextlib.suppress(PgctlError):
                     self._objects.write(pod.ref, ObjectChange({}, labels), end, version=pod.version)
 
     def _soon(self, end: Instant) -> Instant:
-        return Instant(min(end, self._clock.now() + _AROUND_WITHIN))
+        return Instant(min(end, self._clock.now() + _ROUTING_WITHIN))

@@ -14,8 +14,8 @@ from functools import partial
 from pgctl.dcs.kubernetes import objects
 from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal, Throttled
 from pgctl.dcs.kubernetes.objects import KubernetesObjects
-from pgctl.dcs.store import ReadingComparison
-from pgctl.dcs.streams import OPEN_WITHIN, Opened, Streams
+from pgctl.dcs.store import ChangeReporter
+from pgctl.dcs.streams import OPEN_WITHIN, OpenedStream, Streams
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, StoreUnreachable
@@ -37,7 +37,7 @@ class KubernetesWatch:
         self._news: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._error: StoreUnreachable | None = None
 
-    def run(self, since: Revision, comparison: ReadingComparison, budget: Seconds) -> None:
+    def run(self, since: Revision, reporter: ChangeReporter, budget: Seconds) -> None:
         """Reports what changes until the end. Raises StoreUnreachable."""
         end = Instant(self._clock.now() + budget)
         resources = (*self._layout.resources, "pods")
@@ -45,7 +45,7 @@ class KubernetesWatch:
         for reader in readers:
             reader.start()
         while not self._streams.closed.is_set() and self._error is None and (now := self._clock.now()) < end:
-            comparison.tell({key: stored.revision for key, stored in self._observed.keys(now).items()})
+            reporter.report({key: stored.revision for key, stored in self._observed.keys(now).items()})
             with contextlib.suppress(queue.Empty):  # a leader lock has expired, or the watch is over
                 self._news.get(timeout=min(end, self._observed.next_end(now)) - now)
         for reader in readers:  # a stream that an unresponsive server never opened may fail after the end of the budget
@@ -66,14 +66,16 @@ class KubernetesWatch:
             self._error = error
             self._news.put(None)
 
-    def _begin(self, resource: str, at: Revision, timeout: Seconds) -> Opened:
+    def _begin(self, resource: str, at: Revision, timeout: Seconds) -> OpenedStream:
         path = objects.list_path(self._client.namespace, resource, self._layout)
         end = Instant(self._clock.now() + timeout)
         if lost := not at:
             at = Revision(self._objects.read_all(resource, end))
             self._news.put(None)
         try:
-            return Opened("", self._client.stream(f"{path}&watch=1&allowWatchBookmarks=true&resourceVersion={at}", end), at)
+            return OpenedStream(
+                "", self._client.stream(f"{path}&watch=1&allowWatchBookmarks=true&resourceVersion={at}", end), at
+            )
         except KubernetesRefusal as error:
             if error.code != _GONE or lost:
                 raise

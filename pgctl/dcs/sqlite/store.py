@@ -63,7 +63,7 @@ class SqliteStore(LeasedStore[int]):
         self._last: Snapshot | None = None
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        self._last = self._read(self._end(budget))
+        self._last = self._read(self._end_of_budget(budget))
         return self._last
 
     def _read(self, end: Instant) -> Snapshot:
@@ -102,12 +102,12 @@ class SqliteStore(LeasedStore[int]):
             return Applied(Revision(written))
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        comparison = store.ReadingComparison(self._last, since, changed)
-        end = self._end(budget)
+        reporter = store.ChangeReporter(self._last, since, changed)
+        end = self._end_of_budget(budget)
         while not self._closed.is_set() and (now := self._clock.now()) < end:
             found = self._read(Instant(now + _LOOK_WITHIN))
             if not self._closed.is_set():
-                comparison.tell({key: item.revision for key, item in found.items.items()})
+                reporter.report({key: item.revision for key, item in found.items.items()})
             self._closed.wait(min(_LOOK_EVERY, max(0.0, end - self._clock.now())))
 
     def close(self) -> None:

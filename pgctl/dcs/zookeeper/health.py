@@ -51,7 +51,7 @@ def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, en
         address = addresses.join(*configured[0])
         return DcsServers(PRODUCT, (DcsServer(address, address, Health.UP, hosts=tuple(host for host, _ in configured)),))
     places = _client_addresses(voters, configured)
-    ask = partial(_ask, _tls(options), store.patience_for_server(end, clock))
+    ask = partial(_ask, _tls(options), store.health_check_timeout(end, clock))
     answers = dict(threads.as_completed(ask, set(places.values()), "zookeeper server", most=len(places) + 1))
     return judge(voters, {voter: (place, answers[place]) for voter, place in places.items()})
 

@@ -65,9 +65,9 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         base = self._base.rstrip("/")
         denied: frozenset[str] = frozenset()
         if self._is_namespace:
-            nodes, at, denied = tree.read_namespace(self._reader(), base, self._end(budget))
+            nodes, at, denied = tree.read_namespace(self._reader(), base, self._end_of_budget(budget))
         else:
-            nodes, at = tree.read_tree(self._reader(), base, self._end(budget))
+            nodes, at = tree.read_tree(self._reader(), base, self._end_of_budget(budget))
         mine = self._sessions.owners()
         items = {key: Item(node.value, node.revision, node.owner in mine) for key, node in nodes.items()}
         self._last = Snapshot(items, at, denied)
@@ -123,8 +123,8 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
 
         ZooKeeper's watches are lost with the connection, so a new connection reads everything again.
         """
-        comparison = store.ReadingComparison(self._last, since, changed)
-        end = self._end(budget)
+        reporter = store.ChangeReporter(self._last, since, changed)
+        end = self._end_of_budget(budget)
         woken = threading.Event()
         self._waiting.add(woken)
         try:
@@ -132,7 +132,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
                 woken.clear()
                 soon = Instant(now + _READ_WITHIN)
                 nodes = tree.read_nodes(self._reader(), self._base.rstrip("/"), soon, self._wake)
-                comparison.tell({key: node.revision for key, node in nodes.items()})
+                reporter.report({key: node.revision for key, node in nodes.items()})
                 woken.wait(end - self._clock.now())
         except StoreUnreachable:
             if not self._closed.is_set():  # else `close` ended the session during the read
@@ -141,7 +141,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
             self._waiting.discard(woken)
 
     def servers(self, *, budget: Seconds) -> DcsServers:
-        return health.poll(self._reader(), self._options, self._clock, self._end(budget))
+        return health.poll(self._reader(), self._options, self._clock, self._end_of_budget(budget))
 
     def _wake(self, _: object = None) -> None:
         """Makes every watch read again, after a change or after the connection was lost or restored."""

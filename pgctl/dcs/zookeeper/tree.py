@@ -34,7 +34,7 @@ class Znode(NamedTuple):
 Watch = Callable[[Any], None]
 
 
-def node_of(data: bytes | None, stat: Any) -> Znode:
+def parse_node(data: bytes | None, stat: Any) -> Znode:
     """`data` is None for a node that was created without any, as zkCli does."""
     value = (data or b"").decode("utf-8", "replace")
     return Znode(value, Revision(stat.mzxid), stat.version, stat.ephemeralOwner, stat.numChildren)
@@ -102,7 +102,7 @@ def read_nodes(
             if directory:
                 parents.append(path)
             if data or not directory:
-                nodes[key] = node_of(data, stat)
+                nodes[key] = parse_node(data, stat)
         listed = session.read_all([methodcaller("get_children_async", path, watch=watch) for path in parents], end)
         level = [
             f"{path}/{child}"
@@ -121,7 +121,9 @@ def read_some(session: ZookeeperSession, paths: Sequence[str], end: Instant) -> 
     """Reads these nodes for the comparisons of the next write. Raises StoreUnreachable."""
     session.sync(end)
     answers = session.read_all([methodcaller("get_async", path) for path in paths], end)
-    return {path: None if isinstance(each, Exception) else node_of(*each) for path, each in zip(paths, answers, strict=True)}
+    return {
+        path: None if isinstance(each, Exception) else parse_node(*each) for path, each in zip(paths, answers, strict=True)
+    }
 
 
 def overwrite_node(session: ZookeeperSession, path: str, value: str, end: Instant) -> Revision | None:

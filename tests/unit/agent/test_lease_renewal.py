@@ -220,7 +220,7 @@ def test_a_changed_ttl_is_asked_for_at_once(agent: RenewingAgent) -> None:
 
 def test_the_end_of_a_cycle_calls_for_a_renewal_where_readings_help(agent: RenewingAgent) -> None:
     agent.lead()
-    agent.store.renewed_after_readings = True
+    agent.store.renews_cheaply_after_read = True
     agent.start()
     assert ("move", Instant(1012), Seconds(2.0)) in agent.fence.told
     for now, renewed in ((1002, False), (1003, True)):
@@ -235,7 +235,7 @@ def test_the_end_of_a_cycle_calls_for_a_renewal_where_readings_help(agent: Renew
 def test_a_renewal_is_repeated_if_the_lock_was_reclaimed_meanwhile(agent: RenewingAgent, after_readings: bool) -> None:
     """Its reply does not count, so the lock has the deadline of the renewal before."""
     agent.lead()
-    agent.store.renewed_after_readings = after_readings
+    agent.store.renews_cheaply_after_read = after_readings
     agent.clock.time = 1006
     renew = agent.store.renew
 

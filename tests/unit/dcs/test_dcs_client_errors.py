@@ -189,7 +189,7 @@ ETCD: list[tuple[int, dict[str, object], str]] = [
 
 @pytest.mark.parametrize(("status", "said", "outcome"), ETCD, ids=lambda each: str(each))
 def test_what_an_error_of_etcd_makes_of_a_write(status: int, said: dict[str, object], outcome: str) -> None:
-    assert came(lambda: etcd2_client._check_comparison(said, status)) is outcome
+    assert came(lambda: etcd2_client._raise_unless_comparison_failed(said, status)) is outcome
 
 
 # --- Consul ---

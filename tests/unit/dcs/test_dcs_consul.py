@@ -86,7 +86,7 @@ def test_tls_token_and_checks_are_kept_and_the_token_is_not_shown() -> None:
 @pytest.mark.parametrize("hops", [0, 1, 2], ids=["from the leader", "from a client agent", "and through a follower"])
 def test_what_a_refusal_means(status, text, outcome, hops) -> None:
     """What is not known is never taken for the loss of a session, nor for certain."""
-    assert messages.outcome(status, "rpc error making call: " * hops + text) is outcome
+    assert messages.classify_error(status, "rpc error making call: " * hops + text) is outcome
 
 
 @pytest.mark.parametrize(

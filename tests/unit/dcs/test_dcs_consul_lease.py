@@ -58,7 +58,7 @@ def attached(lease, ttl=TTL):
         grants.append(grant)
         return Applied(Revision(1))
 
-    lease.attach(write, ttl=ttl, leads=True, budget=SOON)
+    lease.attach(write, ttl=ttl, is_leader_key=True, budget=SOON)
     return grants[-1]
 
 

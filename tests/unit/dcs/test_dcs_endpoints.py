@@ -18,7 +18,7 @@ def refuse(url, timeout):
 
 def test_an_agent_learns_members_from_a_list_too_but_not_from_proxies():
     def learns(agent, **more):
-        return etcd_options.read_options("etcd3", {"hosts": ["a", "b"], **more}, agent=agent).learn_members
+        return etcd_options.read_options("etcd3", {"hosts": ["a", "b"], **more}, is_agent=agent).learn_members
 
     assert learns(True) and not learns(True, use_proxies=True) and not learns(False)
 

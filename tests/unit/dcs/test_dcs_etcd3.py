@@ -23,8 +23,13 @@ def test_ranges_and_numbers() -> None:
 
 
 def test_a_revision_of_zero_compares_with_absence() -> None:
-    assert messages.is_at("k", Revision(0))["target"] == "CREATE"
-    assert messages.is_at("k", Revision(7)) == {"key": "aw==", "target": "MOD", "result": "EQUAL", "mod_revision": "7"}
+    assert messages.revision_check("k", Revision(0))["target"] == "CREATE"
+    assert messages.revision_check("k", Revision(7)) == {
+        "key": "aw==",
+        "target": "MOD",
+        "result": "EQUAL",
+        "mod_revision": "7",
+    }
 
 
 def test_a_stream_answers_with_its_first_result() -> None:

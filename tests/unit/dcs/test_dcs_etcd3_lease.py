@@ -29,13 +29,13 @@ class Balanced:
             self._heard[member] = sent
         return {"header": {"member_id": member}, "ID": "7", "TTL": "12"}
 
-    def confirmed(self, member=None):
+    def quorum_confirmed_at(self, member=None):
         return max(self._heard.values(), default=Instant(0)) if member is None else self._heard.get(member, Instant(0))
 
 
 def held(client, clock):
     lease = Etcd3Lease(client, "/leader", clock)
-    lease.attach(lambda grant, end: Applied(1), ttl=TTL, leads=True, budget=SOON)
+    lease.attach(lambda grant, end: Applied(1), ttl=TTL, is_leader_key=True, budget=SOON)
     client.asked.clear()
     return lease
 

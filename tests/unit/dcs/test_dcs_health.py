@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.dcs import etcd_health, placement, relay
-from pgctl.dcs.etcd_health import ListedMember, OwnView
+from pgctl.dcs.etcd_health import ListedMember, MemberMetrics
 from pgctl.dcs.store import Snapshot
 from pgctl.dcs.zookeeper import health as zookeeper_health
 from pgctl.dcs.zookeeper.health import Answer, Voter
@@ -17,12 +17,12 @@ MEMBERS = [ListedMember(name, name, (f"http://{name}:2379",), ()) for name in "a
 @pytest.mark.parametrize(
     ("views", "known_urls", "health"),
     [
-        ([OwnView("a", True, False, {"b": True})], [], Health.UP),
-        ([OwnView("a", True, False, {"b": True})], ["http://b:2379"], Health.IN_DOUBT),
-        ([OwnView("a", True, False, {"b": False})], [], Health.DOWN),
-        ([OwnView("a", True, False, {"c": True})], [], Health.DOWN),
-        ([OwnView("b", False, False, {})], [], Health.DOWN),
-        ([OwnView("of another etcd", True, False, {"c": True})], [], Health.UNCHECKED),
+        ([MemberMetrics("a", True, False, {"b": True})], [], Health.UP),
+        ([MemberMetrics("a", True, False, {"b": True})], ["http://b:2379"], Health.IN_DOUBT),
+        ([MemberMetrics("a", True, False, {"b": False})], [], Health.DOWN),
+        ([MemberMetrics("a", True, False, {"c": True})], [], Health.DOWN),
+        ([MemberMetrics("b", False, False, {})], [], Health.DOWN),
+        ([MemberMetrics("of another etcd", True, False, {"c": True})], [], Health.UNCHECKED),
         ([], ["http://b:2379"], Health.UNCHECKED),
     ],
 )
@@ -31,7 +31,7 @@ def test_a_member_of_etcd_is_down_only_by_its_own_word_or_that_of_its_peers(view
 
 
 def test_a_learner_has_no_vote():
-    assert [each.name for each in etcd_health.judge(MEMBERS, [OwnView("b", True, True, {})], []).servers] == ["a"]
+    assert [each.name for each in etcd_health.judge(MEMBERS, [MemberMetrics("b", True, True, {})], []).servers] == ["a"]
 
 
 def test_the_voters_of_zookeeper_are_read_without_observers():

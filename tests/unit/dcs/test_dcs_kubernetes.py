@@ -187,7 +187,7 @@ def test_a_lease_is_over_when_its_record_stood_still_for_its_ttl() -> None:
     assert set(book.keys(Instant(130))) == {"status"}
     book.note(thing("prod-leader", 7, {**record("a", "2"), "optime": "7"}), Instant(131))
     assert set(book.keys(Instant(160))) == {"leader", "status"}
-    renewed, taken_again = book.keys(Instant(160))["leader"], layouts.lead_annotations("a", "S", 30, "3", {})
+    renewed, taken_again = book.keys(Instant(160))["leader"], layouts.acquisition_annotations("a", "S", 30, "3", {})
     book.note(thing("prod-leader", 8, {name: text for name, text in taken_again.items() if text}), Instant(160))
     assert renewed.revision == first.revision != book.keys(Instant(160))["leader"].revision
 
@@ -267,21 +267,21 @@ def test_a_watch_may_add_an_object_while_a_list_is_noted() -> None:
 )
 def test_the_role_label(state: str, role: str, leads: bool, label: str | None) -> None:
     member = json.dumps({"state": state, "role": role})
-    assert kubernetes_options.pod_labels(LabelNames(), member, leads=leads) == {"role": label}
+    assert kubernetes_options.pod_labels(LabelNames(), member, is_leader=leads) == {"role": label}
 
 
 def test_labels_go_by_the_names_that_were_chosen() -> None:
     names = LabelNames("r", "master", "master2", "slave", "tmp", {"boot": "yes"})
     running = {"boot": None, "tmp": "replica", "r": "slave"}
-    assert kubernetes_options.pod_labels(names, '{"state":"running","role":"replica"}', leads=False) == running
-    assert kubernetes_options.pod_labels(names, '{"state":"creating replica"}', leads=False) == {
+    assert kubernetes_options.pod_labels(names, '{"state":"running","role":"replica"}', is_leader=False) == running
+    assert kubernetes_options.pod_labels(names, '{"state":"creating replica"}', is_leader=False) == {
         "boot": "yes",
         "tmp": None,
         "r": None,
     }
-    assert kubernetes_options.differ({"tmp": "replica"}, running)
-    assert not kubernetes_options.differ({"tmp": "replica", "r": "slave", "x": "y"}, running)
-    assert kubernetes_options.pod_labels(names, "nonsense", leads=True)["r"] == "master"
+    assert kubernetes_options.needs_relabeling({"tmp": "replica"}, running)
+    assert not kubernetes_options.needs_relabeling({"tmp": "replica", "r": "slave", "x": "y"}, running)
+    assert kubernetes_options.pod_labels(names, "nonsense", is_leader=True)["r"] == "master"
 
 
 # --- options and access ---

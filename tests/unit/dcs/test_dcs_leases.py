@@ -58,7 +58,7 @@ class NumberedLease(GrantedLease[int]):
                 raise OutcomeUnknown("no answer")
             return Applied(Revision(1))
 
-        return self.attach(write, ttl=TTL, leads=key == "leader", budget=SOON)
+        return self.attach(write, ttl=TTL, is_leader_key=key == "leader", budget=SOON)
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def test_the_leader_lock_ends_with_the_lease_that_its_key_was_on(lease):
 
 def test_a_lead_that_was_given_up_cannot_be_lost(lease):
     lease.put("leader")
-    lease.released()
+    lease.note_lock_released()
     lease.end(1)
     lease.put("members/a")
     assert isinstance(lease.renew(TTL, SOON), Applied)
@@ -139,5 +139,5 @@ def test_when_no_key_is_left_to_move_the_lease_has_ended(lease):
 
 
 def test_who_does_not_get_the_turn_in_time_sent_nothing(lease):
-    with lease.turn(SOON), pytest.raises(StoreUnreachable, match="the lease is busy"):
-        lease.attach(None, ttl=TTL, leads=False, budget=Seconds(0))
+    with lease.exclusive_use(SOON), pytest.raises(StoreUnreachable, match="the lease is busy"):
+        lease.attach(None, ttl=TTL, is_leader_key=False, budget=Seconds(0))

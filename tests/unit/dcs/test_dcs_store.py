@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.dcs.store import Item, ReadingComparison, Snapshot
+from pgctl.dcs.store import ChangeReporter, Item, Snapshot
 from pgctl.model.stored.cluster import Revision
 
 LAST = Snapshot({"leader": Item("a", Revision(3)), "sync": Item("", Revision(4))}, Revision(5))
@@ -19,7 +19,7 @@ LAST = Snapshot({"leader": Item("a", Revision(3)), "sync": Item("", Revision(4))
 )
 def test_what_differs_from_one_reading_to_the_next_is_told(since, readings, told):
     heard = []
-    comparison = ReadingComparison(LAST, Revision(since), heard.append)
+    reporter = ChangeReporter(LAST, Revision(since), heard.append)
     for reading in readings:
-        comparison.tell(reading)
+        reporter.report(reading)
     assert heard == told

@@ -32,7 +32,7 @@ def test_when_a_drain_applies(leader, complete, applies):
 
 
 def test_its_pod_leaves_the_service_of_the_standbys():
-    assert pod_labels(LabelNames(), write_member(member_key.member(view_of("b"))), leads=False) == {"role": None}
+    assert pod_labels(LabelNames(), write_member(member_key.member(view_of("b"))), is_leader=False) == {"role": None}
 
 
 def test_it_keeps_the_slots_of_a_candidate():

@@ -165,7 +165,7 @@ def test_a_server_that_follows_another_major_version_is_no_replica_to_anybody() 
     found = member_key.member(View(Instant(1), Wall(1), host, server, cluster=LED._replace(upgrade=plan)))
     assert (found.role, found.xlog_location, found.tags.nofailover) == (Role.DEMOTED, None, True)
     assert not found.tags.clonefrom and "clonefrom" not in found.tags.published
-    labels = pod_labels(LabelNames(), write_member(found), leads=False)
+    labels = pod_labels(LabelNames(), write_member(found), is_leader=False)
     assert labels["role"] == "demoted"
 
 
