@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from pgctl.model.settings import proxy_setting, settings_table
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.model.values import hba_lines, json_values
+from pgctl.model.values import json_values, pg_syntax
 from pgctl.primitives.units import parse_bool
 from pgctl.setup.proxy import access
 
@@ -40,7 +40,7 @@ def proxy_of(former: Document) -> Proxy:
 
 def with_rules(former: Document, pg_hba: str) -> Document:
     """The settings with the lines of the backup's pg_hba.conf, if it has any."""
-    lines = hba_lines.rules(pg_hba)
+    lines = pg_syntax.hba_rules(pg_hba)
     return {**former, "postgresql": {**_section(former), "pg_hba": lines}} if lines else former
 
 

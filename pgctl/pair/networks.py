@@ -3,7 +3,7 @@
 import ipaddress
 from collections.abc import Iterable, Mapping
 
-from pgctl.model.values import hba_lines, json_values
+from pgctl.model.values import json_values, pg_syntax
 from pgctl.setup.proxy import services
 
 _ADDRESS = 3
@@ -25,7 +25,7 @@ def admitting(config: Mapping[str, object], networks: Iterable[str]) -> Mapping[
     stored = json_values.texts(section.get("pg_hba"))
     lines = []
     for line in stored:
-        fields = hba_lines.fields(line)
+        fields = pg_syntax.hba_fields(line)
         lines.append(line)
         if fields[_ADDRESS : _ADDRESS + 1] == ["samenet"]:
             twins = (" ".join((*fields[:_ADDRESS], network, *fields[_ADDRESS + 1 :])) for network in named)

@@ -4,7 +4,7 @@ import os
 from collections.abc import Iterator
 
 from pgctl.config.layout import Layout
-from pgctl.model.values import hba_lines
+from pgctl.model.values import pg_syntax
 from pgctl.setup import ca, configuration, defaults, obstacles
 from pgctl.setup.configuration import Member
 from pgctl.setup.facts import LOG_DIR, Adoptee, Host, Needs, Server
@@ -91,7 +91,7 @@ def with_adopted_server(member: Member, adoptee: Adoptee) -> Member:
         bin_dir=server.bin_dir,
         config_dir="" if config_dir == server.data_dir else config_dir,
         superuser=SUPERUSER_OF_ADOPTED,
-        pg_hba=(*defaults.agent_rules(SUPERUSER_OF_ADOPTED), *hba_lines.rules(adoptee.pg_hba)),
+        pg_hba=(*defaults.agent_rules(SUPERUSER_OF_ADOPTED), *pg_syntax.hba_rules(adoptee.pg_hba)),
         parameters=tuple(defaults.adopted_parameters(adoptee.parameters, server.data_dir, member.scope).items()),
     )
 

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from pgctl.model.failover import hazards
 from pgctl.model.failover.hazards import Hazard
-from pgctl.model.values import sql_names
+from pgctl.model.values import pg_syntax
 from pgctl.verdict import commits
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
@@ -19,7 +19,7 @@ def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Finding]:
     if leader is None or reading.known_cluster is None or reading.known_cluster.settings.synchronous is not synchronous:
         return
     for database, name in leader.report.async_subscriptions or ():
-        sql = f"ALTER SUBSCRIPTION {sql_names.quoted(name)} SET (synchronous_commit = on)"
+        sql = f"ALTER SUBSCRIPTION {pg_syntax.quoted(name)} SET (synchronous_commit = on)"
         cure = reading.command("query", "-r", "leader", "-d", database, "-c", sql)
         yield Finding(
             f'a failover can lose rows of the subscription "{name}" in the database "{database}"',

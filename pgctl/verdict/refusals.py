@@ -8,7 +8,7 @@ from collections.abc import Callable
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from pgctl.model.values import sql_names
+from pgctl.model.values import pg_syntax
 from pgctl.verdict.reading import Reading
 
 TOO_MANY_CONNECTIONS = "53300"
@@ -33,7 +33,7 @@ def fix(login: Refusal, member: str, reading: Reading, to_renew: str = "") -> st
     if known is not None:
         return known(login, reading)
     if login.expired:
-        sql = f"ALTER ROLE {sql_names.quoted(login.role)} VALID UNTIL $$infinity$$"
+        sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} VALID UNTIL $$infinity$$"
         return reading.command("query", "-r", "leader", "-c", sql)
     correct = f"correct the password in the configuration file of {member}, and run `{reading.command('reload', member)}`"
     return f"{correct}. Or {to_renew or renewal(login.role)}"
@@ -41,13 +41,13 @@ def fix(login: Refusal, member: str, reading: Reading, to_renew: str = "") -> st
 
 def renewal(role: str) -> str:
     """Returns how a role gets a new password."""
-    return f"set the role's password with `\\password {sql_names.quoted(role)}` in psql on the leader"
+    return f"set the role's password with `\\password {pg_syntax.quoted(role)}` in psql on the leader"
 
 
 def _missing_line(login: Refusal, reading: Reading) -> str:
     """Suggests a line for pg_hba.conf. It must come first, so that it also overrides a line that rejects the connection."""
     kind = "replication" if login.replication else "all"
-    role = login.role if re.fullmatch(r"\w+", login.role) else sql_names.quoted(login.role)
+    role = login.role if re.fullmatch(r"\w+", login.role) else pg_syntax.quoted(login.role)
     line = f"host {kind} {role} {_address(login.message)} scram-sha-256"
     stored = reading.cluster is not None and "pg_hba" in reading.cluster.settings.postgresql
     in_file = f"in its configuration file, and then run `{reading.command('reload')}`"
@@ -75,7 +75,7 @@ def _not_ready(login: Refusal, reading: Reading) -> str:
 
 
 def _unknown_name(login: Refusal, reading: Reading) -> str:
-    create = f"CREATE ROLE {sql_names.quoted(login.role)} LOGIN"
+    create = f"CREATE ROLE {pg_syntax.quoted(login.role)} LOGIN"
     return f"correct the role's name in the agent's configuration file, or run `{create}` on the leader"
 
 
@@ -87,7 +87,7 @@ def _no_free_sender(login: Refusal, reading: Reading) -> str:
 
 
 def _lacks_attribute(login: Refusal, reading: Reading) -> str:
-    sql = f"ALTER ROLE {sql_names.quoted(login.role)} LOGIN{' REPLICATION' if login.replication else ''}"
+    sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} LOGIN{' REPLICATION' if login.replication else ''}"
     return reading.command("query", "-r", "leader", "-c", sql)
 
 

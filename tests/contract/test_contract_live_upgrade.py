@@ -11,7 +11,7 @@ import psycopg2
 import pytest
 
 from pgctl.model.server.server_config import StopMode
-from pgctl.model.values import sql_names
+from pgctl.model.values import pg_syntax
 from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
@@ -113,7 +113,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
     with member(tmp_path, "old", bin_dir) as old, member(tmp_path, "first", bin_dir) as first:
         old.bootstrap(postgresql=LOGICAL)
         for name in DATABASES:
-            old.sql(f"CREATE DATABASE {sql_names.quoted(name)}")
+            old.sql(f"CREATE DATABASE {pg_syntax.quoted(name)}")
             with closing(psycopg2.connect(dsn(old, name))) as session, session, session.cursor() as cursor:
                 cursor.execute(TABLES)
         standby = replace(first.standby_conf(old), postgresql=LOGICAL)

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from pgctl.model.settings import managed_parameters, parameter_names, poolers
-from pgctl.model.values import hba_lines, json_values
+from pgctl.model.values import json_values, pg_syntax
 from pgctl.primitives import quoting, spelling
 from pgctl.primitives.units import parse_bool, parse_duration
 
@@ -307,7 +307,7 @@ def hba_error(line: str) -> str | None:
 
     Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
     """
-    words = hba_lines.fields(line)
+    words = pg_syntax.hba_fields(line)
     has_spaced_list = any(re.search(r",(\s|$)", word) for word in words)
     is_too_complex = '"' in line or has_spaced_list
     if not words or words[0] in _HBA_INCLUDES or is_too_complex:

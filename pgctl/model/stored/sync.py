@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from typing import NamedTuple
 
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 
 PLACEHOLDER = "__patroni_strict_sync_replica_placeholder__"
 """A name that no member may have. A server that waits for it confirms no commit."""

@@ -6,7 +6,7 @@ Source: PostgreSQL 15, 20.1.2 and 20.5.5 to 20.6.
 from collections.abc import Container, Iterable, Mapping
 
 from pgctl.model.server.server_config import ServerConfig
-from pgctl.model.values import hba_lines, sql_names
+from pgctl.model.values import pg_syntax
 from pgctl.postgresql import conninfo, version
 from pgctl.postgresql.config import parameters
 from pgctl.postgresql.instance import Instance
@@ -45,10 +45,10 @@ def hba_for_roles(lines: Iterable[str], roles: Iterable[str]) -> tuple[str, ...]
     """The lines of pg_hba.conf, restricted to these roles."""
     known = set(roles)
     found = []
-    for fields in map(hba_lines.fields, lines):
-        users = {user.strip('"') for user in hba_lines.names(fields[2])} if len(fields) > 3 else set()
+    for fields in map(pg_syntax.hba_fields, lines):
+        users = {user.strip('"') for user in pg_syntax.hba_names(fields[2])} if len(fields) > 3 else set()
         if users & {*known, "all"} or any(user.startswith("+") for user in users):
-            found.append(" ".join((*fields[:2], ",".join(sql_names.quoted(role) for role in roles), *fields[3:])))
+            found.append(" ".join((*fields[:2], ",".join(pg_syntax.quoted(role) for role in roles), *fields[3:])))
     return tuple(found)
 
 

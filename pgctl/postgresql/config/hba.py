@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from pgctl.model.values import hba_lines
+from pgctl.model.values import pg_syntax
 
 _TYPES = {None: ("local",), False: ("host", "hostnossl", "hostnogssenc"), True: ("host", "hostssl", "hostnogssenc")}
 
@@ -28,7 +28,7 @@ class ConnectionAttempt(NamedTuple):
 def keeps_out(lines: Iterable[str], login: ConnectionAttempt) -> bool:
     """Whether the login is certain to be refused."""
     for line in lines:
-        fields = hba_lines.fields(line)
+        fields = pg_syntax.hba_fields(line)
         if fields and fields[0].startswith("include"):
             return False
         if len(fields) < 4 or fields[0] not in _TYPES[login.tls]:
@@ -51,7 +51,7 @@ def keeps_out(lines: Iterable[str], login: ConnectionAttempt) -> bool:
 
 def _has_database(field: str, login: ConnectionAttempt) -> bool | None:
     if login.database is None:
-        return "replication" in hba_lines.names(field) or (None if "@" in field else False)
+        return "replication" in pg_syntax.hba_names(field) or (None if "@" in field else False)
     words = {
         "all": True,
         "replication": False,
@@ -66,7 +66,7 @@ def _has(field: str, name: str, keywords: dict[str, bool | None]) -> bool | None
     """Whether the list has the name; None if that is unknown."""
     found = [
         None if re.match(r'[+@]|"?/', each) else keywords.get(each, each.strip('"') == name)
-        for each in hba_lines.names(field)
+        for each in pg_syntax.hba_names(field)
     ]
     return True in found or (None if None in found else False)
 

@@ -11,7 +11,7 @@ from contextlib import ExitStack, suppress
 from functools import partial
 
 from pgctl.model.settings.poolers import Pooler
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection, NoAnswer, QueryFailed

@@ -15,7 +15,7 @@ from functools import partial
 
 from pgctl.model.server.server_config import LogicalPlan, LogicalResult, Upstream, WantedSlot
 from pgctl.model.server.server_state import Slot
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from pgctl.model.server.server_config import SlotPlan, Upstream
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.model.wal import lsns
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance

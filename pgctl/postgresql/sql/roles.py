@@ -4,7 +4,7 @@ Source: PostgreSQL 15, pg_rewind, Notes (the four functions).
 """
 
 from pgctl.config.sections import Credentials, PostgresSection
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.postgresql import version
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError

@@ -9,7 +9,7 @@ from pgctl.cli.commands.inspect import dsn
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import settings_operations
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values import json_values, sql_names
+from pgctl.model.values import json_values, pg_syntax
 from pgctl.primitives.errors import OutcomeUnknown, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, defaults
@@ -70,7 +70,7 @@ def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -
     `name` has passed `check`. Raises SqlError.
     """
     password = None
-    quoted = sql_names.quoted(name)
+    quoted = pg_syntax.quoted(name)
     with session.Session.own(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
         if not opened.run(_ROLE.format(name=name)).rows:
             password = secrets.token_urlsafe(18)

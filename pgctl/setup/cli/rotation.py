@@ -14,7 +14,7 @@ from pgctl.model.members.member import Member
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values import addresses, sql_names
+from pgctl.model.values import addresses, pg_syntax
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds
 from pgctl.rest.client import ApiCall, MemberClient
@@ -103,7 +103,7 @@ class Rotation:
         new = session.Login(own, roles[own].password, "postgres", tls)
         either = session.Login(own, roles[own].previous or roles[own].password, "postgres", tls, fallback=new)
         with session.Session.own(*_place(self.cluster.leader_member), either, "postgres") as opened:
-            hashes = {sql_names.quoted(name): opened.password_hash(each.password) for name, each in roles.items()}
+            hashes = {pg_syntax.quoted(name): opened.password_hash(each.password) for name, each in roles.items()}
             opened.run("set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic")
             opened.run("; ".join(f"alter role {name} password '{each}'" for name, each in hashes.items()), _REPLAYED_WITHIN)
         self._ask(Step.USE, *self.members)

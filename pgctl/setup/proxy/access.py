@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from pgctl.model.settings.poolers import Pooler
 from pgctl.model.settings.proxy_setting import POOLER_PORT, Proxy
-from pgctl.model.values import hba_lines, json_values, merge
+from pgctl.model.values import json_values, merge, pg_syntax
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -45,7 +45,7 @@ def pooler_rules(lines: Sequence[str], interface: str, virtual_address: str = ""
     """
     own = ipaddress.ip_interface(interface)
     for line in "\n".join(lines).replace("\\\n", "").splitlines():
-        words = hba_lines.fields(line)
+        words = pg_syntax.hba_fields(line)
         if not words or words[0] in ("local", "hostgssenc"):
             continue
         if words[0] not in _CONNECTION_TYPES or len(words) < 5:  # such as an include
@@ -74,7 +74,7 @@ def _prefix_length(mask: str) -> str:
 
 def _translate_names(field: str, never: Sequence[str], unknown: Sequence[str], *, rejects: bool) -> str:
     """A list of databases or roles. The keywords `never` match no client of a pooler, and PgBouncer lacks the `unknown`."""
-    names = [name for name in hba_lines.names(field) if name not in never]
+    names = [name for name in pg_syntax.hba_names(field) if name not in never]
     plain = [name for name in names if name not in unknown and re.fullmatch(r'\w[\w.$-]*|"[^"/]+"', name)]
     return "all" if "all" in plain or (rejects and plain != names) else ",".join(plain)
 
@@ -108,6 +108,6 @@ def _poolers(proxy: Proxy) -> list[str]:
 
 def _with_pooler_rule(lines: Sequence[str], *, wanted: bool) -> list[str]:
     """The rule goes first, because no other one is meant for that address."""
-    others = [line for line in lines if f"{POOLER_SOURCE}/32" not in hba_lines.fields(line)]
-    method = "md5" if any("md5" in hba_lines.fields(line)[4:] for line in others) else "scram-sha-256"
+    others = [line for line in lines if f"{POOLER_SOURCE}/32" not in pg_syntax.hba_fields(line)]
+    method = "md5" if any("md5" in pg_syntax.hba_fields(line)[4:] for line in others) else "scram-sha-256"
     return [f"host all all {POOLER_SOURCE}/32 {method}", *others] if wanted else others

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Sized
 
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.primitives.units import show_count
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.objects import KEEPS_REPLICATION, KEPT_KEY, KINDS, Fix, Kind, listed

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pgctl.model.features import backups
 from pgctl.model.features.upgrade import FORMAT
 from pgctl.model.values import json_values
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport

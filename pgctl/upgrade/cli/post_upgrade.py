@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from pgctl.cli.session import Login, Session, SqlError
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.upgrade.cli import read
 
 _DATABASES = "SELECT datname FROM pg_catalog.pg_database WHERE datallowconn AND datname <> 'template0' ORDER BY 1"

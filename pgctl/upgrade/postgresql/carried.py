@@ -7,7 +7,7 @@ It serves both the upgrade and the rollback. `serving` holds a session for each 
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from pgctl.model.values.sql_names import quoted
+from pgctl.model.values.pg_syntax import quoted
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant

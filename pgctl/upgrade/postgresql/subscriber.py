@@ -5,7 +5,7 @@ Source: PostgreSQL 17, 29.2 Subscription, 9.28.6 Replication Management Function
 
 from collections.abc import Callable, Iterable
 
-from pgctl.model.values import sql_names
+from pgctl.model.values import pg_syntax
 from pgctl.model.wal import lsns
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant
@@ -96,7 +96,7 @@ def unsubscribe(conn: Connection, until: Instant) -> None:
 
 def _drop(conn: Connection, subscription: str, until: Instant) -> None:
     """Drops the subscription without its slot, which PostgreSQL would otherwise drop on the publisher."""
-    name = sql_names.quoted(subscription)
+    name = pg_syntax.quoted(subscription)
     for statement in (f"ALTER SUBSCRIPTION {name} DISABLE", f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"):
         conn.rows(statement, None, until)
     conn.rows(f"DROP SUBSCRIPTION {name}", None, until)
