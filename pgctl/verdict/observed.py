@@ -4,7 +4,6 @@ import json
 import shlex
 from collections.abc import Iterator, Mapping
 
-from pgctl.model.failover import crash_series
 from pgctl.model.members.member import State
 from pgctl.model.reports import agent_links
 from pgctl.model.reports.member_report import MemberReport
@@ -34,7 +33,7 @@ def _reports(reading: Reading) -> Iterator[tuple[str, MemberReport]]:
 
 def crashes(reading: Reading) -> Iterator[Finding]:
     """Reports servers that keep crashing. PostgreSQL recovers so quickly that a cycle may never see it."""
-    series = crash_series.counts(reading.cluster, reading.now.timestamp()) if reading.cluster else {}
+    series = reading.cluster.backend_crash_counts(reading.now.timestamp()) if reading.cluster else {}
     explained = series if len(series) > 1 else {}
     if explained:
         yield _crashes_follow_primary(reading, series)

@@ -10,7 +10,7 @@ from pgctl.ha.replication import own_data
 from pgctl.ha.retries import Retries
 from pgctl.ha.types.view import ReadView
 from pgctl.model.event_history.events import LEADER_CHANGES, EventKind
-from pgctl.model.failover import crash_series, promotion_losses, sync_eligibility
+from pgctl.model.failover import promotion_losses, sync_eligibility
 from pgctl.model.members.member import BackendCrashes
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.server_state import Phase
@@ -113,7 +113,7 @@ def _former_primary_is_back(view: ReadView) -> bool:
 
 def _crashes_follow_primary(view: ReadView) -> bool:
     """Returns whether backends have lately crashed both here and on an earlier primary. Another move would not help."""
-    elsewhere = crash_series.counts(view.cluster, view.wall).keys() - {view.me}
+    elsewhere = view.cluster.backend_crash_counts(view.wall).keys() - {view.me}
     return bool(elsewhere) and view.recall(BackendCrashes).times > 0
 
 

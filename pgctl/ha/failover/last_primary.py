@@ -4,7 +4,6 @@ from typing import NamedTuple
 
 from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import View, as_last_read
-from pgctl.model.failover import crash_series
 from pgctl.model.members.member import BackendCrashes, State
 from pgctl.model.reports.member_report import NO_REPORT, MemberReport
 from pgctl.model.server.server_state import Phase, Postmaster
@@ -46,7 +45,7 @@ def observe_crashes(view: View) -> BackendCrashes:
         return crashes
     if view.memory.cluster is None and (own := cluster.member(view.me)) is not None:
         crashes = own.backend_crashes
-    if crashes.times and not crash_series.is_recent(crashes.last, view.wall) and not crash_series.counts(cluster, view.wall):
+    if crashes.times and not crashes.is_recent(view.wall) and not cluster.backend_crash_counts(view.wall):
         crashes = BackendCrashes()
     last_postmaster = view.recall(LastPrimary).postmaster
     postmaster = view.server.postmaster

@@ -227,11 +227,24 @@ class SettingsCopy(NamedTuple):
     written: float
 
 
+_CRASH_SERIES_OVER_AFTER_S = 300.0
+"""A series of crashes is over when no backend of any primary has crashed for this long."""
+
+
 class BackendCrashes(NamedTuple):
-    """How many `times` a backend of a member's primary has crashed, and when it did `last`, in seconds since 1970."""
+    """How many `times` a backend of a member's primary has crashed, and when it did `last`, in seconds since 1970.
+
+    A query that is killed, as for lack of memory, takes its server down and leaves the postmaster alive. The application then
+    retries it on whichever member is the primary, which makes a series of crashes. So each member publishes its count, and
+    keeps it until the series is over.
+    """
 
     times: int = 0
     last: float = 0.0
+
+    def is_recent(self, wall: float) -> bool:
+        """Returns whether the last crash keeps the series going. One far in the future has the time of a wrong clock."""
+        return abs(wall - self.last) < _CRASH_SERIES_OVER_AFTER_S
 
 
 class Member(NamedTuple):
@@ -278,7 +291,7 @@ class Member(NamedTuple):
     hazard: str = ""
     """The `hazards.Hazard` why this standby would be a bad primary with all WAL."""
     backend_crashes: BackendCrashes = BackendCrashes()
-    """This member's part of the cluster's present series of crashes: see `crash_series`."""
+    """This member's part of the cluster's present series of crashes."""
     archive_problems: tuple[str, ...] = ()
     """What a leader finds wrong with the archive of its WAL, or with the base backups: `pgctl list --check` reports it."""
     upgrade: UpgradeProgress | None = None

@@ -152,5 +152,11 @@ class Cluster(NamedTuple):
             value = upgrade.new
         return value if value.isdigit() and len(value) >= 10 else None
 
+    def backend_crash_counts(self, wall: float) -> Mapping[str, int]:
+        """Returns each member's number of crashes in the present series of `BackendCrashes`, if there is one."""
+        by_member = {str(member.name): member.backend_crashes for member in self.members if member.backend_crashes.times > 0}
+        series_continues = any(crashes.is_recent(wall) for crashes in by_member.values())
+        return {name: crashes.times for name, crashes in sorted(by_member.items())} if series_continues else {}
+
     def revision(self, key: str) -> Revision:
         return self.revisions.get(key, Revision(0))
