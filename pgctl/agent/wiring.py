@@ -51,7 +51,7 @@ from pgctl.model.members.member import MemberName
 from pgctl.model.overview import agent_advice
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import NOT_REPEATED, Subject
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import membership, sync
 from pgctl.model.stored.cluster import Cluster
@@ -383,7 +383,7 @@ class Agent:
 def first_settings(configuration: Configuration, kept: Mapping[str, object] | None) -> Settings:
     """The settings until the DCS is read: those that are `kept` in the data directory, else those of a new cluster."""
     bootstrap = configuration.bootstrap
-    return settings_table.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]
+    return settings_document.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]
 
 
 def host_of(configuration: Configuration) -> MemberConfig:

@@ -16,7 +16,7 @@ from pgctl.backup.contents import Archive
 from pgctl.backup.inventory import Ask
 from pgctl.backup.service import Service
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.settings.pair_setting import Address
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
@@ -56,7 +56,7 @@ def ask_members(stored: Service, identifiers: Collection[str], clock: Clock, bes
 
 def _candidates(stored: Service) -> list[_Candidate]:
     """Returns the members and their partner's. Earlier releases stored only the addresses that are in the settings."""
-    known, _ = settings_table.read(stored.settings)
+    known, _ = settings_document.read(stored.settings)
     members = stored.members or {
         name: Address(f"https://{addresses.join(host, REST_PORT)}")
         for name, host in (known.proxy.hosts if known.proxy else {}).items()

@@ -21,7 +21,7 @@ from pgctl.config.sections import (
     WatchdogSection,
 )
 from pgctl.model.documents import tags
-from pgctl.model.settings import postgresql_section, settings_table
+from pgctl.model.settings import postgresql_section, settings_document, settings_table
 from pgctl.model.stored.sync import PLACEHOLDER
 from pgctl.model.values import addresses
 from pgctl.primitives.units import parse_duration
@@ -306,7 +306,9 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
         reader.report("bootstrap.method", f'names "{method}", which has no command: initdb is used', error=False)
         method = "initdb"
     initdb = section.get("initdb")
-    dcs = settings_table.of_new_cluster(reader.section("bootstrap.dcs")) if "dcs" in section else settings_table.NEW_CLUSTER
+    dcs = (
+        settings_document.of_new_cluster(reader.section("bootstrap.dcs")) if "dcs" in section else settings_table.NEW_CLUSTER
+    )
     return BootstrapSection(
         dcs={**settings_table.NEW_WITH_SITES, **dcs} if reader.text("site").strip() else dcs,
         method=method,

@@ -10,7 +10,7 @@ from pgctl.config import build, sample, table
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Problem, Reader
 from pgctl.config.sections import Configuration, Credentials, StoreSection
-from pgctl.model.settings import postgresql_section, settings_table
+from pgctl.model.settings import postgresql_section, settings_document, settings_table
 from pgctl.model.stored import sync
 from pgctl.model.values import addresses
 from pgctl.primitives import spelling
@@ -178,7 +178,7 @@ def _out_of_place(reader: Reader) -> None:
     section = reader.section("postgresql")
     for name, why in postgresql_section.errors(section, local=True, settings=dynamic):
         reader.report(f"postgresql.{name}", why, error=postgresql_section.has_wrong_shape(name, section[name]))
-    for sentence in settings_table.errors(settings_table.plain_numbers(reader.section("bootstrap.dcs"))):
+    for sentence in settings_document.errors(settings_document.plain_numbers(reader.section("bootstrap.dcs"))):
         reader.report("bootstrap.dcs", sentence, error=False)
 
 

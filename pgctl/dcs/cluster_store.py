@@ -20,7 +20,7 @@ from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.model.members.identity import ClusterId
 from pgctl.model.members.member import Member
 from pgctl.model.reports.dcs_servers import DcsServers
-from pgctl.model.settings import config_owners, settings_table
+from pgctl.model.settings import config_owners, settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored import access_grants, drains, join_tokens, settings_events
@@ -84,12 +84,12 @@ class ClusterStore:
         """Returns the cluster in a snapshot, and notes its settings and errors."""
         text = _value(snapshot, keys.CONFIG)
         config = None if text is None else cluster_documents.read_config(text)
-        self._settings, notes = settings_table.read(config, self._settings, _kept_by_leader(snapshot))
+        self._settings, notes = settings_document.read(config, self._settings, _kept_by_leader(snapshot))
         if text is not None and config is None:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes = (*notes, *malformed_documents(snapshot))
         cluster = build_cluster(self.scope, snapshot, self._settings, config, event_history=event_history)
-        return cluster._replace(kept=settings_table.kept(config or {}, self._settings))
+        return cluster._replace(kept=settings_document.kept(config or {}, self._settings))
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
         """Adds why the DCS refuses writes, if it does, and answers. That costs it as much as a write."""

@@ -12,7 +12,7 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server import error_messages
 from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.model.server.observations import JobProgress, Trial
-from pgctl.model.settings import pair_setting, settings_table
+from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -354,7 +354,7 @@ def pending_restarts(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 def settings_errors(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     if held := restarts.held_by_remote_primary(cluster):
         yield Finding(held, "PostgreSQL allows no standby less than its primary has", restarts.LOWER_THERE_FIRST)
-    for fault in settings_table.errors(settings_table.plain_numbers(cluster.config or {})):
+    for fault in settings_document.errors(settings_document.plain_numbers(cluster.config or {})):
         yield Finding(
             fault, "it is in the cluster's settings, which `pgctl show-config` prints", reading.command("edit-config")
         )

@@ -20,8 +20,8 @@ from pgctl.model.reports.partner import Link, Report, write_link
 from pgctl.model.reports.peer_status import AccessProblem
 from pgctl.model.settings.pair_setting import Address, Pair, Term
 from pgctl.model.settings.proxy_setting import Proxy
+from pgctl.model.settings.settings_document import read as read_settings
 from pgctl.model.settings.settings_table import Settings, SyncMode
-from pgctl.model.settings.settings_table import read as read_settings
 from pgctl.model.stored.cluster import Cluster, Status
 from pgctl.model.stored.drains import Drain
 from pgctl.model.stored.failover_request import FailoverRequest

@@ -25,7 +25,7 @@ from pgctl.model.members.member import (
     SettingsCopy,
     Stage,
 )
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
@@ -87,15 +87,15 @@ def test_no_hostile_text_makes_a_reader_raise(reader: Callable[[str], object], t
 
 @given(JSON.map(lambda value: value if isinstance(value, dict) else {"ttl": value}))
 def test_no_document_makes_settings_raise_and_the_timing_relation_always_holds(document: dict[str, object]) -> None:
-    found, _ = settings_table.read(document)
-    assert settings_table.errors(document) is not None
+    found, _ = settings_document.read(document)
+    assert settings_document.errors(document) is not None
     assert found.loop_wait + 2 * found.retry_timeout <= found.ttl
     assert found.ttl >= 5 and found.loop_wait >= 1 and found.retry_timeout >= 1
 
 
 @given(ttl=st.integers(5, 10_000), loop_wait=st.integers(1, 10_000), retry_timeout=st.integers(1, 10_000))
 def test_the_repair_keeps_the_relation_and_what_keeps_it_already(ttl: int, loop_wait: int, retry_timeout: int) -> None:
-    repaired = settings_table.repair(ttl, loop_wait, retry_timeout)
+    repaired = settings_document.repair(ttl, loop_wait, retry_timeout)
     assert repaired[0] == ttl and repaired[1] + 2 * repaired[2] <= ttl and min(repaired) >= 1
     if loop_wait + 2 * retry_timeout <= ttl:
         assert repaired == (ttl, loop_wait, retry_timeout)

@@ -22,7 +22,7 @@ from pgctl.cli.commands.control import edit_config
 from pgctl.cli.output import formats, times
 from pgctl.config import dcs_url
 from pgctl.model.documents import cluster_documents
-from pgctl.model.settings import managed_parameters, postgresql_section, settings_table
+from pgctl.model.settings import managed_parameters, postgresql_section, settings_document, settings_table
 from pgctl.model.stored import sync
 from pgctl.model.stored.sync import SyncNames
 from pgctl.model.values import addresses, json_values, plain_values
@@ -78,13 +78,13 @@ DOCUMENTS = st.fixed_dictionaries(
 
 @given(DOCUMENTS, DOCUMENTS)
 def test_settings_in_force_can_be_used_and_written(first: dict[str, object], second: dict[str, object]) -> None:
-    before, _ = settings_table.read(first)
-    found, _ = settings_table.read(second, before)
+    before, _ = settings_document.read(first)
+    found, _ = settings_document.read(second, before)
     in_force = {name: getattr(found, name) for name in settings_table.BY_NAME if name != "standby_cluster"}
     assert not list(plain_values.errors(in_force))
     json_values.dump(in_force).encode()
-    if not settings_table.unusable(second):
-        assert not [note for note in settings_table.errors(second) if "which is no" in note]
+    if not settings_document.unusable(second):
+        assert not [note for note in settings_document.errors(second) if "which is no" in note]
 
 
 # --- what people write, and certificates ------------------------------------------------------------------------------

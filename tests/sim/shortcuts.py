@@ -17,7 +17,7 @@ from pgctl.dcs import keys
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import events
 from pgctl.model.members import member
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored import sync
 
 
@@ -46,7 +46,7 @@ _FASTER = {
     id(member.slot_name): lru_cache(100)(member.slot_name),
     id(sync.truncated_name): lru_cache(100)(sync.truncated_name),
 }
-_taken = lru_cache(2000)(lambda text, take=settings_table._read_values: take(json.loads(text)))
+_taken = lru_cache(2000)(lambda text, take=settings_document._read_values: take(json.loads(text)))
 _CACHED = (
     *(
         (module, name, _FASTER[id(value)])
@@ -57,7 +57,7 @@ _CACHED = (
     ),
     (events, "read", lru_cache(500)(events.read)),
     (keys, "member_name", lru_cache(200)(keys.member_name)),
-    (settings_table, "_read_values", lambda document: tuple(map(copy.copy, _taken(json.dumps(document, default=dict))))),
+    (settings_document, "_read_values", lambda document: tuple(map(copy.copy, _taken(json.dumps(document, default=dict))))),
     *(
         (cluster_documents, name, lru_cache(2000)(reader))
         for name, reader in inspect.getmembers(cluster_documents, inspect.isfunction)

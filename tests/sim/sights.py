@@ -8,7 +8,7 @@ from typing import Any
 from pgctl.dcs import keys
 from pgctl.model.documents import cluster_documents
 from pgctl.model.server.server_state import Phase
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored import drains
 from tests.sim import changes_model, stored, truth
 from tests.sim.record import WritesEnded
@@ -22,7 +22,9 @@ EVERY = 0.25
 def look(world: World) -> Sight:
     world.catch_up()
     rows = world.shared_store.rows
-    config = settings_table.read(cluster_documents.read_config(rows[keys.CONFIG].value if keys.CONFIG in rows else "{}"))[0]
+    config = settings_document.read(cluster_documents.read_config(rows[keys.CONFIG].value if keys.CONFIG in rows else "{}"))[
+        0
+    ]
     leader = stored.holder(world.shared_store)
     drained = drains.read(rows[keys.DRAINS].value) if keys.DRAINS in rows else {}
     synchronous = stored.sync(world.shared_store).standbys if config.synchronous else ()

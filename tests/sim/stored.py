@@ -3,7 +3,7 @@
 from pgctl.dcs import keys
 from pgctl.model.documents import cluster_documents
 from pgctl.model.event_history import events
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document, settings_table
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
 from pgctl.model.wal.history import History
@@ -50,7 +50,7 @@ def strict(shared_store: SharedStore) -> object:
 
 
 def read_settings(shared_store: SharedStore) -> settings_table.Settings:
-    return settings_table.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0]
+    return settings_document.read(cluster_documents.read_config(_text(shared_store, keys.CONFIG) or "{}"))[0]
 
 
 def ttl(shared_store: SharedStore) -> float:

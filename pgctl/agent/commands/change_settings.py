@@ -10,7 +10,7 @@ from pgctl.dcs.store import Rejected
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.server.server_config import ChangeForecast
-from pgctl.model.settings import config_owners, postgresql_section, secret_settings, settings_table
+from pgctl.model.settings import config_owners, postgresql_section, secret_settings, settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import RequestRefused, ServerError
@@ -82,7 +82,7 @@ def check(command: Command[Document], ask: AskServer, forecast_change: AskForFor
     """
     if not command.may_name_programs and (named := program_settings.includes(command.body)):
         return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
-    section = json_values.fields(settings_table.plain_numbers(command.body).get("postgresql"))
+    section = json_values.fields(settings_document.plain_numbers(command.body).get("postgresql"))
     rules = postgresql_section.changed_rules({}, section)
     rejected = (*_rejected(ask, {}, command.body), *(ask(rules) if rules else ()))
     try:
@@ -96,7 +96,9 @@ def check(command: Command[Document], ask: AskServer, forecast_change: AskForFor
 
 def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
     """The changed parameters that the local server rejects. Raises ServerError."""
-    sections = [json_values.fields(settings_table.plain_numbers(document).get("postgresql")) for document in (before, after)]
+    sections = [
+        json_values.fields(settings_document.plain_numbers(document).get("postgresql")) for document in (before, after)
+    ]
     changed = postgresql_section.changed_parameters(*sections)
     return ask(changed) if changed else ()
 
@@ -120,4 +122,4 @@ def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, o
 def _unusable(document: Mapping[str, object]) -> tuple[str, ...]:
     """The values that no member can use, and any error in the slot settings: members would drop slots they cannot read."""
     slots = {key: value for key, value in document.items() if key in (*merge.SLOTS, "ignore_slots")}
-    return (*settings_table.unusable(document), *settings_table.errors(slots))
+    return (*settings_document.unusable(document), *settings_document.errors(slots))

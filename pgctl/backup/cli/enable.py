@@ -20,7 +20,7 @@ from pgctl.cli.output import prompt
 from pgctl.dcs.store import Applied
 from pgctl.model.features.backups import INCREMENTAL, Ordinal, RepositoryState
 from pgctl.model.members.member import Member
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document, settings_table
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused, UsageError
@@ -116,7 +116,7 @@ def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
         detail = f"it means {show_duration(seconds)}, and the least is {show_duration(setting.minimum)}"
         raise UsageError(problem, detail=detail, hint=hint)
     patch: dict[str, object] = {setting.name: round(seconds)}
-    if errors := settings_table.errors(patch):
+    if errors := settings_document.errors(patch):
         raise UsageError(problem, detail=errors[0], hint=hint)
     return patch
 

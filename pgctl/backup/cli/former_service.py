@@ -9,7 +9,7 @@ from pgctl.backup.service import Service
 from pgctl.cli.context import CommandContext
 from pgctl.config import machine
 from pgctl.dcs.store import Applied
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.values import json_values
@@ -139,11 +139,15 @@ class FormerService:
             *([f"the settings {', '.join(left_out)}"] if left_out else []),
             *([] if same_ca else [f"the CA: clients that verify the server need the new {layout.ca_certificate}"]),
             *([] if same_passwords else [f"the agents' passwords: the new ones are in {layout.configuration}"]),
-            *(["the positions of the slots: their consumers must start over"] if settings_table.read(new)[0].slots else []),
+            *(
+                ["the positions of the slots: their consumers must start over"]
+                if settings_document.read(new)[0].slots
+                else []
+            ),
             "the old hosts' own settings, such as tags; ALTER SYSTEM since the backup; the event history",
         )
         waits = (
-            ["Commits wait until another host has joined."] if settings_table.read(new)[0].synchronous_mode_strict else []
+            ["Commits wait until another host has joined."] if settings_document.read(new)[0].synchronous_mode_strict else []
         )
         return (f"Restored: {', '.join(got)}.", "Not restored:", *(f"  - {each}" for each in lacks), *waits)
 

@@ -14,7 +14,7 @@ from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.members.member import Member
 from pgctl.model.overview.pictures import Picture
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
@@ -65,7 +65,7 @@ def read(context: CommandContext, scope: str, error: StoreUnreachable) -> Readin
 def _with_timing(context: CommandContext, cluster: Cluster) -> Cluster:
     """Adds the settings that say how old a member's answer may be."""
     config = json_values.mapping(json_values.load(fetch_from_local_agent(context, cluster.scope, schema.CONFIG) or ""))
-    stored = settings_table.read(config)[0]
+    stored = settings_document.read(config)[0]
     timed = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
     return cluster._replace(settings=timed)
 

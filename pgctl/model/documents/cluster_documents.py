@@ -11,7 +11,7 @@ from pgctl.model.documents.member_document import read_member as read_member
 from pgctl.model.documents.member_document import write_member as write_member
 from pgctl.model.features.upgrade import UpgradePlan
 from pgctl.model.members.member import MemberName
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
@@ -38,7 +38,7 @@ def read_config(text: str) -> Mapping[str, object] | None:
 
 
 def write_config(config: Mapping[str, object]) -> str:
-    return json_values.dump(settings_table.plain_numbers(config))
+    return json_values.dump(settings_document.plain_numbers(config))
 
 
 def read_status(text: str) -> Status:

@@ -234,9 +234,9 @@ _CRASH_SERIES_OVER_AFTER_S = 300.0
 class BackendCrashes(NamedTuple):
     """How many `times` a backend of a member's primary has crashed, and when it did `last`, in seconds since 1970.
 
-    A query that is killed, as for lack of memory, takes its server down and leaves the postmaster alive. The application then
-    retries it on whichever member is the primary, which makes a series of crashes. So each member publishes its count, and
-    keeps it until the series is over.
+    A query that is killed, as for lack of memory, takes its server down and leaves the postmaster alive. The application
+    then retries it on whichever member is the primary, which makes a series of crashes. So each member publishes its count,
+    and keeps it until the series is over.
     """
 
     times: int = 0

@@ -12,7 +12,7 @@ The protocol's keys decide which site accepts writes. So each write compares the
 from collections.abc import Mapping
 from enum import Enum, auto
 
-from pgctl.model.settings import secret_settings, settings_table
+from pgctl.model.settings import secret_settings, settings_document
 from pgctl.model.settings.pair_setting import OWN_SETTINGS, SLOT, Pair, Step
 from pgctl.model.values import json_values, merge
 from pgctl.primitives.errors import RequestRefused
@@ -49,7 +49,7 @@ def permitted(stored: Document | None, wanted: Document, change: Change) -> Docu
     protocol_settings = {key: stored[key] for key in _PROTOCOL_KEYS if key in stored}
     if change is Change.RECONCILIATION:
         return {key: value for key, value in wanted.items() if key not in _PROTOCOL_KEYS} | protocol_settings
-    pair = settings_table.read(protocol_settings)[0].pair
+    pair = settings_document.read(protocol_settings)[0].pair
     if pair is None:
         if wanted.get("pair") is not None and "pair" not in stored:  # an unreadable record may be repaired
             raise _refusal("this cluster has no partner", "Leave out the setting pair, which the agents keep.")

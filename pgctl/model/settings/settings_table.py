@@ -1,23 +1,20 @@
-"""The table of cluster-wide settings: name, type, unit, bounds, default, meaning; and their reading from `/config`.
+"""The cluster-wide settings: `Settings` has their defaults, and `TABLE` their types, minimums and meanings.
 
-Pure: reads no file.
+`settings_document` reads them from `/config`.
 """
 
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from pgctl.model.members.member import nothing
-from pgctl.model.settings import parameter_durations, postgresql_section
 from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.model.settings.setting_types import MOST, READERS, Kind, Notify, plain_number, shown, slot_errors
 from pgctl.model.settings.setting_types import Consent as Consent
 from pgctl.model.settings.setting_types import CrossSite as CrossSite
+from pgctl.model.settings.setting_types import Kind, Notify
 from pgctl.model.settings.setting_types import StandbyCluster as StandbyCluster
 from pgctl.model.settings.setting_types import SyncMode as SyncMode
-from pgctl.model.values import json_values, plain_values
-from pgctl.model.values.merge import merge_patch as merge_patch
 
 
 class Settings(NamedTuple):
@@ -318,193 +315,3 @@ TABLE: tuple[Setting, ...] = (
     ),
 )
 BY_NAME: Mapping[str, Setting] = {row.name: row for row in TABLE}
-_SINGLE = frozenset({*MOST, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
-"""Kinds whose value is one number or word."""
-
-
-def read(
-    document: Mapping[str, object] | None, previous: Settings | None = None, kept: Mapping[str, object] = nothing()
-) -> tuple[Settings, tuple[str, ...]]:
-    """Returns the settings in effect, and a note on each value that is not taken as written.
-
-    Without a document `previous` stays in effect. An unusable value does not affect the others. It is replaced by the
-    leader's value in `kept`, else by the one in `previous`, else by the largest allowed number or the default. A value below
-    its minimum counts as the minimum.
-
-    The minimums of ttl, loop_wait and retry_timeout are lower than Patroni's 20, 1 and 3. pgctl renews the lease on its own
-    timer and not in the cycle, so a lease of 5 s is safe.
-    """
-    before = previous or _DEFAULTS
-    if document is None:
-        return before, ()
-    values, rejected, remarks = _read_values(document)
-    leader_values = _read_values(kept)[0]
-    for name, _ in rejected:  # an absent setting gets its default, not the previous value
-        if name not in values:
-            nearest = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
-            values[name] = leader_values.get(name, getattr(before, name) if nearest is None else nearest)
-    if parameter_errors := _parameter_errors(values):
-        values["postgresql"] = plain_values.fixed(values["postgresql"], before.postgresql)
-        remarks += [f"{sentence}: the last good value stays in effect" for sentence in parameter_errors]
-    notes = [f"{name} {why}{_replacement_note(values.get(name, BY_NAME[name].default))}" for name, why in rejected]
-    settings, repairs = _with_valid_timing(Settings(**values))
-    return settings, (*notes, *remarks, *repairs)
-
-
-def kept(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
-    """Returns the numbers and words that are in effect instead of the document's unusable values."""
-    values, rejected, _ = _read_values(document)
-    found = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
-    return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
-
-
-def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
-    """Returns the document with each unusable value taken from `before`, or left out if `before` has none."""
-    document = plain_numbers(document)
-    values, rejected, _ = _read_values(document)
-    broken = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
-    mended = plain_values.fixed({key: value for key, value in document.items() if key not in broken}, before)
-    return mended | {key: before[key] for key in broken if key in before}
-
-
-def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, float, float]:
-    """Enforces loop_wait + 2 * retry_timeout <= ttl. Lowers loop_wait first, then retry_timeout, and never changes ttl.
-
-    So a lease outlasts a cycle in which two operations on the DCS take as long as they may.
-    """
-    if 1 + 2 * retry_timeout > ttl:
-        return ttl, 1, (ttl - 1) // 2
-    return ttl, min(loop_wait, ttl - 2 * retry_timeout), retry_timeout
-
-
-def errors(document: Mapping[str, object]) -> tuple[str, ...]:
-    """Returns a sentence for each error in a document that is about to be stored, in the order of the table."""
-    names = [name for row in TABLE for name in (row.name, *row.older)]
-    places = {key: postgresql_section.place_of(str(key), ()) for key in document if key not in names}
-    misplaced = {key: place for key, place in places.items() if place is not None}
-    values, rejected, _ = _read_values(document)
-    section = values.get("postgresql", {})
-    remote = document.get("standby_cluster")
-    remote = remote if isinstance(remote, Mapping) else {}
-    known = set(StandbyCluster._fields)
-    sentences = [
-        *postgresql_section.unknown({key: None for key in document if key not in misplaced}, names),
-        *(f"{key} has no effect here: it belongs to {place}" for key, place in misplaced.items()),
-        *(f"{name} {why}" for name, why in rejected),
-        *_parameter_errors(values),
-        *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
-        *(f"standby_cluster: {why}" for why in postgresql_section.unknown(remote, known)),
-        *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(section, local=False, settings=names)),
-    ]
-    if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
-        sentences.extend(_with_valid_timing(Settings(**values))[1])
-    return tuple(sentences)
-
-
-def of_new_cluster(document: Mapping[str, object]) -> Mapping[str, object]:
-    """Returns the first settings of a cluster with this `bootstrap.dcs`. A synchronous one gets `failover_on_crash`."""
-    defaults = {"failover_on_crash": True} if read(document)[0].synchronous else {}
-    return {**defaults, **plain_numbers(document)}
-
-
-def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
-    """Returns the document with bare numbers for sizes and durations, so that every member reads the same.
-
-    `10MB` becomes 10485760, and `5m` 300. A duration for PostgreSQL gets one of its units instead, so `5m` becomes `5min`.
-    An unreadable value stays, and `errors` reports it.
-    """
-    rows = {name: row for row in TABLE for name in (row.name, *row.older)}
-    plain = {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}
-    if isinstance(remote := plain.get("standby_cluster"), Mapping):
-        plain["standby_cluster"] = parameter_durations.in_server_units(remote)
-    if isinstance(section := plain.get("postgresql"), Mapping):
-        plain["postgresql"] = {key: _plain_in_section(key, value) for key, value in section.items()}
-    return plain
-
-
-def _plain_in_section(key: str, value: object) -> object:
-    """Does what `plain_numbers` does for one key of the section `postgresql`."""
-    if key in postgresql_section.PARAMETERS and isinstance(value, Mapping):
-        return parameter_durations.in_server_units(value)
-    return plain_number(Kind.SECONDS, value) if key == "pg_ctl_timeout" else value
-
-
-def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
-    """Returns a sentence for each value that no member can use. Unknown keys are not reported."""
-    document = plain_numbers(document)
-    rejected = (f"{name} {why}" for name, why in _read_values(document)[1] if BY_NAME[name].kind in _SINGLE)
-    malformed = (f"{place} {why}" for place, why in plain_values.errors(document))
-    section = json_values.fields(document.get("postgresql"))
-    unreadable = (f"postgresql.{key} {why}" for key, why in postgresql_section.unreadable_values(section))
-    return tuple(dict.fromkeys((*malformed, *rejected, *unreadable)))
-
-
-def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> object:
-    """Returns the largest allowed number in place of one that is too large; None for any other value."""
-    try:
-        too_large = row.kind in MOST and READERS[row.kind](_stored_name_and_value(row, document)[1])[0] > MOST[row.kind]
-    except ValueError:
-        return None
-    return MOST[row.kind] if too_large else None
-
-
-def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
-    """Returns the values by name, the pairs (name, error), and remarks on older names. Null counts as absent."""
-    values: dict[str, Any] = {}
-    rejected: list[tuple[str, str]] = []
-    remarks: list[str] = []
-    for row in TABLE:
-        key, value = _stored_name_and_value(row, document)
-        if key != row.name:
-            remarks.append(f"{key} is an older name of {row.name}")
-        if value is None:
-            continue
-        malformed = None if row.name == "postgresql" else next(plain_values.errors(value), None)
-        try:
-            if malformed is not None:
-                raise ValueError(malformed[1])
-            values[row.name], why = READERS[row.kind](value)
-        except ValueError as error:
-            rejected.append((row.name, str(error)))
-            continue
-        if row.minimum is not None and values[row.name] < row.minimum:
-            values[row.name] = row.minimum
-            why = f"must be at least {row.minimum}, not {shown(value)}"
-        if row.kind in MOST and values[row.name] > MOST[row.kind]:
-            del values[row.name]
-            why = f"must be at most {MOST[row.kind]}, not {shown(value)}"
-        if why:
-            rejected.append((row.name, why))
-    return values, rejected, remarks
-
-
-def _parameter_errors(values: Mapping[str, Any]) -> tuple[str, ...]:
-    """Returns the unusable values in the section `postgresql`, where one bad value does not spoil the others."""
-    return tuple(f"{place} {why}" for place, why in plain_values.errors(values.get("postgresql"), "postgresql"))
-
-
-def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tuple[str, object]:
-    """Returns the name under which the setting is written, and its value; its own name and None when it is not."""
-    names = (*row.older, row.name) if row.older_wins else (row.name, *row.older)
-    for name in names:
-        value = document.get(name)
-        if value is not None and (value or not row.older_wins):
-            return name, value
-    return row.name, document.get(row.name)
-
-
-def _replacement_note(value: object) -> str:
-    """Returns the end of a note, which says what is used in the place of an unusable value."""
-    return f": {shown(value)} is used" if isinstance(value, (int, float, str)) else ""
-
-
-def _with_valid_timing(settings: Settings) -> tuple[Settings, tuple[str, ...]]:
-    """Returns the settings with a timing that `repair` accepts, and a note if that has changed them."""
-    ttl, loop_wait, retry_timeout = repair(settings.ttl, settings.loop_wait, settings.retry_timeout)
-    if (loop_wait, retry_timeout) == (settings.loop_wait, settings.retry_timeout):
-        return settings, ()
-    note = (
-        f"loop_wait {settings.loop_wait:g} + 2 * retry_timeout {settings.retry_timeout:g} exceeds ttl {ttl:g}: "
-        f"loop_wait {loop_wait:g} and retry_timeout {retry_timeout:g} are used"
-    )
-    return settings._replace(loop_wait=loop_wait, retry_timeout=retry_timeout), (note,)

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from pgctl.model.event_history import events
 from pgctl.model.event_history.events import Event, EventHistory, EventKind
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
 
@@ -46,7 +46,7 @@ def recorded(event_history: EventHistory, before: Cluster, written: Mapping[str,
         event_history = _with_event(event_history, event, is_first=is_first)
         if is_first:
             event_history = event_history._replace(reported=event_history.reported._replace(config=present))
-    paused = settings_table.read(written, before.settings)[0].pause
+    paused = settings_document.read(written, before.settings)[0].pause
     if paused != before.settings.pause:
         event = Event(at, EventKind.PAUSE if paused else EventKind.RESUME, by=by)
         event_history = _with_event(event_history, event, is_first=event_history.reported.pause != paused)

@@ -6,7 +6,7 @@ from pgctl.ha import superseded
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.slots import wanted_slots
 from pgctl.ha.types.view import ReadView
-from pgctl.model.settings import config_owners, pair_setting, settings_table
+from pgctl.model.settings import config_owners, pair_setting, settings_document
 from pgctl.model.settings.pair_setting import OWN_SETTINGS, Pair, Step
 from pgctl.model.values import addresses, json_values
 from pgctl.pair.rules import protocol
@@ -42,7 +42,7 @@ def wanted(view: ReadView) -> Document | None:
 
 def with_shared_settings(own: Document, primary: Document) -> dict[str, object]:
     """Returns the primary cluster's settings, with those that this site has for itself."""
-    document = config_owners.shared(settings_table.plain_numbers(primary))
+    document = config_owners.shared(settings_document.plain_numbers(primary))
     document |= {key: value for key, value in own.items() if key in OWN_SETTINGS}
     section = dict(json_values.fields(document.get("postgresql")))
     section |= {key: value for key, value in json_values.fields(own.get("postgresql")).items() if key == "poolers"}

@@ -15,7 +15,7 @@ from pgctl.ha.types.rule import Plan, fact, rule
 from pgctl.ha.types.view import ReadView, View, was_read
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import Phase
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.settings.pair_setting import Step
 from pgctl.pair.rules import following, last_wal, protocol
 from pgctl.primitives.units import Instant
@@ -55,7 +55,7 @@ def pair_outdated(view: ReadView) -> bool:
 
 def store_pair(view: ReadView) -> Plan:
     document = view.recall(Write).document or {}
-    pair = settings_table.read(document)[0].pair
+    pair = settings_document.read(document)[0].pair
     reason = "" if pair is None else ", ".join(filter(None, (f"term {pair.term.number}", pair.step, pair.failure)))
     return Plan((WriteConfig(document, view.cluster.revision("config")),), wake_in=0.0, reason=reason)
 

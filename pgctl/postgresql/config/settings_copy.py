@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from pgctl.model.documents import cluster_documents
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.postgresql import files
 from pgctl.primitives.errors import ServerError
 
@@ -48,7 +48,7 @@ def write(data_dir: Path, settings: Mapping[str, object]) -> None:
 
     An invalid value is replaced by the previous one, so that this stays in effect for the next agent too.
     """
-    settings = settings_table.usable(settings, read(data_dir) or {})
+    settings = settings_document.usable(settings, read(data_dir) or {})
     text = cluster_documents.write_config(settings)
     try:
         if files.write_if_changed(data_dir / _NAME, text) or written_at(data_dir) is None:

@@ -8,7 +8,7 @@ import click
 
 from pgctl.cli.context import CommandContext, NoSuchCluster
 from pgctl.cli.output import prompt
-from pgctl.model.settings import proxy_setting, settings_table
+from pgctl.model.settings import proxy_setting, settings_document
 from pgctl.model.settings.proxy_setting import HEALTH_PORT, POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import json_values
@@ -109,7 +109,7 @@ def planned(wanted: Wanted, text: str) -> tuple[Step, ...]:
     name, address = proxy_host.identity(text)
     proxy = wanted.over(Proxy({name: address}))
     first = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
-    site = proxy_host.site(text, proxy, settings_table.read(first)[0])
+    site = proxy_host.site(text, proxy, settings_document.read(first)[0])
     site = site._replace(superuser=(site.superuser[0], "PASSWORD"))
     return (*(file for each in programs.needed(proxy) for file in programs.files(each, proxy, site, hosts.LAYOUT)), _START)
 

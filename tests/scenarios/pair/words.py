@@ -13,7 +13,7 @@ heard 3  [ends 0/50]  [forced]  [declined]  [ago 9]  [since 20]  [fenced]  [keep
 from pgctl.ha.superseded import Clearance
 from pgctl.ha.types import effects
 from pgctl.model.reports.partner import Contact, Report
-from pgctl.model.settings import pair_setting, settings_table
+from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.settings.pair_setting import Address, Pair, Step, Term
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.pair.rules import following
@@ -47,7 +47,7 @@ def pair(draft, words):
         config["standby_cluster"] = following.leader_section(record)
     if words.flag("backups"):
         config["postgresql"] = {"backup_repository": "/backups"}
-    read = settings_table.read(config)[0]
+    read = settings_document.read(config)[0]
     changed = draft.cluster.settings._replace(pair=record, standby_cluster=read.standby_cluster, postgresql=read.postgresql)
     if words.flag("pooler"):
         changed = changed._replace(proxy=Proxy(pooler=True))
@@ -72,7 +72,7 @@ def word(effect):
     """The settings that a paired cluster writes."""
     if not isinstance(effect, effects.WriteConfig) or "pair" not in effect.document:
         return None
-    written = settings_table.read(effect.document)[0]
+    written = settings_document.read(effect.document)[0]
     term = written.pair.term
     remote = written.standby_cluster
     words = (

@@ -5,7 +5,7 @@ import pytest
 from pgctl.agent.commands import change_settings, program_settings
 from pgctl.agent.shared.command_queue import Command, Reply
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.primitives.units import Seconds
 from tests.inproc import InprocStore, SharedStore
 from tests.unit.agent import all_handlers
@@ -42,7 +42,7 @@ def test_what_cannot_be_read_of_slots_is_refused(body: dict[str, object]) -> Non
 def test_matchers_as_a_mapping_are_read_or_refused() -> None:
     body: dict[str, object] = {"ignore_slots": {"barman": {"name": "backup_barman", "type": "physical"}}}
     reply, _ = patch('{"ttl": 30}', body)
-    assert reply.status == 400 or settings_table.read(body)[0].ignore_slots
+    assert reply.status == 400 or settings_document.read(body)[0].ignore_slots
 
 
 def test_what_is_there_already_keeps_no_other_change_out() -> None:
@@ -89,7 +89,7 @@ def test_the_url_of_the_webhook_is_hidden_and_can_be_written_back() -> None:
     ],
 )
 def test_a_wrong_notify_is_refused_without_being_quoted(notify: object) -> None:
-    said = " ".join((*settings_table.errors({"notify": notify}), *settings_table.read({"notify": notify})[1]))
+    said = " ".join((*settings_document.errors({"notify": notify}), *settings_document.read({"notify": notify})[1]))
     assert said.startswith("notify ") and "s3cr3t" not in said
 
 

@@ -8,7 +8,7 @@ from pgctl.cli.doctor import differences, member_units
 from pgctl.config.units import Unit
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.reports.peer_status import PeerStatus
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.verdict.reading import LocalAgent, LocalUnit, Reading
 
@@ -22,7 +22,7 @@ REWINDS = {"postgresql": {"use_pg_rewind": True}}
 def said(stored=None, file=None, units=(), patroni=("a", "b")):
     answers = tuple(PeerStatus(name, True, patroni=name in patroni, report=MemberReport(state="running")) for name in "ab")
     host = None if file is None else LocalAgent("f", "prod", "a", units=units, document=file)
-    cluster = Cluster("prod", settings=settings_table.read(stored or {})[0])
+    cluster = Cluster("prod", settings=settings_document.read(stored or {})[0])
     return "\n".join(differences.lines(Reading("prod", NOW, cluster, answers=answers, host=host)))
 
 

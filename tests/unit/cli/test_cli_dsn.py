@@ -11,7 +11,7 @@ from pgctl.cli import connection_strings
 from pgctl.cli.connection_strings import Destination
 from pgctl.dcs.store import Store
 from pgctl.model.members.member import Member
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.stored.cluster import Cluster
 from pgctl.setup.cli import proxy_faults as doctor
@@ -204,7 +204,9 @@ def test_doctor_names_a_pooler_that_pg_hba_has_lost():
     config = access.with_proxy({"postgresql": {"pg_hba": ["host all all samenet md5"]}}, Proxy(), proxy)
 
     def problems(names, config):
-        cluster = Cluster("prod", members=tuple(map(Member, names)), settings=settings_table.read(config)[0], config=config)
+        cluster = Cluster(
+            "prod", members=tuple(map(Member, names)), settings=settings_document.read(config)[0], config=config
+        )
         return [fact.problem for fact in doctor.of_settings(proxy, cluster)]
 
     assert problems("ab", config) == []

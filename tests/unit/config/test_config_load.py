@@ -12,7 +12,7 @@ import yaml
 from pgctl.config import load, local
 from pgctl.config.sections import Configuration, Credentials
 from pgctl.model.members.member import Tags
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document, settings_table
 from pgctl.primitives.errors import ConfigError
 
 BASE: dict[str, Any] = {
@@ -177,7 +177,7 @@ def test_a_new_cluster_without_settings_of_its_own_begins_with_quick_ones(tmp_pa
     assert loaded(tmp_path, {"bootstrap": {"initdb": ["data-checksums"]}}).bootstrap.dcs == settings_table.NEW_CLUSTER
     assert loaded(tmp_path, {"bootstrap": {"dcs": None}}).bootstrap.dcs == {}
     meant = settings_table.Settings(**settings_table.NEW_CLUSTER)._replace(synchronous_mode=settings_table.SyncMode.ON)
-    assert settings_table.read(settings_table.NEW_CLUSTER) == (meant, ())
+    assert settings_document.read(settings_table.NEW_CLUSTER) == (meant, ())
 
 
 def test_a_new_cluster_with_a_site_fails_over_within_it_unless_it_says_otherwise(tmp_path):

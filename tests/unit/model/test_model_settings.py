@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document, settings_table
 from pgctl.model.settings.settings_table import Settings, StandbyCluster, SyncMode
 from pgctl.model.values import merge
 
@@ -21,17 +21,17 @@ from pgctl.model.values import merge
     ],
 )
 def test_timing_is_repaired(written: tuple[float, ...], in_force: tuple[float, ...]) -> None:
-    found, notes = settings_table.read(dict(zip(("ttl", "loop_wait", "retry_timeout"), written, strict=True)))
+    found, notes = settings_document.read(dict(zip(("ttl", "loop_wait", "retry_timeout"), written, strict=True)))
     assert (found.ttl, found.loop_wait, found.retry_timeout) == in_force
     assert bool(notes) == (written != in_force)
 
 
 def test_slots_that_cannot_be_read_stay_as_they_were() -> None:
     """A slip of the pen must not drop a slot; taking the setting away does."""
-    before, _ = settings_table.read({"slots": {"feed": None}, "ignore_slots": [{"name": "x"}]})
-    after, notes = settings_table.read({"slots": "feed", "ignore_slots": "x"}, before)
+    before, _ = settings_document.read({"slots": {"feed": None}, "ignore_slots": [{"name": "x"}]})
+    after, notes = settings_document.read({"slots": "feed", "ignore_slots": "x"}, before)
     assert (after.slots, after.ignore_slots) == (before.slots, before.ignore_slots) and len(notes) == 2
-    assert settings_table.read({}, before)[0].slots == {}
+    assert settings_document.read({}, before)[0].slots == {}
 
 
 ODD = [
@@ -56,63 +56,64 @@ def test_what_nobody_can_use_is_refused_and_leaves_the_last_good_value(document:
         "standby_cluster": {"host": "h"},
         "postgresql": {"parameters": {"max_connections": 500, "work_mem": "8MB"}, "pg_hba": ["local all all peer"]},
     }
-    before, _ = settings_table.read(good)
+    before, _ = settings_document.read(good)
     changed, _ = merge.merge_patch(good, document)
-    assert any(sentence in fault for fault in settings_table.errors(changed)), "edit-config refuses it"
-    assert settings_table.unusable(changed) and not settings_table.unusable(good), "so does the REST API"
-    after, notes = settings_table.read(changed, before)
+    assert any(sentence in fault for fault in settings_document.errors(changed)), "edit-config refuses it"
+    assert settings_document.unusable(changed) and not settings_document.unusable(good), "so does the REST API"
+    after, notes = settings_document.read(changed, before)
     assert after == before and any(sentence in note for note in notes)
 
 
 def test_several_lines_and_large_numbers_are_no_fault() -> None:
     document = {"postgresql": {"parameters": {"archive_command": "test\n\tcp %p /a\n", "seq_page_cost": 1e300}}}
-    assert settings_table.errors(document) == settings_table.unusable(document) == ()
-    assert settings_table.read({"member_slots_ttl": "365d", "maximum_lag_on_failover": 2**63 - 1})[1] == ()
-    assert settings_table.read({"primary_start_timeout": 10**12})[0].primary_start_timeout == 2**31 - 1
+    assert settings_document.errors(document) == settings_document.unusable(document) == ()
+    assert settings_document.read({"member_slots_ttl": "365d", "maximum_lag_on_failover": 2**63 - 1})[1] == ()
+    assert settings_document.read({"primary_start_timeout": 10**12})[0].primary_start_timeout == 2**31 - 1
 
 
 def test_without_a_document_what_was_in_force_stays() -> None:
-    assert settings_table.read(None) == (Settings(), ())
-    assert settings_table.read(None, Settings(ttl=60)) == (Settings(ttl=60), ())
-    assert settings_table.read({}, Settings(ttl=60)) == (Settings(), ())
+    assert settings_document.read(None) == (Settings(), ())
+    assert settings_document.read(None, Settings(ttl=60)) == (Settings(ttl=60), ())
+    assert settings_document.read({}, Settings(ttl=60)) == (Settings(), ())
 
 
 @pytest.mark.parametrize("value", ["30s", "abc", [], {}, True, float("nan"), float("inf"), 7200, 10**400])
 def test_a_value_that_cannot_be_used_takes_no_other_along(value: object) -> None:
     others = {"synchronous_mode": "on", "slots": {"feed": None}, "pause": False}
     previous = Settings(ttl=60, pause=True)
-    found, notes = settings_table.read({"ttl": value, **others}, previous)
-    assert found == settings_table.read({"ttl": 60, **others})[0]
+    found, notes = settings_document.read({"ttl": value, **others}, previous)
+    assert found == settings_document.read({"ttl": 60, **others})[0]
     assert notes[0].startswith("ttl ") and notes[0].endswith(": 60 is used")
 
 
 def test_without_a_last_good_value_the_largest_allowed_number_or_the_default_counts() -> None:
-    assert settings_table.read({"ttl": 7200, "pause": True})[0] == Settings(ttl=3600, pause=True)
-    assert settings_table.read({"ttl": "soon", "pause": True})[0] == Settings(pause=True)
+    assert settings_document.read({"ttl": 7200, "pause": True})[0] == Settings(ttl=3600, pause=True)
+    assert settings_document.read({"ttl": "soon", "pause": True})[0] == Settings(pause=True)
 
 
 def test_what_the_leader_uses_comes_before_the_own_last_good_value() -> None:
     document, by_leader = {"ttl": 7200, "synchronous_mode": "maybe", "loop_wait": 5}, {"ttl": 40, "synchronous_mode": "on"}
-    leads = settings_table.read(document, settings_table.read(by_leader)[0])[0]
-    assert settings_table.kept(document, leads) == by_leader
+    leads = settings_document.read(document, settings_document.read(by_leader)[0])[0]
+    assert settings_document.kept(document, leads) == by_leader
     for before in (None, Settings(), Settings(ttl=20, loop_wait=7)):
-        assert settings_table.read(document, before, by_leader)[0] == leads
-    assert settings_table.read({"ttl": 50}, None, by_leader)[0].ttl == 50
-    assert settings_table.kept({"ttl": 50}, Settings(ttl=50)) == {}
+        assert settings_document.read(document, before, by_leader)[0] == leads
+    assert settings_document.read({"ttl": 50}, None, by_leader)[0].ttl == 50
+    assert settings_document.kept({"ttl": 50}, Settings(ttl=50)) == {}
 
 
 @pytest.mark.parametrize("value", [-1, 0, 4, 3601, "soon", "4s"])
 def test_what_the_rest_api_refuses(value: object) -> None:
-    assert len(settings_table.unusable({"ttl": value, "pause": True})) == 1
+    assert len(settings_document.unusable({"ttl": value, "pause": True})) == 1
     assert (
-        settings_table.unusable({"ttl": "30s", "maximum_lag_on_failover": "1MB", "unknown": 1, "slots": {"No": None}}) == ()
+        settings_document.unusable({"ttl": "30s", "maximum_lag_on_failover": "1MB", "unknown": 1, "slots": {"No": None}})
+        == ()
     )
-    assert settings_table.usable({"ttl": 7200, "pause": True}, {"ttl": 40, "pause": False}) == {"ttl": 40, "pause": True}
+    assert settings_document.usable({"ttl": 7200, "pause": True}, {"ttl": 40, "pause": False}) == {"ttl": 40, "pause": True}
 
 
 def test_what_is_stored_has_bare_numbers_that_every_member_reads() -> None:
     written = {"maximum_lag_on_failover": "10MB", "ttl": "1min", "master_start_timeout": "1.5s", "loop_wait": "10"}
-    assert settings_table.plain_numbers({**written, "pause": "on", "x": "1MB"}) == {
+    assert settings_document.plain_numbers({**written, "pause": "on", "x": "1MB"}) == {
         "maximum_lag_on_failover": 10485760,
         "ttl": 60,
         "master_start_timeout": 1.5,
@@ -121,12 +122,12 @@ def test_what_is_stored_has_bare_numbers_that_every_member_reads() -> None:
         "x": "1MB",
     }
     odd = {"ttl": "10MB", "loop_wait": "soon", "maximum_lag_on_failover": "1e999MB", "retry_timeout": ""}
-    assert settings_table.plain_numbers(odd) == odd
+    assert settings_document.plain_numbers(odd) == odd
 
 
 @pytest.mark.parametrize("value", [40, "40", " 40 ", 40.0, 40.7])
 def test_timing_is_read_as_a_whole_number(value: object) -> None:
-    assert settings_table.read({"ttl": value})[0].ttl == 40
+    assert settings_document.read({"ttl": value})[0].ttl == 40
 
 
 @pytest.mark.parametrize(
@@ -165,32 +166,32 @@ def test_timing_is_read_as_a_whole_number(value: object) -> None:
     ],
 )
 def test_a_value_and_whether_it_is_noted(document: dict[str, object], name: str, value: object, noted: bool) -> None:
-    found, notes = settings_table.read(document)
+    found, notes = settings_document.read(document)
     assert getattr(found, name) == value
     assert bool(notes) == noted, notes
 
 
 def test_a_note_says_what_is_used_instead() -> None:
-    assert settings_table.read({"ttl": 3, "loop_wait": 1, "retry_timeout": 1})[1] == (
+    assert settings_document.read({"ttl": 3, "loop_wait": 1, "retry_timeout": 1})[1] == (
         "ttl must be at least 5, not 3: 5 is used",
     )
 
 
 def test_a_postgresql_section_that_was_removed_is_no_longer_in_force() -> None:
     previous = Settings(postgresql={"parameters": {"work_mem": "8MB"}})
-    assert settings_table.read({"ttl": 40}, previous)[0].postgresql == {}
+    assert settings_document.read({"ttl": 40}, previous)[0].postgresql == {}
 
 
 def test_a_broken_postgresql_section_leaves_the_one_in_force() -> None:
     previous = Settings(postgresql={"use_slots": False})
-    found, notes = settings_table.read({"ttl": 40, "postgresql": {"parameters": [1]}}, previous)
+    found, notes = settings_document.read({"ttl": 40, "postgresql": {"parameters": [1]}}, previous)
     assert (found.ttl, found.postgresql) == (40, {"use_slots": False})
     assert notes == ("postgresql must have a mapping as parameters, not a list",)
 
 
 def test_synchronous_replication_is_never_wanted_in_a_standby_cluster() -> None:
-    assert settings_table.read({"synchronous_mode": True})[0].synchronous
-    assert not settings_table.read({"synchronous_mode": True, "standby_cluster": {"port": 5432}})[0].synchronous
+    assert settings_document.read({"synchronous_mode": True})[0].synchronous
+    assert not settings_document.read({"synchronous_mode": True, "standby_cluster": {"port": 5432}})[0].synchronous
 
 
 @pytest.mark.parametrize(
@@ -234,7 +235,7 @@ def test_synchronous_replication_is_never_wanted_in_a_standby_cluster() -> None:
     ],
 )
 def test_faults_of_a_document_about_to_be_stored(document: dict[str, object], sentences: tuple[str, ...]) -> None:
-    assert settings_table.errors(document) == sentences
+    assert settings_document.errors(document) == sentences
 
 
 def test_the_table_and_the_settings_have_the_same_names() -> None:
@@ -242,11 +243,11 @@ def test_the_table_and_the_settings_have_the_same_names() -> None:
 
 
 def test_what_is_no_number_is_not_called_too_large():
-    assert settings_table.unusable({"ttl": "at most"}) == ("ttl must be a whole number of seconds, not at most",)
-    assert settings_table.unusable({"ttl": 99999999}) == ("ttl must be at most 3600, not 99999999",)
+    assert settings_document.unusable({"ttl": "at most"}) == ("ttl must be a whole number of seconds, not at most",)
+    assert settings_document.unusable({"ttl": 99999999}) == ("ttl must be at most 3600, not 99999999",)
 
 
 def test_a_text_of_more_digits_than_python_converts_is_refused():
     document = {"ttl": "1" * 5000}
-    assert len(settings_table.unusable(document)) == 1
-    assert settings_table.usable(document, {"ttl": 20}) == {"ttl": 20}
+    assert len(settings_document.unusable(document)) == 1
+    assert settings_document.usable(document, {"ttl": 20}) == {"ttl": 20}

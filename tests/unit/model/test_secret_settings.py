@@ -5,7 +5,7 @@ import pytest
 from pgctl.model.event_history import events
 from pgctl.model.members.member import RejectedParameter
 from pgctl.model.overview import restarts
-from pgctl.model.settings import config_owners, secret_settings, settings_table
+from pgctl.model.settings import config_owners, secret_settings, settings_document
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.stored.cluster import Cluster
 from pgctl.postgresql.config.last_run import LastRun
@@ -44,7 +44,7 @@ def hba(*lines):
 )
 def test_a_secret_is_hidden_and_survives_being_written_back(stored):
     shown = secret_settings.for_access_files(stored)
-    assert "4711" not in str(shown) and settings_table.errors(shown) == settings_table.errors(stored)
+    assert "4711" not in str(shown) and settings_document.errors(shown) == settings_document.errors(stored)
     for change in Change.EDIT, Change.REPLACEMENT, Change.UNPAIRING:
         assert config_owners.permitted(stored, {**shown, "ttl": 40}, change) == {**stored, "ttl": 40}
         with pytest.raises(RequestRefused, match="placeholder"):
@@ -83,7 +83,7 @@ def test_a_placeholder_that_is_stored_already_keeps_no_other_change_out():
 def test_no_message_about_a_setting_has_its_secret(name, value):
     rejected = RejectedParameter(name, value, f"»{value}« ist falsch", value)
     failure = LastRun({}, {name: value}, {name: value}, f"»{value}« ist falsch").failure({name: value})
-    remedy = restarts.remedy(Cluster("prod", settings=settings_table.read(parameter(name, value))[0]), failure)
+    remedy = restarts.remedy(Cluster("prod", settings=settings_document.read(parameter(name, value))[0]), failure)
     assert "4711" not in f"{rejected} {rejected.consequence} {failure!r}" and f"{name}=FORMER_VALUE" in remedy
 
 

@@ -16,7 +16,7 @@ from pgctl.model.server.observations import (
     ProxyProbe,
     Trial,
 )
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.pair import readiness
 from tests.unit.pair.reports import OWN, PAIR, PARTNER
@@ -73,6 +73,6 @@ def test_logical_slots_and_unlogged_rows_are_losses():
 @pytest.mark.parametrize(("strict", "expected"), [(True, Hazard.NO_SYNCHRONOUS_STANDBY), (False, None)])
 def test_strict_mode_needs_a_standby_at_the_promoted_site(strict, expected):
     document = {"standby_cluster": {"host": "old"}, "synchronous_mode": True, "synchronous_mode_strict": strict}
-    cluster = readings.healthy(settings=settings_table.read(document)[0])
+    cluster = readings.healthy(settings=settings_document.read(document)[0])
     assert hazards.of_standby_cluster(cluster) is None
     assert hazards.of_standby_cluster(cluster._replace(members=(cluster.leader_member,))) == expected

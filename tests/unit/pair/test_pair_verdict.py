@@ -10,7 +10,8 @@ from pgctl.model.members.member import Role
 from pgctl.model.reports import partner
 from pgctl.model.reports.partner import Lag, Link
 from pgctl.model.settings.pair_setting import Address, Step, Term
-from pgctl.model.settings.settings_table import Settings, read
+from pgctl.model.settings.settings_document import read
+from pgctl.model.settings.settings_table import Settings
 from pgctl.pair import readiness, verdict
 from pgctl.verdict import heartbeat, judge
 from pgctl.verdict.judge import Level

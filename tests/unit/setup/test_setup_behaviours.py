@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.cli.context import CommandContext, GlobalOptions
 from pgctl.config.layout import Layout
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.setup.cli import proxy_host, proxy_members
 from pgctl.setup.proxy import behaviours, programs
 from pgctl.setup.proxy.programs import HAPROXY, KEEPALIVED, PGBOUNCER
@@ -23,7 +23,7 @@ def released(folder):
 
 
 def written(config):
-    site = SITE._replace(settings=settings_table.read(config)[0])
+    site = SITE._replace(settings=settings_document.read(config)[0])
     return {program: programs.files(program, THREE, site, Layout())[-1].text for program in programs.ALL}
 
 

@@ -5,7 +5,7 @@ import yaml
 
 from pgctl.agent.fencing import watchdog
 from pgctl.config.sections import WatchdogSection
-from pgctl.model.settings import memory_limits, settings_table
+from pgctl.model.settings import memory_limits, settings_document
 from pgctl.postgresql.config import hba
 from pgctl.postgresql.config.hba import ConnectionAttempt
 from pgctl.setup import defaults, plan
@@ -23,7 +23,7 @@ def test_replication_is_synchronous_and_not_strict_unless_turned_off():
 
 def test_the_lease_leaves_a_second_of_ten_for_the_promotion_and_suits_a_watchdog():
     file = yaml.safe_load(text(MEMBER))
-    begin, corrections = settings_table.read(file["bootstrap"]["dcs"])
+    begin, corrections = settings_document.read(file["bootstrap"]["dcs"])
     assert (begin.ttl, corrections) == (9, ())
     assert watchdog.wanted(WatchdogSection(**file["watchdog"]), begin.ttl) >= watchdog.SHORTEST
 

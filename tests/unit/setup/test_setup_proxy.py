@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from pgctl.config.layout import Layout
-from pgctl.model.settings import proxy_setting, settings_table
+from pgctl.model.settings import proxy_setting, settings_document
 from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.settings.settings_table import Settings
@@ -35,9 +35,9 @@ EVERYWHERE = ("0.0.0.0/0", "::/0")
     ],
 )
 def test_only_names_addresses_and_numbers_reach_the_files_of_root(value, why):
-    (error,) = settings_table.errors({"proxy": value})
+    (error,) = settings_document.errors({"proxy": value})
     assert error.startswith("proxy ") and why in error
-    assert settings_table.read({"proxy": value})[0].proxy is None
+    assert settings_document.read({"proxy": value})[0].proxy is None
 
 
 def test_an_address_loses_its_zone_which_may_be_any_text():
@@ -51,7 +51,7 @@ def test_poolers_and_their_rule_follow_the_hosts_and_leave_with_the_last():
         "pg_hba": ["host all all 192.0.0.8/32 scram-sha-256", "host all all all reject"],
         "poolers": ["192.0.2.9:6432/app", "192.0.2.1:6432", "192.0.2.2:6432", "192.0.2.3:6432"],
     }
-    assert (settings_table.errors(three), settings_table.read(three)[0].proxy) == ((), THREE)
+    assert (settings_document.errors(three), settings_document.read(three)[0].proxy) == ((), THREE)
     assert access.with_proxy(three, THREE, THREE) == three
     one = THREE._replace(hosts={"db1": "2001:db8::1"})
     moved = access.with_proxy(three, THREE, one)

@@ -7,7 +7,7 @@ import pytest
 from pgctl.cli.commands.inspect import doctor
 from pgctl.cli.doctor import checks as doctor_checks
 from pgctl.model.members.member import ProblemKind, Role, State
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.primitives.errors import ExitCode
 from pgctl.verdict import accepted, judge
 from pgctl.verdict.judge import Level
@@ -78,10 +78,10 @@ def test_doctor_names_the_entries_that_have_no_effect():
 
 @pytest.mark.parametrize("value", [["successor", "standby/c"], "successor, standby/c"])
 def test_the_setting_is_a_list_or_a_text(value):
-    assert settings_table.read({"accepted_findings": value})[0].accepted_findings == ("successor", "standby/c")
+    assert settings_document.read({"accepted_findings": value})[0].accepted_findings == ("successor", "standby/c")
 
 
 @pytest.mark.parametrize("value", [True, {"successor": True}, [1]])
 def test_another_value_is_an_error_and_accepts_nothing(value):
-    assert settings_table.errors({"accepted_findings": value})
-    assert settings_table.read({"accepted_findings": value})[0].accepted_findings == ()
+    assert settings_document.errors({"accepted_findings": value})
+    assert settings_document.read({"accepted_findings": value})[0].accepted_findings == ()

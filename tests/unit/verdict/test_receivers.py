@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.settings.setting_types import Notify
 from pgctl.verdict import receivers
 from pgctl.verdict.alerts import Alert
@@ -30,7 +30,7 @@ def test_the_host_decides_the_format_unless_the_setting_does(url, expected):
 
 
 def test_an_unknown_format_is_refused_with_the_known_ones():
-    (error,) = settings_table.errors({"notify": {"url": "https://example.org/x", "format": "Teams!"}})
+    (error,) = settings_document.errors({"notify": {"url": "https://example.org/x", "format": "Teams!"}})
     assert "json, teams, google-chat, discord" in error
 
 

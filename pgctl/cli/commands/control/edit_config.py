@@ -19,7 +19,7 @@ from pgctl.cli.output.formats import CommandOutput, Format, Table
 from pgctl.config import load, typed_settings, yaml_text
 from pgctl.dcs.store import Rejected
 from pgctl.model.failover import sync_eligibility
-from pgctl.model.settings import config_owners, parameter_names, postgresql_section, settings_table
+from pgctl.model.settings import config_owners, parameter_names, postgresql_section, settings_document, settings_table
 from pgctl.model.settings.config_owners import Change
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import merge
@@ -69,8 +69,8 @@ def _put(stored: Mapping[str, object], names: Sequence[str], value: object) -> d
 
 def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
     """Returns the errors that `before` did not have, so that one error can be fixed while another remains."""
-    old = set(settings_table.errors(before))
-    return tuple(error for error in settings_table.errors(after) if error not in old)
+    old = set(settings_document.errors(before))
+    return tuple(error for error in settings_document.errors(after) if error not in old)
 
 
 def _blocked_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[str, ...]:
@@ -79,7 +79,7 @@ def _blocked_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[st
     if leader is None or sync_eligibility.lack_by_site(cluster, leader):
         return ()
     lack = sync_eligibility.lack_by_site(
-        cluster._replace(settings=settings_table.read(changed, cluster.settings)[0]), leader
+        cluster._replace(settings=settings_document.read(changed, cluster.settings)[0]), leader
     )
     return (f"the primary {leader} {lack}",) if lack else ()
 
@@ -151,7 +151,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     try:
         changed = apply_edits(stored, **edits) if text is None else document(context, text, "the edited text")
         kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
-        permitted = config_owners.permitted(found.config, settings_table.plain_numbers(changed), kind)
+        permitted = config_owners.permitted(found.config, settings_document.plain_numbers(changed), kind)
         return _store(context, found, permitted, quiet, force)
     except PgctlError as error:
         if text is not None:

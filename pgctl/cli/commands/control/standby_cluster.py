@@ -13,7 +13,7 @@ from pgctl.cli.operations.monitor import ClusterMonitor
 from pgctl.cli.output import formats
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.members.member import Member, Role, State, state_phrase
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
@@ -95,7 +95,7 @@ def run(
             return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
         raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
-    if settings_table.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
+    if settings_document.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
         if promotes and not dry_run:  # an earlier run may have been interrupted
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))

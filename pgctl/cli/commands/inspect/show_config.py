@@ -10,7 +10,7 @@ from pgctl.cli.output import formats
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import without_store
 from pgctl.model.documents import cluster_documents
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_bytes
@@ -44,7 +44,7 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
         config = cluster_documents.read_config(without_store.fetch_from_local_agent(context, scope, schema.CONFIG) or "")
         if config is None:
             raise
-        last_known = Cluster(scope, settings=settings_table.read(config)[0], config=config)
+        last_known = Cluster(scope, settings=settings_document.read(config)[0], config=config)
         context.print_text(render(select_settings(last_known, effective), Format(output_format)))
         return without_store.report_error(context, error)
     context.warn(*context.store(scope).notes)

@@ -12,7 +12,7 @@ from pgctl.cli.operations import member_operations
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member, MemberName, RejectedParameter
 from pgctl.model.reports.etcd_status import EtcdHost
-from pgctl.model.settings import settings_table
+from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
 from pgctl.primitives.errors import Failure
 from pgctl.upgrade import operations
@@ -465,7 +465,7 @@ def test_a_live_upgrade_says_for_how_long_nobody_could_take_over() -> None:
         "The new data are copied to a afterwards.",
     )  # fmt: skip
     assert not major.forecast_live(three, room, ()).problems
-    strict = three._replace(settings=settings_table.read({"synchronous_mode": True, "synchronous_mode_strict": True})[0])
+    strict = three._replace(settings=settings_document.read({"synchronous_mode": True, "synchronous_mode_strict": True})[0])
     assert "until that standby confirms" in (plan := major.forecast_live(strict, room, ())).writes.text and not plan.problems
     assert "synchronous_mode_strict" in major.forecast(strict, room, ()).problems[0]
     full = {name: replace(HOST, free=GB) for name in "bc"}
