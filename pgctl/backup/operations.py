@@ -12,8 +12,8 @@ from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, Ordina
 from pgctl.model.server.outside_links import Links
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
+from pgctl.model.values.json_codec import Form
 from pgctl.rest import bodies
-from pgctl.rest.bodies import Format
 from pgctl.rest.operation import GIVEN, NO_BODY, Document, Level, Operation
 
 
@@ -27,9 +27,9 @@ def _read_time(value: object) -> datetime:
 class Target(NamedTuple):
     """A recovery target. `candidate` is the member that has reached it, and `check` the client's name for a dry run."""
 
-    to: Annotated[datetime, Format(_read_time, datetime.isoformat)]
+    to: Annotated[datetime, Form(_read_time, datetime.isoformat)]
     candidate: str = ""
-    check: Annotated[str, Format(str)] = ""
+    check: Annotated[str, Form(str)] = ""
 
 
 class ArchiveCheck(NamedTuple):
@@ -70,14 +70,14 @@ class OfRepository(NamedTuple):
 
 
 class Proposal(NamedTuple):
-    repository: Annotated[Repository, Format(repositories.read, Repository.as_mapping)]
+    repository: Annotated[Repository, Form(repositories.read, Repository.as_mapping)]
     which: Ordinal = Ordinal.FIRST
 
 
 class Contents(NamedTuple):
     """In JSON the fields of `state` stand beside the others."""
 
-    state: Annotated[RepositoryState, Format(backup_document.read_repository)]
+    state: Annotated[RepositoryState, Form(backup_document.read_repository)]
     backups: tuple[Run, ...] = ()
     which: Ordinal = Ordinal.FIRST
 
@@ -92,17 +92,19 @@ def _read_handover(body: Document) -> FailoverRequest:
     return FailoverRequest(None, target.candidate, restored_to=target.to.isoformat())
 
 
-_HANDOVER = Format(_read_handover, lambda request: {"candidate": request.candidate, "to": request.restored_to})
-_CONTENTS = Format(lambda body: bodies.read(Contents, {**body, "state": body}), _write_contents)
-_CHECKED: Format[ArchiveCheck] = Format(partial(bodies.read, ArchiveCheck), partial(bodies.write, sparse=True))
-_LIST = Format(read_backups, write_backups)
+_HANDOVER = Form(_read_handover, lambda request: {"candidate": request.candidate, "to": request.restored_to})
+_CONTENTS = Form(lambda body: bodies.read(Contents, {**body, "state": body}), _write_contents)
+_CHECKED: Form[ArchiveCheck] = Form(partial(bodies.read, ArchiveCheck), bodies.write_without_defaults)
+_LIST = Form(read_backups, write_backups)
 
 CHECK_HANDOVER = Operation("POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": GIVEN, "dry_run": True})
 HAND_OVER = Operation("POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": GIVEN})
 RECOVER = Operation("POST", "/recover", Level.ADMINISTER, Target, str, 150)  # the archive is asked for backups and WAL
 CHECK_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, Target, _CHECKED, 65, {"to": GIVEN, "check": GIVEN})
 LIST_FOR_TARGET = Operation("POST", "/backups", Level.OPERATE, Target, _LIST, 65, {"to": GIVEN})
-LIST_LINKS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, bodies.having("active", Links), 65, {"links": True})
+LIST_LINKS = Operation(
+    "POST", "/backups", Level.OPERATE, NO_BODY, bodies.form_requiring("active", Links), 65, {"links": True}
+)
 NAME_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, 65, {"used": True})
 LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _LIST, 65)
 REQUEST_RUN = Operation("POST", "/backup", Level.OPERATE, RunRequest, RunRequested, 90)

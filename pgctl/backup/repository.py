@@ -21,7 +21,7 @@ from pgctl.model.features import backups
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.settings import postgresql_section
 from pgctl.model.settings.settings_table import Settings
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError, UsageError
 
@@ -117,7 +117,7 @@ def read(value: object) -> Repository:
         return {name: str(each) for name, each in json_values.fields(json_values.fields(value).get(field)).items()}
 
     key_files = {name: text for name, text in texts("key_files").items() if name in kinds.FILE_OPTIONS}
-    return json_values.record(Repository, value, options=texts("options"), key_files=key_files)
+    return json_codec.read_stored(Repository, value, options=texts("options"), key_files=key_files)
 
 
 def read_location(text: str) -> str:

@@ -11,7 +11,7 @@ from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServer
 from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings import secret_settings
 from pgctl.model.stored.cluster import Alarm, Revision
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 
 _AS_STORED = frozenset({
     keys.LEADER, keys.INITIALIZE, keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILOVER, keys.SYNC, keys.FAILSAFE,
@@ -74,8 +74,8 @@ def read(text: str) -> RelayedReading | None:
     return RelayedReading(
         scope,
         Snapshot(items, Revision(0)),
-        tuple(json_values.record(Alarm, row) for row in json_values.rows(document.get("alarms"))),
-        tuple(json_values.record(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))),
+        tuple(json_codec.read_stored(Alarm, row) for row in json_values.rows(document.get("alarms"))),
+        tuple(json_codec.read_stored(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))),
         json_values.seconds(document.get("etcd_age_s", _POLLED_EVERY)) or 0.0,
         json_values.flag(document.get("has_drains")),
         _read_dcs(json_values.fields(document.get("dcs"))),

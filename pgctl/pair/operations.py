@@ -5,16 +5,16 @@ from typing import Annotated, NamedTuple
 from pgctl.model.reports import partner
 from pgctl.model.settings import pair_setting
 from pgctl.model.settings.pair_setting import Pair
+from pgctl.model.values.json_codec import Form
 from pgctl.pair.readiness import Examination
 from pgctl.rest import schema
-from pgctl.rest.bodies import Format
 from pgctl.rest.operation import NO_BODY, A, Level, Operation, Q
 
 
 class Admit(NamedTuple):
     """`network` is that of the new cluster's site."""
 
-    pair: Annotated[Pair, Format(pair_setting.read, pair_setting.to_mapping)]
+    pair: Annotated[Pair, Form(pair_setting.read, pair_setting.to_mapping)]
     network: str | None = None
 
 
@@ -33,11 +33,11 @@ class Superuser(NamedTuple):
     changed: bool
 
 
-def _action(name: str, request: type[Q] | Format[Q], answer: type[A] | Format[A]) -> Operation[Q, A]:
+def _action(name: str, request: type[Q] | Form[Q], answer: type[A] | Form[A]) -> Operation[Q, A]:
     return Operation("POST", schema.PAIR_REQUEST, Level.ADMINISTER, request, answer, 60, {"action": name}, needs_login=True)
 
 
-_REPORT = Format(partner.read_report, partner.write_report, "the body is not the report of a cluster")
+_REPORT = Form(partner.read_report, partner.write_report, "the body is not the report of a cluster")
 
 REPORT = Operation("POST", schema.PAIR, Level.ADMINISTER, _REPORT, _REPORT, 3, needs_login=True)
 """A report can stop the primary, and brings settings that run programs."""

@@ -12,7 +12,7 @@ from pgctl.model.settings import managed_parameters
 from pgctl.model.settings import poolers as pooler_list
 from pgctl.model.settings.poolers import Pooler
 from pgctl.model.settings.postgresql_section import IGNORED_IN_DCS, KEYS, ROLES, replica_methods
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.units import Seconds, parse_bool, parse_duration
 
 _DEFAULT_TIMEOUT = Seconds(60.0)
@@ -95,7 +95,7 @@ def _joined(value: object) -> object:
 
 
 def _typed(section: Mapping[str, object]) -> Options:
-    return json_values.record(
+    return json_codec.read_stored(
         Options,
         section,
         parameters=_mapping(section, "parameters"),

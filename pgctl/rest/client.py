@@ -25,7 +25,7 @@ from pgctl.model.members.member import Member
 from pgctl.model.reports import api_answers
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.peer_status import AccessProblem, PeerStatus
-from pgctl.model.values import addresses, json_values
+from pgctl.model.values import addresses, json_codec, json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import CertificateRefused, ConfigError, Failure, NoReply, NotSent, OutcomeUnknown, PeerError
@@ -363,7 +363,7 @@ class MemberClient:
 
 def failure_in(response: Response) -> Failure:
     """Returns the error that a response reports. Patroni and earlier releases send only its text."""
-    failure = json_values.record(Failure, json_values.load(response.headers.get(schema.FAILURE, "")))
+    failure = json_codec.read_stored(Failure, json_values.load(response.headers.get(schema.FAILURE, "")))
     return failure if failure.message else Failure.parse(response.text.strip()[:4000])
 
 

@@ -10,15 +10,15 @@ from enum import IntEnum
 from typing import Generic, NamedTuple, TypeVar, cast
 
 from pgctl.model.values import json_values
+from pgctl.model.values.json_codec import Form
 from pgctl.rest import bodies
-from pgctl.rest.bodies import Format
 
 Q = TypeVar("Q")
 A = TypeVar("A")
 
 Document = Mapping[str, object]
-DOCUMENT: Format[Document] = Format(lambda body: body or None, problem="the body is an empty object")
-NO_BODY: Format[None] = Format(lambda _: None)
+DOCUMENT: Form[Document] = Form(lambda body: body or None, problem="the body is an empty object")
+NO_BODY: Form[None] = Form(lambda _: None)
 GIVEN = object()
 """In a verb, this stands for any value of a field of the request."""
 
@@ -39,8 +39,8 @@ class Operation(Generic[Q, A]):
     method: str
     path: str
     level: Level
-    request: type[Q] | Format[Q]
-    answer: type[A] | Format[A]
+    request: type[Q] | Form[Q]
+    answer: type[A] | Form[A]
     within: float | None = None
     """Seconds after which the agent answers 503. None stands for one TTL, unless the handler's check sets a limit."""
     verb: Document = field(default_factory=dict)
@@ -61,12 +61,12 @@ class Operation(Generic[Q, A]):
 
     def write_request(self, request: Q) -> Document | None:
         """Returns the body. It has no field at its default, because an earlier release may refuse what it does not know."""
-        fields = self.request.write(request) if isinstance(self.request, Format) else bodies.write(request, sparse=True)
+        fields = self.request.write(request) if isinstance(self.request, Form) else bodies.write_without_defaults(request)
         verb = {name: value for name, value in self.verb.items() if value is not GIVEN}
         return None if fields is None and not verb else {**verb, **json_values.fields(fields)}
 
     def write_answer(self, answer: A) -> object:
-        return self.answer.write(answer) if isinstance(self.answer, Format) else bodies.write(answer)
+        return self.answer.write(answer) if isinstance(self.answer, Form) else bodies.write(answer)
 
     def read_answer(self, text: str) -> A | None:
         """Returns the answer in the body of a successful reply, or None if that is anything else."""

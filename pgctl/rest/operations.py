@@ -1,7 +1,6 @@
 """The operations of the core, with their requests and answers. Refusals have the texts that Patroni's clients know."""
 
 from contextlib import suppress
-from functools import partial
 from typing import Annotated, Any, NamedTuple
 
 from pgctl.model.members.member import RejectedParameter
@@ -12,9 +11,9 @@ from pgctl.model.server.server_config import OverriddenSetting
 from pgctl.model.stored import drains
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
+from pgctl.model.values.json_codec import Form
 from pgctl.primitives.units import parse_seconds
 from pgctl.rest import bodies, schema
-from pgctl.rest.bodies import Format
 from pgctl.rest.operation import DOCUMENT, NO_BODY, Document, DryRun, Level, Operation
 
 
@@ -51,7 +50,7 @@ class ReinitializePlan(NamedTuple):
 
 
 class Forget(NamedTuple):
-    member: Annotated[str, Format(json_values.name, problem="should be the name of the member to forget")]
+    member: Annotated[str, Form(json_values.name, problem="should be the name of the member to forget")]
 
 
 def _read_drain_time(value: object) -> float | None:
@@ -61,7 +60,7 @@ def _read_drain_time(value: object) -> float | None:
 
 class BeginDrain(NamedTuple):
     member: str
-    seconds: Annotated[float, Format(_read_drain_time, problem="should be positive, and at most 30 days")]
+    seconds: Annotated[float, Form(_read_drain_time, problem="should be positive, and at most 30 days")]
     beside: tuple[str, ...] = ()
     """The sender has found that the cluster can spare the member although these are drained."""
     dry_run: bool = False
@@ -98,8 +97,8 @@ DRAINS_CHANGED = 412
 
 
 class Prewarm(NamedTuple):
-    timeout: Annotated[float, Format(lambda value: json_values.seconds(value) or None, problem="should be positive")]
-    regions: Annotated[list[Region], Format(hot_pages.read_regions, problem="should list the pages to read")]
+    timeout: Annotated[float, Form(lambda value: json_values.seconds(value) or None, problem="should be positive")]
+    regions: Annotated[list[Region], Form(hot_pages.read_regions, problem="should list the pages to read")]
 
 
 class Prewarmed(NamedTuple):
@@ -153,14 +152,16 @@ def _write_switchover(request: FailoverRequest) -> Document:
     return {name: value for name, value in fields.items() if value}
 
 
-_SPARSE = partial(bodies.write, sparse=True)
-_RESTART = Format(lambda body: Restart(**{name: _read_restart_field(body, name) for name in body}), _SPARSE)
-_REINITIALIZE: Format[Reinitialize] = Format(
-    lambda body: bodies.read(Reinitialize, {name.replace("-", "_"): value for name, value in body.items()}), _SPARSE
+_RESTART = Form(
+    lambda body: Restart(**{name: _read_restart_field(body, name) for name in body}), bodies.write_without_defaults
 )
-_PLAN = bodies.having("data_go_first", ReinitializePlan)
-_SWITCHOVER = Format(_read_switchover, _write_switchover)
-_PING: Format[Document] = Format(dict)  # a member that would refuse any ping says so first, as Patroni does
+_REINITIALIZE: Form[Reinitialize] = Form(
+    lambda body: bodies.read(Reinitialize, {name.replace("-", "_"): value for name, value in body.items()}),
+    bodies.write_without_defaults,
+)
+_PLAN = bodies.form_requiring("data_go_first", ReinitializePlan)
+_SWITCHOVER = Form(_read_switchover, _write_switchover)
+_PING: Form[Document] = Form(dict)  # a member that would refuse any ping says so first, as Patroni does
 
 PATCH_SETTINGS = Operation("PATCH", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
 REPLACE_SETTINGS = Operation("PUT", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)

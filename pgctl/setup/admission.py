@@ -19,7 +19,7 @@ from pgctl.model.reports.etcd_status import EtcdStatus
 from pgctl.model.settings import memory_limits, proxy_setting
 from pgctl.model.stored import join_tokens
 from pgctl.model.stored.join_tokens import JoinToken
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, RequestRefused
 from pgctl.primitives.units import Seconds, Wall, show_duration
@@ -84,8 +84,8 @@ def read_needs(body: Mapping[str, object]) -> Needs | None:
         proxy = proxy_setting.read(body["proxy"]) if body["proxy"] else None
     except (KeyError, ValueError):
         return None
-    members = tuple(json_values.record(EtcdStatus, row) for row in json_values.rows(body.get("etcd_members")))
-    return json_values.record(
+    members = tuple(json_codec.read_stored(EtcdStatus, row) for row in json_values.rows(body.get("etcd_members")))
+    return json_codec.read_stored(
         Needs, body, parameters=json_values.fields(body.get("parameters")), proxy=proxy, etcd_members=members
     )
 

@@ -5,7 +5,7 @@ from typing import Annotated, NamedTuple
 from pgctl.model.reports.etcd_status import EtcdHost
 from pgctl.model.settings import proxy_setting
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.rest.bodies import Format
+from pgctl.model.values.json_codec import Form
 from pgctl.rest.operation import DOCUMENT, DryRun, Level, Operation
 from pgctl.setup import admission
 from pgctl.setup.proxy.standing import Standing
@@ -13,7 +13,7 @@ from pgctl.setup.rotation.progress import Progress, Secret, Step
 
 
 class CheckProxies(NamedTuple):
-    proxy: Annotated[Proxy, Format(proxy_setting.read)]
+    proxy: Annotated[Proxy, Form(proxy_setting.read)]
 
 
 class Rotate(NamedTuple):
@@ -27,7 +27,7 @@ class Rotate(NamedTuple):
 
 
 TELL_NEEDS = Operation("POST", "/join", Level.NOTHING, admission.Inquiry, DOCUMENT, 30, {"dry_run": True})
-JOIN = Operation("POST", "/join", Level.NOTHING, Format(admission.read_request), admission.Answer, 30)
+JOIN = Operation("POST", "/join", Level.NOTHING, Form(admission.read_request), admission.Answer, 30)
 RESTART_ETCD = Operation("POST", "/restart-etcd", Level.OPERATE, DryRun, EtcdHost, 90)  # etcd reads all its data first
 CHECK_PROXIES = Operation("POST", "/proxy-check", Level.ADMINISTER, CheckProxies, Standing, 20)
 ROTATE = {step: Operation("POST", "/rotate", Level.ADMINISTER, Rotate, Progress, 120, {"step": step}) for step in Step}

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, fields
 
 from pgctl.model.features.upgrade import FORMAT
 from pgctl.model.members.member import RejectedParameter
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.errors import Failure
 
 
@@ -70,7 +70,9 @@ def read_host_report(body: Mapping[str, object]) -> HostReport | None:
     if "looked_in" not in body:
         return None
     extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
-    rejected = tuple(json_values.record(RejectedParameter, row) for row in json_values.rows(body.get("rejected")))
+    rejected = tuple(json_codec.read_stored(RejectedParameter, row) for row in json_values.rows(body.get("rejected")))
     format_ = json_values.number(body.get("format"))
     not_run = Failure.parse(line) if (line := json_values.text(body.get("not_run"))) else None
-    return json_values.record(HostReport, body, extensions=extensions, rejected=rejected, format=format_, not_run=not_run)
+    return json_codec.read_stored(
+        HostReport, body, extensions=extensions, rejected=rejected, format=format_, not_run=not_run
+    )

@@ -3,17 +3,17 @@
 from typing import Annotated, NamedTuple
 
 from pgctl.model.features.upgrade import BACK, IN_PLACE, LIVE
-from pgctl.rest.bodies import Format
+from pgctl.model.values.json_codec import Form
 from pgctl.rest.operation import NO_BODY, DryRun, Level, Operation
 from pgctl.upgrade.host_report import read_host_report, write_host_report
 from pgctl.upgrade.outdated import AgentRelease
 
-_MAJOR = Format(
+_MAJOR = Form(
     lambda to: to if type(to) is int and 0 < to < 100 else None,
     problem="should be the number of a major version, such as 17",
 )
-_WAY = Format(lambda way: way if way in (IN_PLACE, LIVE) else None, problem=f'should be "{IN_PLACE}", "{LIVE}" or "{BACK}"')
-_REPORT = Format(read_host_report, write_host_report)
+_WAY = Form(lambda way: way if way in (IN_PLACE, LIVE) else None, problem=f'should be "{IN_PLACE}", "{LIVE}" or "{BACK}"')
+_REPORT = Form(read_host_report, write_host_report)
 _LONG = 300.0
 """Seconds: `pg_upgrade --check` looks into every database."""
 

@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
@@ -85,4 +85,4 @@ def read_backups(body: Mapping[str, object]) -> BackupList | None:
         return None
     timeline = json_values.timeline(body.get("timeline"))
     history = timelines.parse(timeline, json_values.text(body.get("history")) or "") if timeline else None
-    return BackupList(archive, tuple(json_values.record(Backup, row) for row in json_values.rows(listed)), history)
+    return BackupList(archive, tuple(json_codec.read_stored(Backup, row) for row in json_values.rows(listed)), history)

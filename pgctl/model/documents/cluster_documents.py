@@ -15,7 +15,7 @@ from pgctl.model.settings import settings_document
 from pgctl.model.stored.cluster import Status
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.stored.sync import SyncState
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.model.wal.history import History, HistoryLine, TimelineClaim
 from pgctl.model.wal.lsns import Lsn
 
@@ -148,7 +148,7 @@ def _write_history_line(line: HistoryLine) -> list[object]:
 
 def read_timeline_claim(text: str) -> TimelineClaim:
     document = json_values.fields(json_values.load(text))
-    return json_values.record(TimelineClaim, document, timeline=json_values.timeline(document.get("timeline")) or 0)
+    return json_codec.read_stored(TimelineClaim, document, timeline=json_values.timeline(document.get("timeline")) or 0)
 
 
 def write_timeline_claim(claim: TimelineClaim) -> str:
@@ -211,7 +211,7 @@ _UPGRADE_KEYS = {"method": "way", "new_primary": "first", "rollback_member": "ba
 def read_upgrade(text: str) -> UpgradePlan:
     document = json_values.fields(json_values.load(text))
     by_field = {name: document.get(_UPGRADE_KEYS.get(name, name)) for name in UpgradePlan._fields}
-    plan = json_values.record(UpgradePlan, by_field)
+    plan = json_codec.read_stored(UpgradePlan, by_field)
     return plan if plan.to else UpgradePlan()
 
 

@@ -5,7 +5,7 @@ from functools import cache
 
 from pgctl.model.event_history import events
 from pgctl.model.reports.explanation import NO_EXPLANATION, Explanation
-from pgctl.model.values.json_codec import Codec, Form
+from pgctl.model.values.json_codec import REPORTED_FORMS, Codec, Form
 
 _KEYS = {"dcs_problem": "cut", "recent_events": "deeds"}
 """The key of each field that is not published under its name."""
@@ -22,10 +22,9 @@ def read(body: Mapping[str, object]) -> Explanation:
     if not body:
         return NO_EXPLANATION
     fields = {name: body.get(_KEYS.get(name, name)) for name in Explanation._fields}
-    explanation: Explanation = _form().read(fields | {"answered": True})
-    return explanation
+    return _form().read(fields | {"answered": True}) or NO_EXPLANATION
 
 
 @cache
-def _form() -> Form:
-    return Codec({tuple[events.Event, ...]: _EVENTS}).form(Explanation)
+def _form() -> Form[Explanation]:
+    return Codec({**REPORTED_FORMS, tuple[events.Event, ...]: _EVENTS}).form(Explanation)

@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl, urlsplit, urlunsplit
 from pgctl.model.documents import tags
 from pgctl.model.event_history import events
 from pgctl.model.features.upgrade import UpgradeProgress
+from pgctl.model.members.identity import ClusterId
 from pgctl.model.members.member import (
     BackendCrashes,
     FailedStart,
@@ -22,7 +23,7 @@ from pgctl.model.members.member import (
     Stage,
 )
 from pgctl.model.server.server_state import UNANSWERED
-from pgctl.model.values import addresses, json_values
+from pgctl.model.values import addresses, json_codec, json_values
 
 OURS = "pgctl"
 """The key of the object that holds pgctl's own fields. Patroni keeps it and ignores it."""
@@ -40,10 +41,11 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
     """Builds a member from its parsed document."""
     own = json_values.fields(document.get(OURS))
     problems = json_values.texts(own.get("problems"))
-    return json_values.record(
+    return json_codec.read_stored(
         Member,
         document,
         name=MemberName(name),
+        cluster=ClusterId(),
         conn_url=json_values.text(document.get("conn_url")) or _url_from_conn_kwargs(document.get("conn_kwargs")),
         api_url=json_values.text(document.get("api_url")),
         role=_read_role(document.get("role")),
@@ -67,9 +69,9 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         unready_slots=json_values.texts(own.get("unready_slots")),
         drained=json_values.flag(own.get("drained")),
         hazard=json_values.text(own.get("hazard")) or "",
-        backend_crashes=json_values.record(BackendCrashes, json_values.fields(own.get("crashes"))),
+        backend_crashes=json_codec.read_stored(BackendCrashes, json_values.fields(own.get("crashes"))),
         archive_problems=json_values.texts(own.get("archive")),
-        upgrade=json_values.record(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
+        upgrade=json_codec.read_stored(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
         settings_copy=_read_settings_copy(own.get("settings")),
         kept=json_values.fields(own.get("kept")),
         fast_failover_on=json_values.text(own.get("fast_failover_on")) or "",

@@ -17,7 +17,7 @@ from pgctl.model.server.server_state import WalEnd
 from pgctl.model.server.serving import Wraparound
 from pgctl.model.stored import membership
 from pgctl.model.values import json_values
-from pgctl.model.values.json_codec import Codec, Form, read_flag
+from pgctl.model.values.json_codec import REPORTED_FORMS, Codec, Form, read_flag
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
 
@@ -136,7 +136,7 @@ class _Field(NamedTuple):
     name: str
     section: str
     key: str
-    form: Form
+    form: Form[Any]
     is_left_out_if_empty: bool
 
 
@@ -203,7 +203,8 @@ def _write_restart(restart: ScheduledRestart) -> object:
     return {key: value for key, value in fields.items() if key != "postmaster_start_time"}
 
 
-_FORMS: Mapping[object, Form] = {
+_FORMS: Mapping[object, Form[Any]] = {
+    **REPORTED_FORMS,
     WalPositions: Form(_read_positions, _write_positions),
     WalEnd: Form(_read_wal_end, lambda end: {"timeline": end.timeline, "location": end.lsn}),
     Lag: Form(_read_lag, _write_lag),
@@ -213,4 +214,4 @@ _FORMS: Mapping[object, Form] = {
 }
 _NAME = Form(lambda raw: None if raw is None else str(raw))
 """A name in a YAML file may be a number."""
-_FORMS_BY_NAME = {"timeline": Form(json_values.timeline), "scope": _NAME, "name": _NAME}
+_FORMS_BY_NAME: Mapping[str, Form[Any]] = {"timeline": Form(json_values.timeline), "scope": _NAME, "name": _NAME}

@@ -15,7 +15,7 @@ from functools import lru_cache
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives import quoting, units
 
 MAX_EVENTS = 200
@@ -326,7 +326,7 @@ def read(text: str) -> EventHistory:
         return EventHistory()
     reported = json_values.fields(document.get("seen"))
     members = {name: json_values.text(at) or "" for name, at in json_values.fields(reported.get("members")).items()}
-    seen = json_values.record(Reported, reported, members=members)
+    seen = json_codec.read_stored(Reported, reported, members=members)
     return EventHistory(read_list(document.get("events")), seen, known=bool(reported))
 
 

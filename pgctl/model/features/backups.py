@@ -8,7 +8,7 @@ from enum import StrEnum
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 
 FULL = "full"
 INCREMENTAL = "incremental"
@@ -191,9 +191,13 @@ def read(text: str) -> BackupState:
 def read_repository(value: object) -> RepositoryState:
     """Reads the fields of one repository. Never raises."""
     document = json_values.fields(value)
-    runs = {name: json_values.record(Run, document[name]) for name in _RUN_FIELDS if json_values.mapping(document.get(name))}
+    runs = {name: _read_run(document.get(name)) for name in _RUN_FIELDS}
     lines = (line.partition(": ") for line in json_values.texts(document.get("member_errors")))
-    return json_values.record(RepositoryState, document, member_errors={name: why for name, _, why in lines}, **runs)
+    return json_codec.read_stored(RepositoryState, document, member_errors={name: why for name, _, why in lines}, **runs)
+
+
+def _read_run(raw: object) -> Run | None:
+    return json_codec.read_stored(Run, raw) if json_values.mapping(raw) else None
 
 
 def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:

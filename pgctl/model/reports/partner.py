@@ -7,7 +7,7 @@ from typing import NamedTuple
 from pgctl.model.settings import pair_setting
 from pgctl.model.settings.pair_setting import Address, Term
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
@@ -113,14 +113,14 @@ def read_report(value: object) -> Report | None:
     if term is None or not json_values.text(document.get("pair_id")):
         return None
     lag = json_values.mapping(document.get("lag"))
-    return json_values.record(
+    return json_codec.read_stored(
         Report,
         document,
         term=term,
         members=pair_setting.read_members(document.get("members")),
         proxy=pair_setting.read_proxy(document.get("proxy")),
         cleared_ago=json_values.seconds(document.get("cleared_ago")),
-        lag=None if lag is None else json_values.record(Lag, lag),
+        lag=None if lag is None else json_codec.read_stored(Lag, lag),
         settings=json_values.mapping(document.get("settings")),
         findings=json_values.mapping(document.get("findings")),
     )
@@ -152,4 +152,8 @@ def write_link(link: Link) -> dict[str, object]:
 def read_link(value: object) -> Link | None:
     document = json_values.fields(value)
     own = read_report(document.get("own"))
-    return None if own is None else json_values.record(Link, document, own=own, partner=read_report(document.get("partner")))
+    return (
+        None
+        if own is None
+        else json_codec.read_stored(Link, document, own=own, partner=read_report(document.get("partner")))
+    )

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from pgctl.model.settings import proxy_setting
 from pgctl.model.settings.proxy_setting import Proxy
-from pgctl.model.values import json_values, merge
+from pgctl.model.values import json_codec, json_values, merge
 from pgctl.model.wal.lsns import Lsn
 
 OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", "witness_sites", "accepted_findings", *merge.SLOTS)
@@ -122,7 +122,7 @@ def read(value: object) -> Pair:
     has_names = json_values.text(document.get("id")) and json_values.text(document.get("partner"))
     if not has_names or term is None or document.get("step", Step.SETTLED) not in tuple(Step):
         raise ValueError("is not as the agents write it, with id, partner, term and step")
-    return json_values.record(
+    return json_codec.read_stored(
         Pair,
         document,
         term=term,
@@ -135,11 +135,11 @@ def read(value: object) -> Pair:
 def read_term(value: object) -> Term | None:
     """Reads a term. Returns None unless it has a positive number."""
     number = json_values.number(json_values.fields(value).get("number"))
-    return json_values.record(Term, value) if number > 0 else None
+    return json_codec.read_stored(Term, value) if number > 0 else None
 
 
 def read_members(value: object) -> Mapping[str, Address]:
-    return {name: json_values.record(Address, address) for name, address in json_values.fields(value).items()}
+    return {name: json_codec.read_stored(Address, address) for name, address in json_values.fields(value).items()}
 
 
 def read_proxy(value: object) -> Proxy:

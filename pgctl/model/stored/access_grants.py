@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.units import Wall
 
 TOKEN_PREFIX = "pgctl_"
@@ -70,7 +70,7 @@ def refusal(grant: Grant | None, now: Wall) -> str | None:
 def read(text: str) -> tuple[Grant, ...]:
     """Returns the document's grants, without unusable ones. Never raises."""
     rows = json_values.rows(json_values.fields(json_values.load(text)).get("files"))
-    grants = (json_values.record(Grant, row) for row in rows)
+    grants = (json_codec.read_stored(Grant, row) for row in rows)
     return tuple(grant for grant in grants if grant.digest and is_name(grant.name))
 
 

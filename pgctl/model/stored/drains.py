@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from enum import Enum, auto
 from typing import NamedTuple
 
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.units import show_moment
 
 LONGEST = 30 * 86400
@@ -75,7 +75,7 @@ def moment(seconds: float) -> datetime:
 def read(text: str) -> Drains:
     """Reads the key. No text makes it raise an error."""
     marks = json_values.fields(json_values.load(text))
-    return {name: json_values.record(Drain, mark) for name, mark in sorted(marks.items()) if json_values.fields(mark)}
+    return {name: json_codec.read_stored(Drain, mark) for name, mark in sorted(marks.items()) if json_values.fields(mark)}
 
 
 def write(drains: Drains) -> str:

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.units import Wall
 
 LIFETIME = 3600.0
@@ -65,7 +65,7 @@ def replaced(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[
 def read_tokens(text: str) -> tuple[JoinToken, ...]:
     """Returns the valid tokens of the document; other items are dropped."""
     listed = json_values.fields(json_values.load(text)).get("tokens")
-    found = (json_values.record(JoinToken, row) for row in json_values.rows(listed))
+    found = (json_codec.read_stored(JoinToken, row) for row in json_values.rows(listed))
     return tuple(token for token in found if token.secret)
 
 

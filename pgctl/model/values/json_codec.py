@@ -1,78 +1,163 @@
-"""Converts between JSON and typed values, by their annotations. Reading never raises: a value of a wrong type is unknown.
+"""Converts between JSON and typed values, by their annotations. Pure.
 
-It serves what members report, because they may run Patroni or another release. `rest.bodies` refuses a wrong type instead,
-because an agent must not act on half of a request.
+A `Form` converts the values of one type. A `Codec` derives the form of a named tuple or a collection from the forms of its
+parts. Its users differ in what they make of a value that is missing or has a wrong type:
+
+- In a member's report it is unknown, because the member may run Patroni or another release (`REPORTED_FORMS`).
+- In a stored document it is the field's default, because the rest of the document must still be read (`read_stored`).
+- In a request it is an error, because an agent must not act on half of a request (`rest.bodies`).
 """
 
-from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, get_args, get_origin
+from collections.abc import Callable, Collection, Mapping
+from enum import StrEnum
+from functools import cache
+from typing import Annotated, Any, Generic, Literal, NamedTuple, TypeVar, get_args, get_origin
 
 from pgctl.model.values import json_values
 from pgctl.model.wal.lsns import Lsn
+from pgctl.primitives.units import Wall
+
+T = TypeVar("T")
 
 
-class Form(NamedTuple):
-    """Converts the values of one type. `read` returns None for what is no such value."""
+def write_plain(value: Any) -> Any:
+    """Returns the JSON value of something that needs no special form. A named tuple becomes an object."""
+    if hasattr(value, "_asdict"):
+        return {name: write_plain(field) for name, field in value._asdict().items()}
+    if isinstance(value, tuple):
+        return [write_plain(item) for item in value]
+    return dict(value) if isinstance(value, Mapping) else value
 
-    read: Callable[[Any], Any]
-    write: Callable[[Any], Any] = lambda value: value
+
+class Form(NamedTuple, Generic[T]):
+    """Converts the values of one type. A field can name its own form: `Annotated[float, Form(...)]`."""
+
+    read: Callable[[Any], T | None]
+    """Returns None if the JSON value is no value of this type."""
+    write: Callable[[T], Any] = write_plain
+    problem: str = "is not valid"
+    """A strict codec says this after the field's name if `read` returns None."""
 
 
 class Codec(NamedTuple):
-    """Derives the form of a type from its parts. The fields are the exceptions that one document makes."""
+    """Derives the form of a type from the forms of its parts."""
 
-    special_forms: Mapping[object, Form]
+    forms: Mapping[object, Form[Any]]
+    """The forms of the plain types, and of the types that this document writes in a special way."""
     sparse_records: tuple[type, ...] = ()
-    """These named tuples leave out their unknown fields and empty texts."""
+    """These named tuples are written without their unknown fields and empty texts."""
+    is_strict: bool = False
+    """Reading raises ValueError for a value of a wrong type, instead of returning None."""
 
-    def form(self, kind: Any) -> Form:
-        """Returns the form of a plain value, a named tuple, or an optional value, a tuple or a mapping of those."""
-        if known := self.special_forms.get(kind) or _PLAIN_FORMS.get(kind):
-            return known
+    def form(self, kind: Any) -> Form[Any]:
+        """Returns the form of a type. `kind` may also be a form, which a strict codec makes strict."""
         arguments = get_args(kind)
-        if type(None) in arguments:
-            return self.form(arguments[0])
-        if get_origin(kind) is tuple:
-            return _list_of(self.form(arguments[0]))
-        if get_origin(kind) is Mapping:
-            return _object_of(self.form(arguments[1]))
-        return self._record(kind)
+        if get_origin(kind) is Annotated:
+            return self.form(arguments[1])
+        if type(None) in arguments and kind not in self.forms:
+            required_form = self.form(arguments[0])
+            return _allowing_null(required_form) if self.is_strict else required_form
+        form = kind if isinstance(kind, Form) else self._derive_form(kind)
+        return _refusing_wrong_values(form) if self.is_strict else form
 
-    def _record(self, kind: Any) -> Form:
-        """Returns the form of a named tuple. A missing field gets its default, or else the whole value is unknown."""
-        forms = {name: self.form(field) for name, field in kind.__annotations__.items()}
+    def field_forms(self, kind: Any, without: Collection[str] = ()) -> Mapping[str, Form[Any]]:
+        """Returns the forms of the fields of a named tuple or a dataclass, by their names."""
+        return {name: self.form(field_type) for name, field_type in kind.__annotations__.items() if name not in without}
+
+    def _derive_form(self, kind: Any) -> Form[Any]:
+        if kind in self.forms:
+            return self.forms[kind]
+        origin = get_origin(kind)
+        arguments = get_args(kind)
+        if origin is tuple:
+            return _list_form(self.form(arguments[0]))
+        if origin is Mapping:
+            return _object_form(self.form(arguments[1]))
+        if origin is Literal:
+            return _choice_form(arguments)
+        if issubclass(kind, StrEnum):
+            return _choice_form(tuple(kind))
+        return self._record_form(kind)
+
+    def _record_form(self, kind: Any) -> Form[Any]:
+        """Returns the form of a named tuple. A missing field gets its default. Without one, the whole value is wrong."""
+        forms = self.field_forms(kind)
         required = forms.keys() - kind._field_defaults.keys()
-        left_out = (None, "") if kind in self.sparse_records else ()
+        omitted_values = (None, "") if kind in self.sparse_records else ()
 
         def read_record(raw: object) -> object:
-            if not isinstance(raw, dict):
+            if not isinstance(raw, (dict, Mapping)):
                 return None
-            values = {name: value for name, form in forms.items() if (value := form.read(raw.get(name))) is not None}
+            if self.is_strict:
+                names = [name for name in forms if name in required or raw.get(name) is not None]
+                return kind(**{name: read_field(forms[name], raw, name) for name in names})
+            values = _read_known_fields(forms, raw)
             return kind(**values) if required <= values.keys() else None
 
         def write_record(record: tuple[object, ...]) -> object:
-            pairs = zip(forms, record, strict=True)
-            return {
-                name: None if value is None else forms[name].write(value) for name, value in pairs if value not in left_out
-            }
+            document = {}
+            for name, value in zip(forms, record, strict=True):
+                if value not in omitted_values:
+                    document[name] = None if value is None else forms[name].write(value)
+            return document
 
-        return Form(read_record, write_record)
-
-
-def _list_of(item: Form) -> Form:
-    def read_list(raw: object) -> object:
-        return tuple(each for each in map(item.read, raw) if each is not None) if isinstance(raw, (list, tuple)) else None
-
-    return Form(read_list, lambda values: list(map(item.write, values)))
+        return Form(read_record, write_record, "should be an object")
 
 
-def _object_of(item: Form) -> Form:
-    def read_object(raw: object) -> object:
+def read_field(form: Form[T], document: Mapping[str, object], name: str) -> T | None:
+    """Reads one field by a strict form. Raises ValueError, whose text begins with the field's name."""
+    try:
+        return form.read(document.get(name))
+    except ValueError as error:
+        raise ValueError(f"{name} {error}") from error
+
+
+def _read_known_fields(forms: Mapping[str, Form[Any]], document: Mapping[str, object]) -> dict[str, object]:
+    return {name: value for name, form in forms.items() if (value := form.read(document.get(name))) is not None}
+
+
+def _refusing_wrong_values(form: Form[T]) -> Form[T]:
+    def read_or_raise(raw: object) -> T:
+        value = form.read(raw)
+        if value is None:
+            raise ValueError(form.problem)
+        return value
+
+    return form._replace(read=read_or_raise)
+
+
+def _allowing_null(form: Form[T]) -> Form[T]:
+    return form._replace(read=lambda raw: None if raw is None else form.read(raw))
+
+
+def _choice_form(choices: tuple[str, ...]) -> Form[str]:
+    def read_choice(raw: object) -> str | None:
+        return next((choice for choice in choices if choice == raw), None)
+
+    return Form(read_choice, problem=f"should be one of {', '.join(choices)}")
+
+
+def _list_form(item_form: Form[T]) -> Form[tuple[T, ...]]:
+    def read_list(raw: object) -> tuple[T, ...] | None:
+        if not isinstance(raw, (list, tuple)):
+            return None
+        return tuple(item for item in map(item_form.read, raw) if item is not None)
+
+    return Form(read_list, lambda items: list(map(item_form.write, items)), "should be a list")
+
+
+def _object_form(item_form: Form[T]) -> Form[Mapping[str, T]]:
+    def read_object(raw: object) -> Mapping[str, T] | None:
         if not isinstance(raw, dict):
             return None
-        return {key: value for key, each in raw.items() if (value := item.read(each)) is not None}
+        return {key: item for key, raw_item in raw.items() if (item := item_form.read(raw_item)) is not None}
 
-    return Form(read_object, lambda values: {key: item.write(each) for key, each in values.items()})
+    return Form(
+        read_object, lambda items: {key: item_form.write(item) for key, item in items.items()}, "should be an object"
+    )
+
+
+# --- reports ---
 
 
 def read_flag(raw: object) -> bool | None:
@@ -80,11 +165,54 @@ def read_flag(raw: object) -> bool | None:
     return json_values.flag(raw) if isinstance(raw, (int, str)) else None
 
 
-_PLAIN_FORMS: Mapping[object, Form] = {
-    str: Form(lambda raw: raw if isinstance(raw, str) else None),
+def _read_text_even_if_empty(raw: object) -> str | None:
+    return raw if isinstance(raw, str) else None
+
+
+REPORTED_FORMS: Mapping[object, Form[Any]] = {
+    str: Form(_read_text_even_if_empty),
     bool: Form(read_flag),
     int: Form(json_values.integer),
     float: Form(json_values.seconds),
     Lsn: Form(json_values.position),
-    Mapping[str, object]: Form(json_values.mapping, dict),
+    Mapping[str, object]: Form(json_values.mapping),
 }
+"""The plain types in what a member reports. An empty text is news there, and a missing flag is unknown."""
+
+
+# --- stored documents ---
+
+_STORED_FORMS: Mapping[object, Form[Any]] = {
+    **REPORTED_FORMS,
+    str: Form(json_values.text),
+    str | None: Form(_read_text_even_if_empty),
+    bool: Form(json_values.flag),
+    Wall: Form(json_values.seconds),
+    tuple[str, ...]: Form(json_values.texts),
+}
+"""The plain types in a stored document. An empty text counts as missing there, and a missing flag is false."""
+
+
+def read_stored(kind: Callable[..., T], raw: object, **given: object) -> T:
+    """Builds the named tuple or dataclass `kind` from the fields of the same names in a JSON object. Never raises.
+
+    `given` has the fields that the caller has read itself. A field that is missing or has a wrong type gets its default.
+    In a named tuple, a field without a default gets the empty value of its type.
+    """
+    forms, empty_values = _stored_fields(kind, tuple(given))
+    return kind(**{**empty_values, **_read_known_fields(forms, json_values.fields(raw)), **given})
+
+
+@cache
+def _stored_fields(kind: Any, given: tuple[str, ...]) -> tuple[Mapping[str, Form[Any]], Mapping[str, object]]:
+    """Returns the forms of the fields that are not given, and the empty value of each one that has no default."""
+    forms = Codec(_STORED_FORMS).field_forms(kind, without=given)
+    if not hasattr(kind, "_field_defaults"):
+        return forms, {}
+    required = forms.keys() - kind._field_defaults.keys()
+    return forms, {name: _empty_value(kind.__annotations__[name]) for name in required}
+
+
+def _empty_value(field_type: Any) -> object:
+    """Returns "", 0 or (). A NewType such as `Lsn` cannot be called without an argument, so its base type is."""
+    return getattr(field_type, "__supertype__", field_type)()

@@ -7,16 +7,13 @@ infinities, which JSON lacks, are read as texts. Half a surrogate pair is read a
 import json
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from datetime import UTC, datetime
 from itertools import repeat
-from typing import Any, Final, TypeVar
+from typing import Final
 
 from pgctl.model.wal.lsns import Lsn
-from pgctl.primitives.units import Wall, parse_bool
-
-R = TypeVar("R")
-
+from pgctl.primitives.units import parse_bool
 
 DEEPEST: Final = 100
 """The deepest nesting that can be read."""
@@ -149,36 +146,6 @@ def seconds(value: object) -> float | None:
 def rows(value: object) -> tuple[Mapping[str, object], ...]:
     """The objects in a list; empty for any other value."""
     return tuple(row for each in value if (row := mapping(each)) is not None) if isinstance(value, list) else ()
-
-
-_READERS: Final[Mapping[object, Callable[[object], object]]] = {
-    str: text,
-    str | None: lambda value: value if isinstance(value, str) else None,
-    bool: flag,
-    int: integer,
-    float: seconds,
-    Wall: seconds,
-    Lsn: position,
-    Lsn | None: position,
-    tuple[str, ...]: texts,
-}
-
-
-def record(kind: Callable[..., R], value: object, **more: object) -> R:
-    """Builds the named tuple or dataclass `kind` from the object's fields of the same names. `more` gives ready values.
-
-    A field that is missing or has a wrong type gets its default, or else an empty value.
-    """
-    document = fields(value)
-    known = more
-    types: Mapping[str, Any] = kind.__annotations__
-    for name, type_ in types.items():
-        if name not in known and type_ in _READERS:
-            if (found := _READERS[type_](document.get(name))) is not None:
-                known[name] = found
-            elif name not in getattr(kind, "_field_defaults", types):
-                known[name] = type_()
-    return kind(**known)
 
 
 def lacks_zone(value: object) -> bool:

@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from pgctl.model.server.server_config import LITTLE_WAL, Upstream
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Parting, TimelineHistory
@@ -163,7 +163,7 @@ def _write_record(data_dir: Path, origin: _Origin) -> None:
 
 def _read_origin(data_dir: Path) -> _Origin | None:
     text = files.read_own(rewinding.undo_directory(data_dir) / _ORIGIN)
-    origin = json_values.record(_Origin, json_values.fields(json_values.load(text or "")))
+    origin = json_codec.read_stored(_Origin, json_values.fields(json_values.load(text or "")))
     return origin if origin.timeline and origin.segment_size else None
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from pgctl.model.server.server_state import Phase, Positions, Slot, WalSender
 from pgctl.model.stored import sync
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec, json_values
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.instance import Instance
@@ -193,7 +193,7 @@ def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:
 def slots(rows: list[Mapping[str, Any]] | None) -> tuple[Slot, ...]:
     """The rows of pg_replication_slots; columns that an older server lacks are false."""
     return tuple(
-        json_values.record(
+        json_codec.read_stored(
             Slot,
             row,
             name=row["slot_name"],

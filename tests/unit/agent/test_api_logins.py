@@ -10,7 +10,7 @@ from pgctl.agent.api.access import Requester
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
 from pgctl.config.sections import Credentials, RestSection
 from pgctl.model.stored.access_grants import Grant
-from pgctl.model.values import json_values
+from pgctl.model.values import json_codec
 from tests.unit.agent import snapshots
 from tests.unit.agent.all_handlers import HANDLERS
 from tests.unit.agent.fakes import PATIENCE, rest_services
@@ -26,7 +26,7 @@ def logged_in(login):
 
 def with_file(may_operate):
     return ACCOUNTS, Requester(
-        ELSEWHERE, grant=json_values.record(Grant, {"name": "bob"}, may_operate=may_operate, expires=0)
+        ELSEWHERE, grant=json_codec.read_stored(Grant, {"name": "bob"}, may_operate=may_operate, expires=0)
     )
 
 
