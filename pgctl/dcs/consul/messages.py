@@ -128,7 +128,7 @@ def classify_error(status: int, text: str) -> RequestOutcome:
 def refusal(status: int, text: str) -> NotSent | NoReply | Refusal:
     """The exception for an error answer other than a rollback."""
     text = _original(text) or f"status {status}"
-    return denial(text) or client_errors.error_for("Consul", text, outcome(status, text))
+    return denial(text) or client_errors.error_for("Consul", text, classify_error(status, text))
 
 
 def denial(text: str) -> Refusal | None:

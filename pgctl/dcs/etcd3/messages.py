@@ -157,9 +157,9 @@ def read_answer(status: int, body: bytes, path: str = "") -> Document:
     text = str(inner.get("message") or document.get("message") or error or f"status {status}")
     code = number(inner.get("grpc_code") or inner.get("code") or document.get("code"))
     if any(words in text for words in _DENIAL_TEXTS):
-        raise client_errors.denial("etcd", text, _LOGIN, outcome(code, text))
+        raise client_errors.denial("etcd", text, _LOGIN, classify_error(code, text))
     hint = "Compact and defragment etcd, then disarm its alarm." if NO_SPACE in text else ""
-    raise client_errors.error_for("etcd", text, outcome(code, text), hint)
+    raise client_errors.error_for("etcd", text, classify_error(code, text), hint)
 
 
 def _plain_error(status: int, body: bytes) -> NotSent | NoReply | Refusal:
