@@ -149,7 +149,7 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
     wal = (timeline, _replaces_standby_with_hazard(cluster, member), data_assessment.received(member, election.leader))
-    readiness = (not member.hazard, -len(member.unready_slots), -replay.backlog_steps(member.lsn, member.replayed))
+    readiness = (not member.hazard, -len(member.unready_slots or ()), -replay.backlog_steps(member.lsn, member.replayed))
     # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
     preference = (0, 0) if member.name == election.former_leader else _preference(cluster, member)
     # A leader that stops on request sends the rest of its WAL to every candidate.

@@ -83,13 +83,15 @@ def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None
 def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> str | None:
     """Describes the hazard that the answers show, or else the published one, in words that follow the member's name."""
     hazard = find(cluster, member, leader) or member.hazard
+    if not hazard:
+        return None
     if hazard == Hazard.COLLATION and (differs := other_collation(member, leader)):
         return f"{differs}, so indexes on text could be corrupted"
     failures = (*_failed_unlike_primary(member, leader), _refused_replication(member, leader))
     if failure := next((each for each in failures if each is not None and each.trial == hazard), None):
         target = "" if hazard == Hazard.REPLICATION else f"{failure.target}: "
         return f"{describe(hazard)} ({target}{failure.message})"
-    return describe(hazard) if hazard else None
+    return describe(hazard)
 
 
 def untried(member: PeerStatus) -> str | None:

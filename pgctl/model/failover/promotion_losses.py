@@ -45,9 +45,10 @@ def find(primary: MemberReport | None, candidate: PeerStatus | None, wal: Wal) -
     if wal is not Wal.ALL and primary.async_subscriptions:
         losses.append(Loss(Kind.SUBSCRIBED_ROWS, "rows of a subscription"))
     if candidate is not None:
-        if unready := ", ".join(candidate.unready_slots):
+        unready_slots = candidate.unready_slots or ()
+        if unready := ", ".join(unready_slots):
             losses.append(Loss(Kind.UNREADY_SLOTS, f"the logical slots that are not ready on {candidate.name} ({unready})"))
-        on_candidate = (*candidate.unready_slots, *(candidate.report.unmanaged_slots or ()))
+        on_candidate = (*unready_slots, *(candidate.report.unmanaged_slots or ()))
         if missing := ", ".join(name for name in primary.unmanaged_slots or () if name not in on_candidate):
             losses.append(Loss(Kind.UNMANAGED_SLOTS, f"the slots that are not copied to {candidate.name} ({missing})"))
     if tables := primary.unlogged_tables:

@@ -26,7 +26,8 @@ class AccessProblem(Enum):
 class PeerStatus:
     """One member's answer; positions in bytes.
 
-    A flag is None if the member has not reported it. Each reader decides what that means for its purpose.
+    A field that may be None is unknown then: the member has not reported it. Each reader decides what that means for its
+    purpose.
     """
 
     name: str
@@ -51,19 +52,19 @@ class PeerStatus:
     """The end of the WAL on disk, for a server that is in recovery or about to start it."""
     tags: Tags = Tags()
     watchdog_failed: bool | None = None
-    withdrawn: str = ""
+    withdrawn: str | None = None
     """Why it keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
-    unready_slots: tuple[str, ...] = ()
+    unready_slots: tuple[str, ...] | None = None
     """Logical slots whose consumers could not continue if it were promoted now. Patroni does not say."""
-    hazard: str = ""
+    hazard: str | None = None
     """The `hazards.Hazard` why it would be a bad primary with all WAL. Patroni does not say."""
     probe_failure: str = ""
     """The `serving.Cause` why its server runs and does not serve."""
     dcs_unseen_for: float = 0.0
-    """Seconds since it last read the DCS, by its own clock; 0 if it does not say."""
+    """It has not read the DCS for at least so many seconds, by its own clock. This is a lower bound, so 0 proves nothing."""
     senders: tuple[WalSender, ...] | None = None
     """The standbys that are connected to it; None if that is not known."""
-    holdups: tuple[str, ...] = ()
+    holdups: tuple[str, ...] | None = None
     """Its clients that would hold up a switchover, in words."""
     up_to_date: bool = True
     """False: its positions are from a cycle in which there was a leader, so it may have received more WAL since."""
@@ -77,7 +78,7 @@ class PeerStatus:
     """The last line of `/history` that it has kept beside its data."""
     unbound: bool | None = None
     """It knows for certain that no promise to a leader in failsafe mode binds it."""
-    may_lead_in: float = 0.0
+    may_lead_in: float | None = None
     """Seconds until the promises have ended that it may have made before its host booted."""
     failsafe: bool | None = None
     """It is the leader in failsafe mode, or has promised such a leader not to take over."""

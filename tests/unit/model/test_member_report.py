@@ -17,6 +17,8 @@ RELEASED = [
 """Each has a body that the release wrote, and the fields of `PeerStatus` that it read from it, but for defaults."""
 FALSE_BY_DEFAULT = ("replay_hangs", "checkpointer_busy", "watchdog_failed", "unbound", "failsafe")
 """Those releases did not tell false from unknown in these fields."""
+EMPTY_BY_DEFAULT = {"withdrawn": "", "hazard": "", "unready_slots": (), "holdups": (), "may_lead_in": 0.0}
+"""Nor did they tell empty from unknown in these."""
 STANDBY = {"state": "running", "role": "replica", "xlog": {"received_location": 5, "replayed_location": 5}}
 
 
@@ -29,6 +31,8 @@ def test_a_body_of_an_earlier_release_is_read_and_written_alike(released):
             assert repr(getattr(answer, field.name)) == released["read"][field.name]
         elif field.name in FALSE_BY_DEFAULT:
             assert not getattr(answer, field.name)
+        elif field.name in EMPTY_BY_DEFAULT:
+            assert getattr(answer, field.name) == EMPTY_BY_DEFAULT[field.name]
         elif field.name != "report":
             assert getattr(answer, field.name) == field.default
 
@@ -37,6 +41,12 @@ def test_a_body_of_an_earlier_release_is_read_and_written_alike(released):
 def test_a_flag_that_patroni_does_not_report_stays_unknown_in_its_status(flag):
     assert getattr(schema.read_status("a", json.dumps(STANDBY)), flag) is None
     assert getattr(schema.read_status("a", json.dumps(STANDBY | {"pgctl": {}})), flag) is False
+
+
+@pytest.mark.parametrize(("field", "empty"), EMPTY_BY_DEFAULT.items())
+def test_a_value_that_patroni_does_not_report_stays_unknown_in_its_status(field, empty):
+    assert getattr(schema.read_status("a", json.dumps(STANDBY)), field) is None
+    assert getattr(schema.read_status("a", json.dumps(STANDBY | {"pgctl": {}})), field) == empty
 
 
 @pytest.mark.parametrize(
