@@ -173,8 +173,9 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         return _add(events._replace(runs_as=None), killed)
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == EventKind.UPGRADE:
         return events  # the upgrade's event stays open until the new version serves
-    if job is not None:
-        event = _event_at_job_start(view, job)._replace(rule=rule, why=job.why if isinstance(job, Rebuild) else why)
+    if job is not None and job.event is not None:
+        reason = job.why if isinstance(job, Rebuild) else why
+        event = _event_at_job_start(view, job, job.event)._replace(rule=rule, why=reason)
         return events._replace(open_event=OpenEvent(event, view.now))
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
         former_leader = vacancy.former_leader or ""
@@ -226,14 +227,14 @@ def _with_request(view: View, event: Event) -> Event:
     return event._replace(request=kind, by=request.by, restored_to=request.restored_to)
 
 
-def _event_at_job_start(view: View, job: Job) -> Event:
+def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
     """Returns a job's event, with what is known when the job begins."""
     member_request = (
         view.member_request
         if view.member_request is not None and isinstance(job, view.member_request.fulfilled_by)
         else None
     )
-    event = Event("", EventKind(job.event), view.me, by=member_request.by if member_request else job.by)
+    event = Event("", what, view.me, by=member_request.by if member_request else job.by)
     request = view.cluster.failover_request if was_read(view) else None
     request_is_due = was_read(view) and failover_requests.due(view)
     match job:

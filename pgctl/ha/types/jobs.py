@@ -44,13 +44,14 @@ class Job:
     """The gate `irreversible` gives this permission to a job that `may_delete_first`."""
     name: ClassVar[str]
     owns: ClassVar[Owns]
-    event: ClassVar[str]
+    event: ClassVar[EventKind | None]
+    """The event history records a job of this kind as this event."""
     state: ClassVar[State | None]
     backs_off: ClassVar[bool]
     """A failure of this kind of job counts against the server, and delays the next job."""
 
     def __init_subclass__(
-        cls, name: str, owns: Owns, event: str = "", state: State | None = None, backs_off: bool = True
+        cls, name: str, owns: Owns, event: EventKind | None = None, state: State | None = None, backs_off: bool = True
     ) -> None:
         cls.name = name
         cls.owns = owns

@@ -155,7 +155,7 @@ class Event(NamedTuple):
     """The recovery target, if the promotion ends a point-in-time recovery."""
     crashed: bool = False
     """Of a start: the server had not been shut down cleanly."""
-    request: str = ""
+    request: EventKind | None = None
     """The kind of event that was asked for, by a request that was not carried out or by one for another leader."""
     scheduled_at: str = ""
     """When that request would have been due, if it was scheduled."""
@@ -262,7 +262,8 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     refused = _read_downtime(document.get("refused_s"))
     event = Event(at, EventKind(what), timeline=timeline, refused=refused, lost=_read_lost_wal(document))._replace(**texts)
     flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAGS}
-    return event._replace(waited=_read_downtime(document.get("waited_s")), **flags)
+    request = EventKind(texts["request"]) if texts["request"] else None
+    return event._replace(request=request, waited=_read_downtime(document.get("waited_s")), **flags)
 
 
 _FLAGS = ("synchronous", "crashed", "noticed", "standby_cluster")
@@ -286,7 +287,7 @@ _TEXT_KEYS = {"source": "from", "target": "to"} | dict(zip(_TEXT_FIELDS, _TEXT_F
 def to_mapping(event: Event) -> dict[str, object]:
     """The event as it is stored and shown. Unknown fields are omitted."""
     written: dict[str, object] = {"at": event.at, "what": str(event.what)}
-    written |= {key: getattr(event, name) for name, key in _TEXT_KEYS.items() if getattr(event, name)}
+    written |= {key: str(getattr(event, name)) for name, key in _TEXT_KEYS.items() if getattr(event, name)}
     if event.timeline is not None:
         written["timeline"] = event.timeline
     for key, span in (("refused_s", event.refused), ("waited_s", event.waited)):

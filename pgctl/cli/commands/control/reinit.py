@@ -13,7 +13,7 @@ from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step
 from pgctl.cli.operations.runner import Runner
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.members.member import Member, State, is_failed_start, state_phrase
 from pgctl.model.overview.forecast import of_reinit, reinit_step
 from pgctl.model.reports.api_answers import ApiAnswer
@@ -196,7 +196,7 @@ def _read_before(context: CommandContext, members: Sequence[Member]) -> dict[str
 
 def _last_attempt(explanation: Explanation) -> Event | None:
     """Returns the member's event of its last reinitialization, or of a request for one that was not carried out."""
-    attempts = [event for event in explanation.recent_events if "reinitialize" in (event.what, event.request)]
+    attempts = [event for event in explanation.recent_events if EventKind.REINITIALIZE in (event.what, event.request)]
     return attempts[-1] if attempts else None
 
 
@@ -238,7 +238,7 @@ def compare(before: Before, now: PeerStatus, explanation: Explanation) -> JobSta
     attempt = _last_attempt(explanation)
     failure = explanation.last_failure
     if attempt is not None and attempt != before.attempt:
-        if attempt.what == "cancelled":
+        if attempt.what == EventKind.CANCELLED:
             return RequestOutcome.FAILED, str(ApiAnswer.WITHDRAWN)
         if attempt.failed:  # its server may run again by now, on the former data
             return RequestOutcome.FAILED, failure or attempt.failed
