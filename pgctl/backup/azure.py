@@ -37,7 +37,7 @@ class Credentials(NamedTuple):
                 raise UsageError(f'the secret is for the {what} "{named}", not for "{wanted}"', hint=hint)
 
 
-def read(text: str) -> Credentials:
+def parse_credentials(text: str) -> Credentials:
     """Takes a key, a SAS token, a SAS URL or a connection string apart. It may have the quotes that `az` prints."""
     text = text.strip('"')
     if url := re.fullmatch(r"(https?://[^/?]+)([^?]*)\?(.*)", text):

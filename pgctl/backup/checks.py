@@ -37,14 +37,14 @@ _DISPLACED = (
 _PARTNER_OWNS = "the partner was promoted, and `pgctl status {scope}` says what to do"
 
 
-def backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the archive's problems, as `list --check` does: first the leader's own, then those of the repositories."""
     evidence = f"{cluster.leader_name} reports this" if cluster.leader_name else "the last leader has reported this"
     leader = cluster.leader_member
     for place, text in enumerate(leader.archive_problems if leader is not None else ()):
         # A failing archiver is the leader's first problem, and no backup helps until it is fixed.
         is_archiver = _archiver_fails(cluster, reading) if place == 0 else False
-        if repository.in_use(cluster.settings):
+        if repository.location_in_use(cluster.settings):
             yield _finding(Problem("" if is_archiver is False else "archiving", text), evidence, cluster)
         else:
             yield Finding(text, evidence, _own_archive_remedy(cluster, reading, is_archiver))
@@ -93,7 +93,7 @@ def _remedy(problem: Problem, cluster: Cluster) -> str:
     )
 
 
-def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def restore_risks(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports what does not keep the cluster from being restored as it is now."""
     listing = f"pgctl backup list {shlex.quote(cluster.scope)}"
     for ordinal in Ordinal:
@@ -108,7 +108,7 @@ def weak_spots(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             remedy = "fix that on its host. Otherwise it cannot archive WAL when it becomes the leader"
             yield Finding(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
         unchecked = reading.now.timestamp() - state.checked_at
-        is_expected = repository.in_use(cluster.settings, ordinal) and cluster.leader_member is not None
+        is_expected = repository.location_in_use(cluster.settings, ordinal) and cluster.leader_member is not None
         if is_expected and state.checked_at and unchecked > _UNCHECKED_FOR:
             text = ordinal.about("the leader does not check the repository")
             yield Finding(
@@ -123,7 +123,7 @@ def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGEN
     for ordinal in Ordinal:
         state = cluster.backup.of(ordinal)
         left = state.key_expires_at - reading.now.timestamp()
-        if repository.in_use(cluster.settings, ordinal) and state.key_expires_at and left < within:
+        if repository.location_in_use(cluster.settings, ordinal) and state.key_expires_at and left < within:
             when = f"expires in {show_duration(left)}" if left > 0 else f"expired {show_duration(-left)} ago"
             second = " --second" if ordinal is Ordinal.SECOND else ""
             command = f"pgctl backup enable {shlex.join([state.repository, cluster.scope])}{second}"
@@ -156,10 +156,10 @@ def _base_backup(cluster: Cluster, reading: Reading) -> str:
 
 
 CHECKS = (
-    Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", needing_dcs(backups),
+    Check("backup", Severity.WARNING, "The rows of a dropped table could not be restored.", needing_dcs(backup_problems),
           Impact.PROBLEM, after="archive"),
     Check("backup-key", Severity.WARNING, "With an expired signature the repository gets no WAL and no backups.",
           needing_dcs(expiring_keys), Impact.RISK, after="archive"),
-    Check("backup-risk", Severity.WARNING, "Some restores would fail, now or after a failover.", needing_dcs(weak_spots),
+    Check("backup-risk", Severity.WARNING, "Some restores would fail, now or after a failover.", needing_dcs(restore_risks),
           after="archive"),
 )  # fmt: skip

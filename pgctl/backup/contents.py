@@ -9,8 +9,8 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.backup import continuity
-from pgctl.backup.continuity import Continuity, Range, Wal
-from pgctl.backup.inventory import Ask, Inventory, Known, read_top
+from pgctl.backup.continuity import Continuity, RestorablePeriod, Wal
+from pgctl.backup.inventory import AskPgBackRest, Inventory, ListingCache, list_names
 from pgctl.backup.repository import STANZA
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.wal_files import directory_of
@@ -21,7 +21,7 @@ from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
-QUICKLY = "--io-timeout=3"
+SHORT_IO_TIMEOUT = "--io-timeout=3"
 """By default pgBackRest takes four minutes to give up on a server."""
 ANSWER_WITHIN = 20.0
 _CONFIRMED_HOLES = 8
@@ -58,7 +58,7 @@ class WrongPassphrase(ServerError):
     """The repository has backups, and they cannot be decrypted."""
 
 
-def failure(lines: Sequence[str]) -> ServerError:
+def error_from_output(lines: Sequence[str]) -> ServerError:
     """Returns the error in pgBackRest's output. Of a wrong passphrase nothing is quoted: that has undecrypted bytes."""
     first = next((at for at, line in enumerate(lines) if "ERROR: [" in line), max(0, len(lines) - 1))
     text = "\n".join(lines[first:])
@@ -69,13 +69,13 @@ def failure(lines: Sequence[str]) -> ServerError:
     return ServerError("pgBackRest failed", detail=said or "it was ended, and gave no reason")
 
 
-class Stored(NamedTuple):
-    """A backup as recovery sees it, and as people do. `notes` are its annotations."""
+class StoredBackup(NamedTuple):
+    """A backup as recovery sees it, and as people do. `annotations` are its annotations."""
 
     backup: Backup
     run: Run
-    notes: Mapping[str, object]
-    bad_pages: bool = False
+    annotations: Mapping[str, object]
+    has_checksum_errors: bool = False
 
 
 class Archive(NamedTuple):
@@ -83,7 +83,7 @@ class Archive(NamedTuple):
 
     name: str
     identifier: str
-    stored: tuple[Stored, ...]
+    stored_backups: tuple[StoredBackup, ...]
     segment_size: int = continuity.SEGMENT_SIZE
 
     @property
@@ -94,8 +94,8 @@ class Archive(NamedTuple):
     def path(self) -> str:
         return f"archive/{STANZA}/{self.name}"
 
-    def of(self, backup: Backup) -> Stored:
-        return next(each for each in self.stored if each.backup == backup)
+    def stored_backup(self, backup: Backup) -> StoredBackup:
+        return next(each for each in self.stored_backups if each.backup == backup)
 
     def first_segment(self, backup: Backup) -> str:
         """Returns the segment in which the backup began."""
@@ -103,36 +103,36 @@ class Archive(NamedTuple):
         return wal.name(wal.needed_by(backup)[0])
 
 
-def read_archives(ask: Ask) -> tuple[Archive, ...]:
+def read_archives(ask: AskPgBackRest) -> tuple[Archive, ...]:
     """The archives, the current one last; none in a new repository. Raises ServerError."""
-    lines = ask([QUICKLY, "--output=json", "info"], ANSWER_WITHIN)
+    lines = ask([SHORT_IO_TIMEOUT, "--output=json", "info"], ANSWER_WITHIN)
     if re.search(_UNDECRYPTED, "".join(lines), re.DOTALL):  # it quotes the undecrypted bytes, so this may be no JSON
         raise WrongPassphrase("the passphrase is wrong")
     found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
     if found is None:
-        raise failure(lines)
+        raise error_from_output(lines)
     archives: list[Archive] = []
     for stanza in json_values.rows(found):
         for status in (json_values.fields(repo.get("status")) for repo in json_values.rows(stanza.get("repo"))):
             if status.get("code") == 99:
-                raise failure([f"ERROR: [099]: {re.sub(r'^[^ ]* ', '', str(status.get('message')))}"])
+                raise error_from_output([f"ERROR: [099]: {re.sub(r'^[^ ]* ', '', str(status.get('message')))}"])
         if stanza.get("name") != STANZA:
-            raise foreign(f"it has the stanza {stanza.get('name')}")
+            raise foreign_repository_error(f"it has the stanza {stanza.get('name')}")
         archives = [_archive(db, json_values.rows(stanza.get("backup"))) for db in json_values.rows(stanza.get("db"))]
     return tuple(archives)
 
 
-def without_deleted(ask: Ask, archive: Archive) -> Archive:
+def without_deleted(ask: AskPgBackRest, archive: Archive) -> Archive:
     """Leaves out each backup whose directory is gone, or that of its full backup. Raises ServerError.
 
     pgBackRest lists those until it takes the next backup. The label of a later backup begins with that of its full one.
     """
-    present = read_top(ask, f"backup/{STANZA}")
-    kept = (each for each in archive.stored if {each.backup.label, each.backup.label.partition("_")[0]} <= present)
-    return archive._replace(stored=tuple(kept))
+    present = list_names(ask, f"backup/{STANZA}")
+    kept = (each for each in archive.stored_backups if {each.backup.label, each.backup.label.partition("_")[0]} <= present)
+    return archive._replace(stored_backups=tuple(kept))
 
 
-def foreign(evidence: str) -> ServerError:
+def foreign_repository_error(evidence: str) -> ServerError:
     hint = "Name a path of its own for each cluster. To restore that one on a new host: `pgctl setup --from-backup`."
     return ServerError("the repository belongs to another cluster", detail=evidence, hint=hint)
 
@@ -154,20 +154,22 @@ def _archive(db: Mapping[str, object], backups: Sequence[Mapping[str, object]]) 
         began, ended = (json_values.number(time.get(key)) for key in ("start", "stop"))
         backup = Backup(label, ended + 1, int(segment[:8], 16), end, bytes_, identifier, start)  # whole seconds
         run = Run(FULL if row.get("type") == "full" else INCREMENTAL, "", began, ended, label, bytes_)
-        stored.append(Stored(backup, run, json_values.fields(row.get("annotation")), json_values.flag(row.get("error"))))
+        stored.append(
+            StoredBackup(backup, run, json_values.fields(row.get("annotation")), json_values.flag(row.get("error")))
+        )
         sizes = (size, *(1 << bits for bits in range(20, 31)))  # only the names tell it
         size = next((each for each in sizes if Wal(TimelineHistory(1), each).number(segment) == (end - 1) // each), size)
     return Archive(f"{db.get('version')}-{db.get('id')}", identifier, tuple(stored), size)
 
 
-def read_inventory(ask: Ask, archive: Archive, known: Known | None = None) -> Inventory:
+def read_inventory(ask: AskPgBackRest, archive: Archive, known: ListingCache | None = None) -> Inventory:
     """Begins a reading of the archive's WAL. Raises ServerError."""
     return Inventory(ask, archive.path, archive.segment_size, {} if known is None else known)
 
 
-def read_history(ask: Ask, archive: Archive, name: str) -> TimelineHistory:
+def read_history(ask: AskPgBackRest, archive: Archive, name: str) -> TimelineHistory:
     """Reads a history file, such as 00000002.history. Raises ServerError."""
-    lines = ask([QUICKLY, "repo-get", f"{archive.path}/{name}"], ANSWER_WITHIN)
+    lines = ask([SHORT_IO_TIMEOUT, "repo-get", f"{archive.path}/{name}"], ANSWER_WITHIN)
     return timelines.parse(int(name[:8], 16), "\n".join(lines))
 
 
@@ -177,22 +179,22 @@ class Contents(NamedTuple):
     archive: Archive
     names: Collection[str]
     """The history files, and the last segment of each timeline."""
-    line: TimelineHistory
+    history: TimelineHistory
     restorable: Continuity
     times: Mapping[str, float]
     """When the last segment of each restorable period was archived."""
     unconfirmed: Collection[Backup] = ()
     """Earlier backups whose WAL was not all listed, so that it may have holes."""
 
-    def until(self, period: Range) -> float:
+    def latest_target(self, period: RestorablePeriod) -> float:
         return max(period.backups[-1].ended, self.times[period.last])
 
-    def start_of(self, segment: str) -> int:
+    def start_lsn_of(self, segment: str) -> int:
         """The LSN at which a segment begins."""
-        return Wal(self.line, self.archive.segment_size).number(segment) * self.archive.segment_size
+        return Wal(self.history, self.archive.segment_size).number(segment) * self.archive.segment_size
 
 
-def judge(
+def read_restorable(
     inventory: Inventory,
     archive: Archive,
     line: TimelineHistory,
@@ -206,17 +208,17 @@ def judge(
     The end of the WAL and the last holes are never taken from earlier listings, as more may have arrived since.
     `archived`: see `continuity.check`. Raises ServerError.
     """
-    backups = [each.backup for each in archive.stored]
+    backups = [each.backup for each in archive.stored_backups]
     while True:
         unread = inventory.unread
         files = inventory.files
         found = continuity.check(backups, line, files, archive.segment_size, archived)
         edges = [name for hole in found.holes[-_CONFIRMED_HOLES:] for name in (hole.first, hole.last)]
-        edges += [period.last for period in found.ranges[-1:]]
+        edges += [period.last for period in found.periods[-1:]]
         first, last = map(directory_of, _replayed(archive, found, to, label))
         if not inventory.read([*map(directory_of, edges), *(name for name in unread if first <= name <= last)]):
             break
-    times = {period.last: inventory.read_time(period.last) for period in found.ranges}
+    times = {period.last: inventory.read_time(period.last) for period in found.periods}
     newest_unread = max((name for name in unread if name < first), default="")
     unconfirmed = [each for each in backups if directory_of(archive.first_segment(each)) <= newest_unread]
     return Contents(archive, files.landmarks, line, found, times, unconfirmed)
@@ -224,8 +226,8 @@ def judge(
 
 def _replayed(archive: Archive, found: Continuity, to: float, label: str | None) -> tuple[str, str]:
     """Returns the first segment of such a restore, and one after which it needs none. They are empty if it has no backup."""
-    for period in reversed(found.ranges):
+    for period in reversed(found.periods):
         if eligible := [each for each in period.backups if each.ended <= to and label in (None, each.label)]:
-            later = (archive.first_segment(each) for each in period.backups if archive.of(each).run.started > to)
+            later = (archive.first_segment(each) for each in period.backups if archive.stored_backup(each).run.started > to)
             return archive.first_segment(eligible[-1]), next(later, period.last)
     return "", ""

@@ -16,34 +16,34 @@ class Continuation(NamedTuple):
 
     wal: Wal
     files: tuple[str, ...] = ()
-    left: tuple[str, ...] = ()
+    omissions: tuple[str, ...] = ()
 
 
 def find(own: Wal, end: Lsn, later: Sequence[TimelineHistory], archived: WalFiles) -> Continuation:
     """Returns the way from `end` on the standby's `own` history to the highest of the `later` timelines that it reaches."""
-    timeline = own.line.timeline
-    descendants = [line for line in later if timelines.fork_point(line, timeline) and timelines.agree(line, own.line)]
+    timeline = own.history.timeline
+    descendants = [line for line in later if timelines.fork_point(line, timeline) and timelines.agree(line, own.history)]
     followed = [timelines.with_ordered_switches(line) for line in descendants if timelines.can_follow(line, timeline, end)]
-    ways = [_along(Wal(line, own.size), end, archived) for line in (own.line, *followed)]
-    best = max(ways, key=lambda way: (way.files[-1:], way.wal.line.timeline))
+    ways = [_along(Wal(line, own.segment_size), end, archived) for line in (own.history, *followed)]
+    best = max(ways, key=lambda way: (way.files[-1:], way.wal.history.timeline))
     forks = (
         f"Timeline {line.timeline} was left, because it branches off before {lsns.show(end)}, which this server had passed."
         for line in descendants
-        if line.timeline > best.wal.line.timeline and not timelines.can_follow(line, timeline, end)
+        if line.timeline > best.wal.history.timeline and not timelines.can_follow(line, timeline, end)
     )
-    return best._replace(left=(*best.left, *forks))
+    return best._replace(omissions=(*best.omissions, *forks))
 
 
 def _along(wal: Wal, end: Lsn, archived: WalFiles) -> Continuation:
     """Follows one history up to its first hole."""
-    first = end // wal.size
+    first = end // wal.segment_size
     present = {number for run in wal.runs(archived) for number in range(max(first, run.start), run.stop)}
     names = [wal.name(number) for number in takewhile(present.__contains__, count(first))]
     missing = first + len(names)
     # A promotion archives the end of the former timeline at once, and the first segment of its own only when that is full.
-    ended = (each for each in wal.line.switches if each.lsn > max(end, missing * wal.size))
-    if (switch := next((each for each in ended if each.lsn // wal.size == missing), None)) is not None:
-        former = Wal(TimelineHistory(switch.timeline), wal.size)
+    ended = (each for each in wal.history.switches if each.lsn > max(end, missing * wal.segment_size))
+    if (switch := next((each for each in ended if each.lsn // wal.segment_size == missing), None)) is not None:
+        former = Wal(TimelineHistory(switch.timeline), wal.segment_size)
         is_complete = any(missing in run for run in former.runs(archived))
         names.append(former.name(missing) + ("" if is_complete else ".partial"))
     if max(present, default=0) <= missing:

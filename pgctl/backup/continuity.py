@@ -32,7 +32,7 @@ class Hole(NamedTuple):
         return self.first if self.files == 1 else f"{self.first} to {self.last} ({self.files} segments)"
 
 
-class Range(NamedTuple):
+class RestorablePeriod(NamedTuple):
     """Continuous WAL up to the segment `last`, and the backups within it, oldest first."""
 
     backups: tuple[Backup, ...]
@@ -49,48 +49,48 @@ class Range(NamedTuple):
 class Continuity(NamedTuple):
     """What can be restored in one timeline history. Ranges and holes are in the order of the WAL."""
 
-    ranges: tuple[Range, ...] = ()
+    periods: tuple[RestorablePeriod, ...] = ()
     holes: tuple[Hole, ...] = ()
     """Those since the start of the oldest backup. Earlier WAL is of no use."""
     incomplete: tuple[Backup, ...] = ()
     """Backups that cannot be restored at all, as WAL from between their start and their end is missing."""
 
     @property
-    def current(self) -> Range | None:
+    def current(self) -> RestorablePeriod | None:
         """The range that reaches the end of the archive. Without one, only a new backup protects what is written now."""
-        return next((each for each in self.ranges if each.hole is None), None)
+        return next((each for each in self.periods if each.hole is None), None)
 
-    def expecting_after(self, segment: str) -> "Continuity":
+    def ignoring_hole_after(self, segment: str) -> "Continuity":
         """Takes a last hole that lies after this segment for the end of the archive: parallel uploads end out of order."""
-        hole = self.ranges[-1].hole if self.ranges else None
+        hole = self.periods[-1].hole if self.periods else None
         if hole is None or hole.first <= segment or hole.first.endswith(".history"):
             return self
-        ranges = (*self.ranges[:-1], self.ranges[-1]._replace(hole=None))
-        return self._replace(ranges=ranges, holes=self.holes[: self.holes.index(hole)])
+        ranges = (*self.periods[:-1], self.periods[-1]._replace(hole=None))
+        return self._replace(periods=ranges, holes=self.holes[: self.holes.index(hole)])
 
 
 class Wal(NamedTuple):
     """The segments of one timeline history, which are numbered from the beginning of the WAL."""
 
-    line: TimelineHistory
-    size: int = SEGMENT_SIZE
+    history: TimelineHistory
+    segment_size: int = SEGMENT_SIZE
 
     def name(self, number: int) -> str:
         """The file that recovery reads for this segment."""
-        high, low = divmod(number, (1 << 32) // self.size)
+        high, low = divmod(number, (1 << 32) // self.segment_size)
         return f"{self.timeline(number):08X}{high:08X}{low:08X}"
 
     def timeline(self, number: int) -> int:
         """The newest timeline that had begun by the end of this segment."""
-        timeline = self.line.timeline
-        for switch in reversed(self.line.switches):
-            if number >= switch.lsn // self.size:
+        timeline = self.history.timeline
+        for switch in reversed(self.history.switches):
+            if number >= switch.lsn // self.segment_size:
                 break
             timeline = switch.timeline
         return timeline
 
     def number(self, name: str) -> int:
-        return int(name[8:16], 16) * ((1 << 32) // self.size) + int(name[16:24], 16)
+        return int(name[8:16], 16) * ((1 << 32) // self.segment_size) + int(name[16:24], 16)
 
     def numbers(self, names: Iterable[str]) -> list[int]:
         """The segments of this history among these file names, sorted."""
@@ -111,8 +111,8 @@ class Wal(NamedTuple):
 
     def needed_by(self, backup: Backup) -> range:
         """The segments without which the backup is not consistent."""
-        last = max(0, backup.end_lsn - 1) // self.size
-        return range(min(backup.start_lsn // self.size, last) if backup.start_lsn else last, last + 1)
+        last = max(0, backup.end_lsn - 1) // self.segment_size
+        return range(min(backup.start_lsn // self.segment_size, last) if backup.start_lsn else last, last + 1)
 
     def hole(self, missing: range) -> Hole:
         return Hole(self.name(missing[0]), self.name(missing[-1]), len(missing))
@@ -161,7 +161,7 @@ def check(
 
     usable = [backup for backup in on_history if stop_of(backup)[0] > wal.needed_by(backup)[-1]]
     ranges = (
-        Range(tuple(within), wal.name(stop - 1), hole)
+        RestorablePeriod(tuple(within), wal.name(stop - 1), hole)
         for (stop, hole), within in groupby(sorted(usable, key=lambda backup: stop_of(backup)[0]), stop_of)
     )
     holes = sorted(stops + (stop_at_switch if on_history[0].timeline < timeline_history.timeline else []))

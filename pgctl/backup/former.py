@@ -22,7 +22,7 @@ _BYTES = {"": 8192, "B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024
 """The units of shared_buffers, which without one counts blocks."""
 
 
-class Target(NamedTuple):
+class Destination(NamedTuple):
     """The new cluster. `own`: the settings that it would begin with; `memory`: bytes of its host, 0 if unknown."""
 
     own: Document
@@ -30,7 +30,7 @@ class Target(NamedTuple):
     copy: bool = False
 
 
-def proxy_of(former: Document) -> Proxy:
+def read_proxy(former: Document) -> Proxy:
     """No proxies if the setting is unusable."""
     try:
         return proxy_setting.read(former.get("proxy") or {})
@@ -38,15 +38,15 @@ def proxy_of(former: Document) -> Proxy:
         return Proxy()
 
 
-def with_rules(former: Document, pg_hba: str) -> Document:
+def with_pg_hba(former: Document, pg_hba: str) -> Document:
     """The settings with the lines of the backup's pg_hba.conf, if it has any."""
     lines = pg_syntax.hba_rules(pg_hba)
     return {**former, "postgresql": {**_section(former), "pg_hba": lines}} if lines else former
 
 
-def restored(former: Document, target: Target) -> dict[str, object]:
+def restored_settings(former: Document, target: Destination) -> dict[str, object]:
     """The new cluster's settings, without proxies."""
-    former = access.with_proxy(former, proxy_of(former), Proxy())
+    former = access.with_proxy(former, read_proxy(former), Proxy())
     section = {**_section(target.own)}
     for key, value in _section(former).items():
         if value is None or not re.fullmatch(_PORTABLE, key):
@@ -62,9 +62,9 @@ def restored(former: Document, target: Target) -> dict[str, object]:
     return {key: value for key, value in former.items() if key not in left_out} | {"postgresql": section} | mark
 
 
-def missing(former: Document, new: Document) -> tuple[str, ...]:
-    """The names of the settings that `restored` has left out or replaced."""
-    former = access.with_proxy(former, proxy_of(former), Proxy())
+def omitted_settings(former: Document, new: Document) -> tuple[str, ...]:
+    """The names of the settings that `restored_settings` has left out or replaced."""
+    former = access.with_proxy(former, read_proxy(former), Proxy())
     before = _section(former)
     after = _section(new)
     names = [key for key, value in former.items() if value and key not in new]

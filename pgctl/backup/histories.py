@@ -15,7 +15,7 @@ from functools import cache, partial
 from pgctl.backup import contents, continuity, ownership
 from pgctl.backup.contents import Archive
 from pgctl.backup.continuity import Wal
-from pgctl.backup.inventory import Ask, Inventory
+from pgctl.backup.inventory import AskPgBackRest, Inventory
 from pgctl.backup.rules import catalog, served
 from pgctl.model.wal import lsns, timelines
 from pgctl.model.wal.timelines import TimelineHistory
@@ -25,16 +25,16 @@ _HANDED_OVER_WITHIN = 60.0
 """Seconds for which the last WAL of a timeline may still arrive after the next one has begun."""
 
 
-class Undecided(ServerError):
+class AmbiguousHistory(ServerError):
     """The repository does not show which history is the service's."""
 
 
-def with_history_file(names: Iterable[str]) -> set[int]:
+def timelines_with_history_file(names: Iterable[str]) -> set[int]:
     """Returns the timelines whose history file is among the names."""
     return {int(name[:8], 16) for name in names if re.fullmatch(r"[0-9A-F]{8}\.history", name)}
 
 
-def highest(names: Iterable[str]) -> int:
+def highest_timeline(names: Iterable[str]) -> int:
     """Returns the highest timeline that has a history file or a directory of segments among the names; 0 without any."""
     return max((int(name[:8], 16) for name in names if re.match(r"[0-9A-F]{8}", name)), default=0)
 
@@ -46,10 +46,10 @@ def show_time(seconds: float) -> str:
 class Histories:
     """The timelines of one archive. Files are read when they are needed, so each method may raise ServerError."""
 
-    def __init__(self, ask: Ask, archive: Archive, inventory: Inventory) -> None:
+    def __init__(self, ask: AskPgBackRest, archive: Archive, inventory: Inventory) -> None:
         self._archive = archive
-        self._records = ownership.records(inventory.top)
-        self._with_file = with_history_file(inventory.top)
+        self._records = ownership.parse_records(inventory.top_level_names)
+        self._with_file = timelines_with_history_file(inventory.top_level_names)
         self._last = {int(name[:8], 16): name for name in sorted(inventory.files.ends)}
         self._read_time = inventory.read_time
         self._read_history = cache(partial(contents.read_history, ask, archive))
@@ -63,14 +63,14 @@ class Histories:
         archived = self.archived_part(line)
         is_reached_earlier = to is not None and to.timestamp() < self._began(line)
         if self.needs_first_segment(line) and not is_reached_earlier:
-            raise Undecided(
+            raise AmbiguousHistory(
                 f"the service continued on timeline {line.timeline}, of which no WAL was archived",
                 detail=f"{self.describe(archived)}, which goes beyond the point where the service left it",
                 hint=f"Restore that with --timeline {archived.timeline}, if need be with --to.",
             )
         return archived
 
-    def line(self, timeline: int) -> TimelineHistory:
+    def history(self, timeline: int) -> TimelineHistory:
         if timeline not in self._with_file:
             return TimelineHistory(timeline)
         return self._read_history(continuity.history_name(timeline))
@@ -103,12 +103,12 @@ class Histories:
 
     def describe_after(self, timeline: int) -> tuple[str, ...]:
         """Describes each timeline with WAL and a higher number."""
-        return tuple(self.describe(self.line(number)) for number in self._last if number > timeline)
+        return tuple(self.describe(self.history(number)) for number in self._last if number > timeline)
 
     def describe_others(self, line: TimelineHistory) -> tuple[str, ...]:
         """Describes the timelines that somebody might expect instead: those of former owners, and higher ones."""
         last_of_owner = {each.owner: each.timeline for each in self._records}
-        former = (self.line(number) for number in sorted(set(last_of_owner.values())) if number < line.timeline)
+        former = (self.history(number) for number in sorted(set(last_of_owner.values())) if number < line.timeline)
         return (*(self.describe(each) for each in former if self.loses_wal(each, line)), *self.describe_after(line.timeline))
 
     def require(self, line: TimelineHistory) -> None:
@@ -122,8 +122,8 @@ class Histories:
 
     def _of_service(self) -> TimelineHistory:
         record = self.record
-        unrecorded = [self.line(number) for number in self._last if record is None or number > record.highest]
-        recorded = [self.line(record.timeline)] if record is not None else []
+        unrecorded = [self.history(number) for number in self._last if record is None or number > record.highest]
+        recorded = [self.history(record.timeline)] if record is not None else []
         newest = (unrecorded or recorded or [TimelineHistory(1)])[-1]
         survivors = [each for each in self._outliving_their_replacement() if self.loses_wal(each, newest)]
         rivals = survivors + [each for each in recorded if each != newest and not self._leads_to(each, newest)]
@@ -131,7 +131,7 @@ class Histories:
         if rivals:
             possible = (*rivals, newest)
             choices = " or ".join(f"--timeline {each.timeline}" for each in possible)
-            raise Undecided(
+            raise AmbiguousHistory(
                 "the repository has more than one history that may be the service's",
                 detail="; ".join(map(self.describe, possible)),
                 hint=f"Choose the one that your applications wrote to, with {choices}. If its cluster runs, "
@@ -146,7 +146,7 @@ class Histories:
             return []
         last_of_owner = {each.owner: each for each in self._records}
         unpaired = {each.timeline for each in last_of_owner.values() if not claim.pair or each.pair != claim.pair}
-        former = (self.line(number) for number in self._last if number in unpaired and number < claim.timeline)
+        former = (self.history(number) for number in self._last if number in unpaired and number < claim.timeline)
         return [each for each in former if self._ended(each) >= self._read_time(claim.name)]
 
     def _leads_to(self, earlier: TimelineHistory, line: TimelineHistory) -> bool:
@@ -154,7 +154,7 @@ class Histories:
 
     def _is_rival(self, other: TimelineHistory, line: TimelineHistory) -> bool:
         """Returns whether `other` has WAL of its own to restore, and did not end when `line` took its place."""
-        has_backup = any(catalog.is_in_history(each.backup, other) for each in self._archive.stored)
+        has_backup = any(catalog.is_in_history(each.backup, other) for each in self._archive.stored_backups)
         if not has_backup or not self.loses_wal(other, line):
             return False
         successor = next(each for each in timelines.lineage(line) if each.timeline > other.timeline)
@@ -173,7 +173,7 @@ class Histories:
             return line
         known = {each.timeline for each in own} | {each.timeline for each in self._records}
         first_recorded = self._records[0].timeline if self._records else line.timeline
-        lines = [self.line(number) for number in self._last if number in known or number < first_recorded]
+        lines = [self.history(number) for number in self._last if number in known or number < first_recorded]
         lines.sort(key=self._began)
         serving = next((each for each in reversed(lines) if self._began(each) <= moment), own[0])
         for later in sorted(lines, key=lambda each: each not in own):

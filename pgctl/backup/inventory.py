@@ -12,9 +12,9 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.threads import Call
 
-Ask = Callable[[Sequence[str], float], Sequence[str]]
+AskPgBackRest = Callable[[Sequence[str], float], Sequence[str]]
 """Runs pgBackRest without a stanza, for at most so many seconds, and returns its lines. Raises PgctlError."""
-Known = dict[str, int]
+ListingCache = dict[str, int]
 """The last listing of each directory, as in `WalFiles.directories`. Threads may share one."""
 
 _WITHOUT_PROGRESS = "--io-timeout=10"
@@ -26,7 +26,7 @@ _GROWING_TIMELINES = 4
 """So many of the highest timelines are expected to get more WAL."""
 
 
-def _list_path(ask: Ask, path: str) -> dict[str, float]:
+def _list_path(ask: AskPgBackRest, path: str) -> dict[str, float]:
     """Returns the entries of a directory, and when each was written. Raises ServerError."""
     lines = ask([_WITHOUT_PROGRESS, "--output=json", "repo-ls", path], _HUNG_AFTER)
     entries = next((value for line in lines if isinstance(value := json_values.load(line), dict)), None)
@@ -35,7 +35,7 @@ def _list_path(ask: Ask, path: str) -> dict[str, float]:
     return {name: json_values.number(json_values.fields(about).get("time")) for name, about in entries.items()}
 
 
-def read_top(ask: Ask, path: str) -> frozenset[str]:
+def list_names(ask: AskPgBackRest, path: str) -> frozenset[str]:
     """Lists one level, such as an archive's records, history files and directories of segments. Raises ServerError."""
     return frozenset(_list_path(ask, path))
 
@@ -43,16 +43,16 @@ def read_top(ask: Ask, path: str) -> frozenset[str]:
 class Inventory:
     """One reading of an archive, which begins with the end of each timeline. The methods raise ServerError."""
 
-    def __init__(self, ask: Ask, path: str, segment_size: int, known: Known) -> None:
+    def __init__(self, ask: AskPgBackRest, path: str, segment_size: int, known: ListingCache) -> None:
         """Relies on the earlier listings in `known`, and adds its own."""
         self._ask = ask
         self._path = path
         self._complete = (1 << (1 << 32) // segment_size) - 1
         self._known = known
-        self._fresh: Known = {}
+        self._fresh: ListingCache = {}
         entries = _list_path(ask, path)
-        self.top = frozenset(entries)
-        """As `read_top` returns it."""
+        self.top_level_names = frozenset(entries)
+        """As `list_names` returns it."""
         self._histories = WalFiles.of(entries).histories
         self._times = dict(entries)
         self.directories = frozenset(name for name in entries if re.fullmatch("[0-9A-F]{16}", name))

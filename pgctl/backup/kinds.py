@@ -1,6 +1,6 @@
 """The kinds of repository: how a URL names one, and which options of pgBackRest its credentials become.
 
-A new kind is an entry in `KINDS`. This module does no I/O of its own: `Inputs` brings the answers and the files.
+A new kind is an entry in `KINDS`. This module does no I/O of its own: `CredentialSources` brings the answers and the files.
 Source: pgBackRest's configuration reference and release notes, 2.45 to 2.60; the variables of each cloud's command line.
 """
 
@@ -28,11 +28,11 @@ _NEWER_OPTIONS = {
     ("repo1-gcs-key-type", "web-id"): ("2.60", "Workload Identity Federation"),
     ("repo1-sftp-host-key-check-type", "strict"): ("2.48", "SFTP with a verified host key"),
 }
-AS_OF = "repo-target-time"
+AS_OF_OPTION = "repo-target-time"
 _LONGEST_TOKEN = 16 * 1024
 
 
-class Given(NamedTuple):
+class RepositoryOptions(NamedTuple):
     """The values of the command's options that describe a repository."""
 
     endpoint: str | None = None
@@ -47,12 +47,12 @@ class Given(NamedTuple):
     identity: bool = False
 
 
-class Inputs(NamedTuple):
+class CredentialSources(NamedTuple):
     """Where credentials come from. The functions raise PgctlError, and the second argument of each names an option."""
 
-    given: Given
+    given: RepositoryOptions
     variables: Mapping[str, str]
-    lasting: bool
+    needs_permanent_keys: bool
     """Whether the cluster keeps using the credentials."""
     interactive: bool
     ask: Callable[[str, str], str]
@@ -66,8 +66,8 @@ class Inputs(NamedTuple):
     def secret(self, what: str, in_variable: str) -> str:
         """The secret in the file of --secret-file, or else that of a variable, or else the user's answer."""
         if self.given.secret_file:
-            return one_line(self.read_file(self.given.secret_file), self.given.secret_file)
-        return one_line(in_variable, what.lower()) if in_variable else self.ask_secret(what, "--secret-file")
+            return require_one_line(self.read_file(self.given.secret_file), self.given.secret_file)
+        return require_one_line(in_variable, what.lower()) if in_variable else self.ask_secret(what, "--secret-file")
 
 
 class Access(NamedTuple):
@@ -86,14 +86,14 @@ class Kind(NamedTuple):
     authority: str
     """The pattern of what stands between the scheme and the path. A group `a_b` becomes the option `repo1-TYPE-a-b`."""
     takes: tuple[str, ...]
-    """The fields of `Given` that apply to it, besides the passphrase and the extra options."""
-    read_access: Callable[[Inputs, Mapping[str, str]], Access]
+    """The fields of `RepositoryOptions` that apply to it, besides the passphrase and the extra options."""
+    read_access: Callable[[CredentialSources, Mapping[str, str]], Access]
     """Also gets the options that the URL and --option have set. Raises PgctlError."""
     keeps_versions: bool = False
     """Whether such a server can keep the former versions of its files."""
 
 
-def one_line(text: str, what: str, longest: int = 1024) -> str:
+def require_one_line(text: str, what: str, longest: int = 1024) -> str:
     """Returns the text without surrounding blanks. Raises UsageError unless pgBackRest's file, without quotes, takes it."""
     if not text.strip() or not text.strip().isprintable() or len(text) > longest:
         raise UsageError(f"{what} must be one line of text")
@@ -114,13 +114,13 @@ def _host_and_port(endpoint: str, what: str) -> tuple[str, int]:
     return place
 
 
-def _s3(inputs: Inputs, known: Mapping[str, str]) -> Access:
+def _s3(inputs: CredentialSources, known: Mapping[str, str]) -> Access:
     endpoint = inputs.given.endpoint or inputs.variable("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL")
     region = inputs.given.region or inputs.variable("AWS_REGION", "AWS_DEFAULT_REGION")
     if not endpoint and not region and inputs.interactive:
         endpoint = inputs.ask("The S3 server, as HOST[:PORT] [AWS]", "--endpoint")
         region = inputs.ask("The bucket's region [us-east-1]", "--region")
-    region = one_line(region or "us-east-1", "--region")
+    region = require_one_line(region or "us-east-1", "--region")
     host, port = _host_and_port(endpoint or f"s3.{region}.amazonaws.com", "an S3 server")
     in_host_name = host.endswith(".amazonaws.com") and "." not in known["repo1-s3-bucket"]  # no certificate has such a name
     server = {
@@ -132,12 +132,12 @@ def _s3(inputs: Inputs, known: Mapping[str, str]) -> Access:
     return Access(server if "repo1-s3-key-type" in known else server | _s3_key(inputs))
 
 
-def _s3_key(inputs: Inputs) -> dict[str, str]:
+def _s3_key(inputs: CredentialSources) -> dict[str, str]:
     if inputs.given.identity:  # EKS tells a Pod by these variables which identity it has
         in_pod = "pod-id" if inputs.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI") else "auto"
         return {"repo1-s3-key-type": "web-id" if inputs.variable("AWS_WEB_IDENTITY_TOKEN_FILE") else in_pod}
     token = "" if inputs.given.key_id else inputs.variable("AWS_SESSION_TOKEN")
-    if token and inputs.lasting:
+    if token and inputs.needs_permanent_keys:
         raise UsageError(
             "AWS_SESSION_TOKEN is set, so the key is a temporary one",
             detail="when it expires no WAL is archived any more",
@@ -145,24 +145,24 @@ def _s3_key(inputs: Inputs) -> dict[str, str]:
         )
     key = inputs.given.key_id or inputs.variable("AWS_ACCESS_KEY_ID") or inputs.ask("The S3 access key", "--key-id")
     return {
-        "repo1-s3-key": one_line(key, "the access key"),
+        "repo1-s3-key": require_one_line(key, "the access key"),
         "repo1-s3-key-secret": inputs.secret("The secret of the access key", inputs.variable("AWS_SECRET_ACCESS_KEY")),
-        **({"repo1-s3-token": one_line(token, "AWS_SESSION_TOKEN", _LONGEST_TOKEN)} if token else {}),
+        **({"repo1-s3-token": require_one_line(token, "AWS_SESSION_TOKEN", _LONGEST_TOKEN)} if token else {}),
     }
 
 
-def _azure(inputs: Inputs, known: Mapping[str, str]) -> Access:
+def _azure(inputs: CredentialSources, known: Mapping[str, str]) -> Access:
     """An option goes before what the secret says of its account and server, and that goes before the variables."""
     account = inputs.given.account or inputs.variable("AZURE_STORAGE_ACCOUNT")
-    connection = azure.read(inputs.variable("AZURE_STORAGE_CONNECTION_STRING"))
+    connection = azure.parse_credentials(inputs.variable("AZURE_STORAGE_CONNECTION_STRING"))
     if account and connection.account not in ("", account):
         connection = azure.Credentials()
     secret = azure.Credentials()
     if not inputs.given.identity:
         in_variable = inputs.variable("AZURE_STORAGE_KEY", "AZURE_STORAGE_SAS_TOKEN") or connection.key
-        secret = azure.read(inputs.secret("The account's key, or a shared access signature", in_variable))
+        secret = azure.parse_credentials(inputs.secret("The account's key, or a shared access signature", in_variable))
     account = inputs.given.account or secret.account or account or connection.account
-    account = one_line(account or inputs.ask("The storage account", "--account"), "the storage account")
+    account = require_one_line(account or inputs.ask("The storage account", "--account"), "the storage account")
     endpoint = secret.endpoint if secret.account else secret.endpoint or connection.endpoint
     server = _azure_server(inputs.given.endpoint or endpoint or "blob.core.windows.net", account)
     if inputs.given.identity:
@@ -181,7 +181,7 @@ def _azure_server(endpoint: str, account: str) -> dict[str, str]:
     return options | {"repo1-storage-host": host, "repo1-azure-uri-style": "path"}
 
 
-def _gcs(inputs: Inputs, _known: Mapping[str, str]) -> Access:
+def _gcs(inputs: CredentialSources, _known: Mapping[str, str]) -> Access:
     options = {}
     if inputs.given.endpoint:
         options["repo1-gcs-endpoint"] = addresses.join(*_host_and_port(inputs.given.endpoint, "a server of Cloud Storage"))
@@ -198,7 +198,7 @@ def _gcs(inputs: Inputs, _known: Mapping[str, str]) -> Access:
     return Access(options, {"gcs-key.json": json_values.dump(key)})
 
 
-def _sftp(inputs: Inputs, known: Mapping[str, str]) -> Access:
+def _sftp(inputs: CredentialSources, known: Mapping[str, str]) -> Access:
     host = known["repo1-sftp-host"]
     port = known.get("repo1-sftp-host-port", "22")
     path = inputs.given.secret_file or inputs.ask("The file with the private key", "--secret-file")
@@ -264,7 +264,7 @@ class Location(NamedTuple):
     options: Mapping[str, str]
 
 
-def split(text: str) -> Location | None:
+def parse_location(text: str) -> Location | None:
     """Returns None unless the text has the form of one of the kinds."""
     for kind in KINDS:
         prefix = f"(?i:{kind.scheme})://(?P<authority>{kind.authority})" if kind.scheme else "(?P<authority>)(?=/)"
@@ -281,7 +281,7 @@ def split(text: str) -> Location | None:
 def requirements(options: Mapping[str, str]) -> list[tuple[str, str]]:
     """Returns the version of pgBackRest and the name of each feature that these options need, and that 2.45 lacks."""
     needed = [feature for (name, value), feature in _NEWER_OPTIONS.items() if options.get(name) == value]
-    return [*needed, ("2.54", "--as-of")] if AS_OF in options else needed
+    return [*needed, ("2.54", "--as-of")] if AS_OF_OPTION in options else needed
 
 
 def expiry(options: Mapping[str, str]) -> datetime | None:

@@ -62,7 +62,7 @@ class RunRequested(NamedTuple):
     which: Ordinal = Ordinal.FIRST
 
 
-class OfRepository(NamedTuple):
+class RepositoryRequest(NamedTuple):
     """`to` is the member that lacks the keys."""
 
     which: Ordinal = Ordinal.FIRST
@@ -74,7 +74,7 @@ class Proposal(NamedTuple):
     which: Ordinal = Ordinal.FIRST
 
 
-class Contents(NamedTuple):
+class RepositoryListing(NamedTuple):
     """In JSON the fields of `state` stand beside the others."""
 
     state: Annotated[RepositoryState, Form(backup_document.read_repository)]
@@ -82,7 +82,7 @@ class Contents(NamedTuple):
     which: Ordinal = Ordinal.FIRST
 
 
-def _write_contents(contents: Contents) -> Document:
+def _write_contents(contents: RepositoryListing) -> Document:
     listed = [backup_document.to_mapping(run) for run in contents.backups]
     return {**backup_document.to_mapping(contents.state), "backups": listed, "which": contents.which}
 
@@ -93,7 +93,7 @@ def _read_handover(body: Document) -> FailoverRequest:
 
 
 _HANDOVER = Form(_read_handover, lambda request: {"candidate": request.candidate, "to": request.restored_to})
-_CONTENTS = Form(lambda body: bodies.read(Contents, {**body, "state": body}), _write_contents)
+_CONTENTS = Form(lambda body: bodies.read(RepositoryListing, {**body, "state": body}), _write_contents)
 _CHECKED: Form[ArchiveCheck] = Form(partial(bodies.read, ArchiveCheck), bodies.write_without_defaults)
 _LIST = Form(read_backups, write_backups)
 
@@ -108,8 +108,8 @@ LIST_LINKS = Operation(
 NAME_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, 65, {"used": True})
 LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _LIST, 65)
 REQUEST_RUN = Operation("POST", "/backup", Level.OPERATE, RunRequest, RunRequested, 90)
-READ_REPOSITORY = Operation("POST", "/backup-check", Level.OPERATE, OfRepository, _CONTENTS, 90)
+READ_REPOSITORY = Operation("POST", "/backup-check", Level.OPERATE, RepositoryRequest, _CONTENTS, 90)
 CHECK_REPOSITORY = Operation("POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, 90, {"step": "check"})
 CREATE_REPOSITORY = Operation("POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, 90, {"step": "create"})
 INSTALL_KEYS = Operation("POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, 90, {"step": "install"})
-SHARE_KEYS = Operation("POST", "/backup-repository", Level.ADMINISTER, OfRepository, HostCheck, 90, {"step": "share"})
+SHARE_KEYS = Operation("POST", "/backup-repository", Level.ADMINISTER, RepositoryRequest, HostCheck, 90, {"step": "share"})

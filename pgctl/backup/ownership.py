@@ -37,13 +37,13 @@ class Record(NamedTuple):
         return f"pgctl-history.{'.'.join(map(str, self))}.record"
 
 
-def records(names: Iterable[str]) -> list[Record]:
+def parse_records(names: Iterable[str]) -> list[Record]:
     """Returns the records among these file names, the last one last."""
     matches = filter(None, (re.fullmatch(_NAME, name) for name in names))
     return sorted(Record(int(m[1]), int(m[2]), int(m[3]), int(m[4]), m[5], m[6], m[7]) for m in matches)
 
 
-def draft(cluster: Cluster, timeline: int, highest: int) -> Record:
+def draft_record(cluster: Cluster, timeline: int, highest: int) -> Record:
     """Returns the record of that cluster's primary, without a number and an owner."""
     pair = cluster.settings.pair
     term, pair_id = (pair.term.number, pair.id) if pair is not None else (0, "")
@@ -54,7 +54,7 @@ def _for_name(text: str) -> str:
     return re.sub(r"[^A-Za-z0-9-]", "_", text)[:64]
 
 
-def claimed(state: RepositoryState, last: Record | None, own: Record, digest: str, new_id: str) -> RepositoryState:
+def state_after_claim(state: RepositoryState, last: Record | None, own: Record, digest: str, new_id: str) -> RepositoryState:
     """Returns the state of a cluster whose primary has read the `last` record, by the keys with that digest.
 
     The state is stored before a record is added, so that the next primary finishes an interrupted change of the owner.

@@ -21,15 +21,15 @@ def missing_histories(archive: Archive, line: TimelineHistory, present: Collecti
 
     The highest comes first, so that no restore meanwhile takes a skipped timeline for the last one.
     """
-    oldest = min((each.backup.timeline for each in archive.stored), default=line.timeline)
+    oldest = min((each.backup.timeline for each in archive.stored_backups), default=line.timeline)
     texts = {each.timeline: timelines.show(each) for each in timelines.lineage(line)}
     return {number: texts.get(number) or _SKIPPED for number in range(line.timeline, oldest, -1) if number not in present}
 
 
-def with_options(state: RepositoryState, archive: Archive, line: TimelineHistory) -> RepositoryState:
+def with_restore_options(state: RepositoryState, archive: Archive, line: TimelineHistory) -> RepositoryState:
     """Notes which of pgBackRest's defaults lead away from `line`."""
-    own = [each for each in archive.stored if catalog.is_in_history(each.backup, line)]
+    own = [each for each in archive.stored_backups if catalog.is_in_history(each.backup, line)]
     return state._replace(
-        restore_set=own[-1].backup.label if own and own[-1] != archive.stored[-1] else "",
+        restore_set=own[-1].backup.label if own and own[-1] != archive.stored_backups[-1] else "",
         restore_timeline=line.timeline if state.highest_timeline > line.timeline else 0,
     )

@@ -33,19 +33,19 @@ SETTINGS = {Ordinal.FIRST: SETTING, Ordinal.SECOND: "backup_second_repository"}
 RETENTIONS = {Ordinal.FIRST: "backup_retention", Ordinal.SECOND: "backup_second_retention"}
 CLONE_METHOD = "from_backup"
 _OLDEST_PGBACKREST = "2.45"
-SUFFIX = "pgbackrest"
-OWN_FILE = "repository.json"
-ARCHIVE_COMMAND = f'pgbackrest --config="$(pwd -P).{SUFFIX}/pgbackrest.conf" --stanza={STANZA} archive-push %p'
+DIRECTORY_SUFFIX = "pgbackrest"
+KEYS_FILE = "repository.json"
+ARCHIVE_COMMAND = f'pgbackrest --config="$(pwd -P).{DIRECTORY_SUFFIX}/pgbackrest.conf" --stanza={STANZA} archive-push %p'
 NO_ARCHIVE = "/bin/true"
-AS_BACKED_UP = ("--type=standby", "--target-timeline=current")
+RESTORE_OPTIONS = ("--type=standby", "--target-timeline=current")
 """Options of each restore. From 2.55 on pgBackRest refuses a backup off the newest timeline unless it is told another, and
 with --type=none it cannot be told. It gets the backup's own, which needs no history file; pgctl then replaces the recovery
 settings by those for the timeline that it has chosen."""
-THIS_ONE = "--repo=1"
+REPO_OPTION = "--repo=1"
 """Each repository has a configuration file of its own, in which it is the only one. Reading it as of a time needs this."""
 _PARALLEL_ARCHIVING = {"archive-async": "y", "process-max": 4}
 """An upload mostly waits for the server, so one at a time does not keep up with a busy primary (`bench/archiving.py`)."""
-FORMS = f"A repository is one of {', '.join(kind.form for kind in kinds.KINDS)}."
+FORMS_HINT = f"A repository is one of {', '.join(kind.form for kind in kinds.KINDS)}."
 
 
 class Repository(NamedTuple):
@@ -66,7 +66,7 @@ class Repository(NamedTuple):
     @property
     def parts(self) -> Location:
         """Raises ServerError for a kind that only a later release knows."""
-        parts = kinds.split(self.location)
+        parts = kinds.parse_location(self.location)
         if parts is None:
             raise ServerError(f"this release of pgctl cannot use {self.location}", hint="Update pgctl on this host.")
         return parts
@@ -102,7 +102,7 @@ class Repository(NamedTuple):
                 hint = f"Install pgBackRest {version} or later, as from postgresql.org."
                 raise ServerError(f"pgBackRest {installed} does not know {feature}", hint=hint)
 
-    def scrubbed(self, text: str) -> str:
+    def redact(self, text: str) -> str:
         """The text without the secrets, in case a program or a server has quoted them."""
         keys = (value for name, value in self.options.items() if re.search("key(-secret)?$|token", name))
         for secret in filter(None, (self.passphrase, *keys)):
@@ -122,12 +122,14 @@ def read(value: object) -> Repository:
 
 def read_location(text: str) -> str:
     """The normal form of a repository's URL, or of its directory. Raises UsageError."""
-    parts = kinds.split(text)
+    parts = kinds.parse_location(text)
     if re.search(r"://.*\?.*=", text):
-        hint = f"Leave out the question mark and what follows. A signature belongs into the file of --secret-file. {FORMS}"
+        hint = (
+            f"Leave out the question mark and what follows. A signature belongs into the file of --secret-file. {FORMS_HINT}"
+        )
         raise UsageError(f'"{kinds.without_secrets(text)}?..." is not a repository', hint=hint)
     if parts is None or not text.isprintable() or text != text.strip() or ".." in parts.path.split("/"):
-        raise UsageError(f'"{kinds.without_secrets(text)}" is not a repository', hint=FORMS)
+        raise UsageError(f'"{kinds.without_secrets(text)}" is not a repository', hint=FORMS_HINT)
     path = os.path.normpath("/" + parts.path.lstrip("/"))
     return f"{parts.kind.scheme}://{parts.authority}{path}".rstrip("/") if parts.kind.scheme else path
 
@@ -140,7 +142,7 @@ def directory_for(ordinal: Ordinal, of_first: Path) -> Path:
     return of_first if ordinal is Ordinal.FIRST else of_first / ordinal.value
 
 
-def files(
+def render_files(
     repository: Repository, directory: PurePath, server: Mapping[str, object], *, read_only: bool = False
 ) -> dict[str, str]:
     """Name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza."""
@@ -183,45 +185,47 @@ def files(
         f"\n[{name}]\n" + "".join(f"{key}={value}\n" for key, value in section.items()) for name, section in sections.items()
     )
     own_file = file_versions.dumps(repository.as_mapping())
-    return {"ca.crt": repository.ca, **repository.key_files, "pgbackrest.conf": text, OWN_FILE: own_file}
+    return {"ca.crt": repository.ca, **repository.key_files, "pgbackrest.conf": text, KEYS_FILE: own_file}
 
 
-def program(directory: PurePath, *, stanza: bool = True) -> list[str]:
+def base_command(directory: PurePath, *, stanza: bool = True) -> list[str]:
     """pgBackRest with the files in `directory`."""
     return ["pgbackrest", f"--config={directory}/pgbackrest.conf", *([f"--stanza={STANZA}"] if stanza else [])]
 
 
-def restore_command(directory: PurePath, spare: PurePath | None = None) -> str:
-    """A command that ends the recovery if the repository fails. PostgreSQL takes any status below 126 for a missing file.
+def restore_command(directory: PurePath, fallback_directory: PurePath | None = None) -> str:
+    """Returns a restore_command that fetches WAL from the repository, and aborts the recovery if the repository fails.
 
-    With the files of a `spare` repository it asks that one in case of a failure, and does not wait long for the first.
+    PostgreSQL takes any exit status below 126 for a missing file, so a failure is turned into 255. `fallback_directory` has
+    the configuration of the cluster's other repository. With it, the command waits only briefly for the first one, and asks
+    the other after a failure.
     """
 
     def fetch(place: PurePath, *options: str) -> str:
-        words = shlex.join([*program(place), THIS_ONE, *options]).replace("%", "%%")
+        words = shlex.join([*base_command(place), REPO_OPTION, *options]).replace("%", "%%")
         return f'{words} --pg1-path="$PWD" archive-get %f %p; s=$?'
 
     fetches = fetch(directory)
-    if spare is not None:
-        fetches = f"{fetch(directory, '--io-timeout=10')}; if [ $s -gt 1 ]; then {fetch(spare)}; fi"
+    if fallback_directory is not None:
+        fetches = f"{fetch(directory, '--io-timeout=10')}; if [ $s -gt 1 ]; then {fetch(fallback_directory)}; fi"
     return f"{fetches}; exit $((s > 1 ? 255 : s))"
 
 
 # --- the cluster's settings ----------------------------------------------------------------------------------------------
 
 
-def in_use(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
+def location_in_use(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
     """The repository that the cluster writes to; empty if there is none. A standby cluster has no WAL of its own."""
-    return "" if settings.standby_cluster else configured(settings.postgresql).get(ordinal, "")
+    return "" if settings.standby_cluster else configured_locations(settings.postgresql).get(ordinal, "")
 
 
-def of_partner(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
+def location_after_promotion(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
     """Returns the repository that a paired standby cluster writes to once it is promoted; empty if there is none."""
     is_standby = settings.pair is not None and settings.standby_cluster is not None
-    return configured(settings.postgresql).get(ordinal, "") if is_standby else ""
+    return configured_locations(settings.postgresql).get(ordinal, "") if is_standby else ""
 
 
-def configured(section: Mapping[str, object]) -> dict[Ordinal, str]:
+def configured_locations(section: Mapping[str, object]) -> dict[Ordinal, str]:
     """The locations in the section `postgresql`. There is no second repository without a first."""
     locations = {ordinal: str(section[name]) for ordinal, name in SETTINGS.items() if section.get(name)}
     return locations if Ordinal.FIRST in locations else {}
@@ -232,7 +236,7 @@ def retention(settings: Settings, ordinal: Ordinal) -> float:
     return settings.backup_retention if ordinal is Ordinal.FIRST else settings.backup_second_retention
 
 
-def is_foreign(archive_command: str) -> bool:
+def archives_elsewhere(archive_command: str) -> bool:
     """Whether the command keeps WAL elsewhere."""
     return archive_command.partition("#")[0].strip() not in (
         "",
@@ -245,7 +249,7 @@ def is_foreign(archive_command: str) -> bool:
     )
 
 
-def enabling(location: str, section: Mapping[str, object]) -> dict[str, object]:
+def patch_to_enable(location: str, section: Mapping[str, object]) -> dict[str, object]:
     """The patch for the cluster's `postgresql` section that turns backups on."""
     parameters: dict[str, object] = {"archive_mode": "on", "archive_command": ARCHIVE_COMMAND}
     before = json_values.fields(section.get("parameters"))
@@ -254,8 +258,8 @@ def enabling(location: str, section: Mapping[str, object]) -> dict[str, object]:
     return {SETTING: location, "parameters": parameters, **_methods(section, (CLONE_METHOD,))}
 
 
-def disabling(section: Mapping[str, object]) -> dict[str, object]:
-    """The reverse of `enabling`. archive_mode stays on, so that neither needs a restart."""
+def patch_to_disable(section: Mapping[str, object]) -> dict[str, object]:
+    """The reverse of `patch_to_enable`. archive_mode stays on, so that neither needs a restart."""
     ours = json_values.fields(section.get("parameters")).get("archive_command") == ARCHIVE_COMMAND
     parameters = {"parameters": {"archive_command": NO_ARCHIVE}} if ours else {}
     return {**dict.fromkeys(SETTINGS.values()), **parameters, **_methods(section, ())}

@@ -31,14 +31,14 @@ def _missed(last: float, interval: float, settings: Settings, now: float) -> boo
     return interval > 0 and last < int(now - (now - _SUNDAY - settings.backup_offset) % interval)
 
 
-def stronger(*kinds: str) -> str:
+def strongest_kind(*kinds: str) -> str:
     """The kind of backup that serves for all of these."""
     return FULL if FULL in kinds else INCREMENTAL if any(kinds) else ""
 
 
-def backup_due(state: RepositoryState, settings: Settings, now: float) -> str:
+def due_backup_kind(state: RepositoryState, settings: Settings, now: float) -> str:
     """The kind of backup that the leader is to begin, given that it runs none; else empty."""
-    wanted = stronger(state.requested, state.running.kind if state.running else "")
+    wanted = strongest_kind(state.requested, state.running.kind if state.running else "")
     failed = state.last_attempt if state.last_attempt is not None and state.last_attempt.error else None
     pause = _BACKOFF.after(failed.failures) if failed else 0
     if not wanted and (not state.checked_at or state.repository_error or (failed and 0 <= now - failed.ended < pause)):
@@ -47,11 +47,11 @@ def backup_due(state: RepositoryState, settings: Settings, now: float) -> str:
     if last is None or _missed(state.last_full, settings.backup_full_interval, settings, now):
         return FULL
     late = state.hole or state.restore_set or _missed(last.started, settings.backup_incremental_interval, settings, now)
-    return stronger(wanted, failed.kind if failed else "", INCREMENTAL if late else "")
+    return strongest_kind(wanted, failed.kind if failed else "", INCREMENTAL if late else "")
 
 
 def begin_backup(state: RepositoryState, settings: Settings, member: str, now: float) -> RepositoryState:
-    if not (kind := backup_due(state, settings, now)):
+    if not (kind := due_backup_kind(state, settings, now)):
         return state
     return state._replace(running=Run(kind, member, now, number=state.runs + 1), requested="", runs=state.runs + 1)
 
@@ -78,7 +78,7 @@ def _counted(run: Run, before: Run | None) -> Run:
 # --- the restore test ----------------------------------------------------------------------------------------------------
 
 
-def testers(cluster: Cluster) -> tuple[str, ...]:
+def restore_testers(cluster: Cluster) -> tuple[str, ...]:
     """The members that may test a restore: the standbys that stream, or a leader that is the only member."""
     if len(membership.with_silent(cluster)) == 1:
         return tuple(member.name for member in cluster.members if membership.is_leading(member))
@@ -88,13 +88,13 @@ def testers(cluster: Cluster) -> tuple[str, ...]:
 
 def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float) -> RepositoryState:
     """Begins the test on this member if it is due, given that this member runs none. Backups go first."""
-    names = testers(cluster)
+    names = restore_testers(cluster)
     settings = cluster.settings
     last = state.last_test
     if state.last_backup is None or member not in names or (member in state.declined and not _all_declined(state, names)):
         return state
     claimed = state.testing is not None and state.testing.member != member and state.testing.member in names
-    if claimed or backup_due(state, settings, now):
+    if claimed or due_backup_kind(state, settings, now):
         return state
     interval = settings.restore_test_interval
     again = last is not None and last.error and last.label != state.last_backup.label
@@ -126,7 +126,7 @@ def postpone_test(state: RepositoryState, run: Run, *, backup: str = "") -> Repo
     """Leaves the test to any member, after a backup of that kind."""
     if state.testing is None or state.testing.number != run.number:
         return state
-    return state._replace(testing=None, test_requested=True, requested=stronger(state.requested, backup))
+    return state._replace(testing=None, test_requested=True, requested=strongest_kind(state.requested, backup))
 
 
 def release_test(state: RepositoryState, member: str) -> RepositoryState:
@@ -143,7 +143,7 @@ def decline_test(state: RepositoryState, run: Run, names: Collection[str]) -> Re
 # --- what the leader finds in the repository -----------------------------------------------------------------------------
 
 
-def overdue(state: RepositoryState, settings: Settings, now: float) -> str:
+def describe_overdue(state: RepositoryState, settings: Settings, now: float) -> str:
     """Says which run has stopped making progress, or should have begun a day ago; else returns an empty text."""
     for what, run in (("backup", state.running), ("restore test", state.testing)):
         if run is not None and (silent := now - max(run.started, run.progressed)) > _STUCK_AFTER:
@@ -169,9 +169,11 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     """
     archive = contents.archive
     found = contents.restorable
-    usable = [backup for period in found.ranges for backup in period.backups]
-    runs = sorted((archive.of(backup).run for backup in (*usable, *found.incomplete)), key=lambda run: run.started)
-    latest = found.ranges[-1] if found.ranges else None
+    usable = [backup for period in found.periods for backup in period.backups]
+    runs = sorted(
+        (archive.stored_backup(backup).run for backup in (*usable, *found.incomplete)), key=lambda run: run.started
+    )
+    latest = found.periods[-1] if found.periods else None
     holes = [hole for hole in found.holes if hole.first not in waiting]
     open_ = holes[-1] if holes and found.current is None else None
     earlier = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
@@ -181,10 +183,10 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
         if backup not in contents.unconfirmed or 0 < earlier.restorable_from <= backup.ended
     )
     gaps = {*earlier.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-5:] if hole != open_)}
-    return plain_restore.with_options(state, archive, contents.line)._replace(
+    return plain_restore.with_restore_options(state, archive, contents.history)._replace(
         identifier=archive.identifier,
         restorable_from=next(confirmed, 0),
-        restorable_to=contents.until(latest) if latest else 0,
+        restorable_to=contents.latest_target(latest) if latest else 0,
         last_backup=runs[-1] if runs else None,
         last_test=None if _has_lost_tested(state, archive) else state.last_test,
         last_full=max((run.started for run in runs if run.kind == FULL), default=0),
@@ -198,7 +200,7 @@ def _has_lost_tested(state: RepositoryState, archive: Archive) -> bool:
     """Returns whether the last test has passed on backups that were deleted since. The newest backup never expires."""
     if state.last_test is None or state.last_test.error or state.last_backup is None:
         return False
-    labels = {each.backup.label for each in archive.stored}
+    labels = {each.backup.label for each in archive.stored_backups}
     return state.identifier == archive.identifier and labels.isdisjoint((state.last_test.label, state.last_backup.label))
 
 
@@ -213,7 +215,7 @@ def with_member_error(state: RepositoryState, member: str, error: str) -> Reposi
     return state._replace(member_errors={name: why for name, why in errors.items() if why})
 
 
-def takes_over(cluster: Cluster, stored: str, own: str) -> bool:
+def is_repository_of_cluster(cluster: Cluster, stored: str, own: str) -> bool:
     """Whether a repository of the data `stored` is the cluster's, whose data now have the system identifier `own`.
 
     They differ after a major upgrade, and after its rollback.

@@ -43,7 +43,9 @@ class Service(NamedTuple):
         return "Service(...)"
 
 
-def of(settings: Mapping[str, object], own: Configuration, ca_certificate: str = "", ca_key: str = "") -> Service:
+def from_configuration(
+    settings: Mapping[str, object], own: Configuration, ca_certificate: str = "", ca_key: str = ""
+) -> Service:
     """As the primary has it. Its own lines for pg_hba.conf and pg_ident.conf take the place of the cluster's."""
     local = {
         key: lines for key, lines in own.postgres.local.items() if str(key).startswith(("pg_hba", "pg_ident")) and lines
@@ -99,12 +101,12 @@ def unseal(value: str, passphrase: str) -> Service:
 def last_known(archives: Sequence[Archive], passphrase: str) -> Service:
     """Returns the service that was stored last. It has no settings and no members if none can be read."""
     with suppress(PgctlError):
-        if values := list(annotations(archives).values()):
+        if values := list(sealed_by_label(archives).values()):
             return unseal(values[-1], passphrase)
     return Service({})
 
 
-def annotations(archives: Sequence[Archive]) -> dict[str, str]:
+def sealed_by_label(archives: Sequence[Archive]) -> dict[str, str]:
     """Label → value, of the backups that have the annotation; the one in effect is the last."""
-    stored = (each for archive in archives for each in archive.stored)
-    return {each.backup.label: str(each.notes[ANNOTATION]) for each in stored if each.notes.get(ANNOTATION)}
+    stored = (each for archive in archives for each in archive.stored_backups)
+    return {each.backup.label: str(each.annotations[ANNOTATION]) for each in stored if each.annotations.get(ANNOTATION)}

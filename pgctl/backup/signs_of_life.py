@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pgctl.backup import contents
 from pgctl.backup.contents import Archive
-from pgctl.backup.inventory import Ask
+from pgctl.backup.inventory import AskPgBackRest
 from pgctl.backup.service import Service
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings import settings_document
@@ -45,7 +45,9 @@ class _Candidate(NamedTuple):
     of_partner: bool = False
 
 
-def ask_members(stored: Service, identifiers: Collection[str], clock: Clock, besides: Collection[str] = ()) -> str | None:
+def find_running_member(
+    stored: Service, identifiers: Collection[str], clock: Clock, besides: Collection[str] = ()
+) -> str | None:
     """Returns evidence that a member runs with one of these system identifiers. `besides` are API URLs to omit."""
     candidates = [each for each in _candidates(stored) if each.address.api_url not in besides]
     deadline = clock.now() + 3 * _ANSWER_WITHIN
@@ -113,7 +115,7 @@ def _is_certified(place: tuple[str, int], ca_certificate: str) -> bool:
 class ArchiveWatch:
     """Notices WAL that is archived after its creation. That, and its method, raise PgctlError."""
 
-    def __init__(self, ask: Ask, archive: Archive, clock: Clock) -> None:
+    def __init__(self, ask: AskPgBackRest, archive: Archive, clock: Clock) -> None:
         self._read = partial(contents.read_inventory, ask, archive, {})
         self._clock = clock
         inventory = self._read()

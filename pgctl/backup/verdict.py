@@ -21,14 +21,14 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
     if reading.known_cluster is not None and reading.known_cluster.settings.staging_copy:
         yield "Copy", "this is a staging copy, restored from a backup of another cluster"
     pair = reading.cluster.settings.pair if reading.cluster is not None else None
-    if reading.cluster is not None and pair is not None and repository.of_partner(reading.cluster.settings):
+    if reading.cluster is not None and pair is not None and repository.location_after_promotion(reading.cluster.settings):
         yield "Backups", f"taken by {pair.partner}; they continue from here after a promotion"
     elif reading.cluster is not None:
         first, second = reading.cluster.backup
         now = reading.now.timestamp()
         settings = reading.cluster.settings
-        yield "Backups", _summary(first, now) if first.repository or repository.in_use(settings) else _own(reading)
-        if second.repository or repository.in_use(settings, Ordinal.SECOND):
+        yield "Backups", _summary(first, now) if first.repository or repository.location_in_use(settings) else _own(reading)
+        if second.repository or repository.location_in_use(settings, Ordinal.SECOND):
             yield "Backups 2", _summary(second, now)
         if expiring := [finding.problem for finding in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
             yield "Warning", "; ".join(expiring)

@@ -23,7 +23,7 @@ class Sites:
         self.named = (self.repository, "--passphrase-file", directory / "passphrase")
         self._data = directory / "restored"
         backup(main, "enable", *self.named)
-        standby.wait("it has the keys", (own_directory(standby, "dr1") / repositories.OWN_FILE).exists)
+        standby.wait("it has the keys", (own_directory(standby, "dr1") / repositories.KEYS_FILE).exists)
         await_ready(main)
 
     def by_pgctl(self, *options):
@@ -31,7 +31,7 @@ class Sites:
         return self._recovered_rows()
 
     def by_pgbackrest(self, *options):
-        program = repositories.program(own_directory(self.main, "pg1"))
+        program = repositories.base_command(own_directory(self.main, "pg1"))
         subprocess.run([*program, f"--pg1-path={self._data}", *options, "restore"], check=True)
         return self._recovered_rows()
 

@@ -56,7 +56,7 @@ def test_a_bucket_gets_wal_asynchronously_and_also_the_segment_of_a_shutdown(bui
         cluster.agents["pg1"].terminate()
         cluster.agents["pg1"].wait(LONG)
         section = PostgresSection(str(data_dir(cluster, "pg1")), bin_dir=cluster.plan.bin_dir)
-        archiving = pg_options.merge(repository.enabling(server.location, {}), {})
+        archiving = pg_options.merge(repository.patch_to_enable(server.location, {}), {})
         instance = Instance(section, "demo", "pg1", cluster.clock, os.environ, options=archiving)
         control = controldata.read(instance)
         archive.archive_last_segment(instance, control)

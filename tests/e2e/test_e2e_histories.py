@@ -56,7 +56,7 @@ def test_only_the_owner_writes_to_the_repository(sites):
 @pytest.mark.slow
 def test_the_other_site_skips_a_timeline_that_a_drill_has_left(sites, tmp_path):
     (history := tmp_path / "00000002.history").write_text("1\t0/3000000\tno recovery target specified\n")
-    subprocess.run([*repositories.program(own_directory(sites.main, "pg1")), "archive-push", history], check=True)
+    subprocess.run([*repositories.base_command(own_directory(sites.main, "pg1")), "archive-push", history], check=True)
     listing(sites.main)
     assert "on timeline 4" in succeeds(sites.main, "switchover", "--to-cluster", sites.standby.read().scope, "--yes")
     write_and_archive(sites.standby, "later")

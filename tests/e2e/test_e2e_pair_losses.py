@@ -9,7 +9,7 @@ from pathlib import Path
 import psycopg2
 import pytest
 
-from pgctl.backup.repository import OWN_FILE
+from pgctl.backup.repository import KEYS_FILE
 from tests.e2e.backups import LONG, archive_all, backup, data_dir, own_directory, settings
 from tests.e2e.cluster import STEADY, Cluster
 from tests.e2e.pair_backups import Sites
@@ -120,7 +120,7 @@ def test_an_emergency_promotion_follows_the_partners_timelines_in_the_second_rep
     main, standby = sites.main, sites.standby
     (tmp_path / "second").mkdir()
     backup(main, "enable", tmp_path / "second", "--second", *sites.named[1:])
-    standby.wait("it has both keys", lambda: len(list(own_directory(standby, "dr1").rglob(OWN_FILE))) == 2, LONG)
+    standby.wait("it has both keys", lambda: len(list(own_directory(standby, "dr1").rglob(KEYS_FILE))) == 2, LONG)
     with cut_off_and_then_lost(sites):
         archived(main, "one")
         ((now,),) = main.query("pg1", "SELECT (clock_timestamp())::text FROM pg_sleep(2)")

@@ -27,12 +27,12 @@ def restored_as_by_setup(own, data):
     """Runs the bootstrap method of `setup --from-backup`, with a member's keys."""
     directory = data.with_suffix(".pgbackrest")
     directory.mkdir()
-    keys = repositories.read(json.loads((own / repositories.OWN_FILE).read_text()))
-    for name, text in repositories.files(keys, directory, {"pg1-path": data}).items():
+    keys = repositories.read(json.loads((own / repositories.KEYS_FILE).read_text()))
+    for name, text in repositories.render_files(keys, directory, {"pg1-path": data}).items():
         (directory / name).write_text(text)
 
     def ask(words, _seconds):
-        return subprocess.check_output([*repositories.program(directory, stanza=False), *words], text=True).splitlines()
+        return subprocess.check_output([*repositories.base_command(directory, stanza=False), *words], text=True).splitlines()
 
     method = origin.bootstrap_method(origin.choose(ask, None, None), directory, data)
     subprocess.run(method["command"], shell=True, check=True)
@@ -43,11 +43,11 @@ def stored_services(own, passphrase):
     """Label → what `setup --from-backup` would find there."""
 
     def ask(words, _seconds):
-        return subprocess.check_output([*repositories.program(own, stanza=False), *words], text=True).splitlines()
+        return subprocess.check_output([*repositories.base_command(own, stanza=False), *words], text=True).splitlines()
 
     return {
         label: services.unseal(value, passphrase)
-        for label, value in services.annotations(contents.read_archives(ask)).items()
+        for label, value in services.sealed_by_label(contents.read_archives(ask)).items()
     }
 
 

@@ -55,9 +55,9 @@ def replayed(backup, line, names):
 def test_each_backup_reaches_what_a_recovery_reaches(archive):
     backups, line, names, _ = archive
     found = continuity.check(backups, line, WalFiles.of(names), SIZE)
-    said = {backup: each.last for each in found.ranges for backup in each.backups} | dict.fromkeys(found.incomplete)
+    said = {backup: each.last for each in found.periods for backup in each.backups} | dict.fromkeys(found.incomplete)
     assert said == {backup: replayed(backup, line, names) for backup in backups}
-    assert all(each.since == min(backup.ended for backup in each.backups) for each in found.ranges)
+    assert all(each.since == min(backup.ended for backup in each.backups) for each in found.periods)
 
 
 @given(archives())
@@ -78,7 +78,7 @@ def test_the_loss_of_the_newest_archived_segments_is_a_hole(lost):
     backup, whole = Backup("monday", 10, 1, SIZE + 9), [name(1, number) for number in range(6)]
     found = continuity.check([backup], TimelineHistory(1), WalFiles.of(whole[:-lost]), SIZE, archived=whole[-1])
     assert found.holes == ((whole[-lost], whole[-1], lost),)
-    assert found.current is None and found.ranges[0].last == whole[-lost - 1]
+    assert found.current is None and found.periods[0].last == whole[-lost - 1]
 
 
 @given(archives())
@@ -106,6 +106,6 @@ def test_a_failover_with_a_hole_until_the_next_backup():
     names = [name(1, 1), f"{name(1, 2)}-{'a' * 40}.zst", "00000002.history", name(2, 6), name(2, 7)]
     before = continuity.check([old, abandoned], line, WalFiles.of(names), SIZE)
     assert before.holes == (Hole(name(1, 3), name(1, 5), 3),)
-    assert [(each.backups, each.last) for each in before.ranges] == [((old,), name(1, 2))]
+    assert [(each.backups, each.last) for each in before.periods] == [((old,), name(1, 2))]
     assert before.current is None
     assert continuity.check([old, new], line, WalFiles.of(names), SIZE).current.backups == (new,)

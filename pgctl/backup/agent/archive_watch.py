@@ -22,7 +22,7 @@ _INTERVAL = 3.0
 _LONGEST_PAUSE = 60.0
 
 
-class Watch:
+class ArchiveCompleter:
     """What one agent remembers between its rounds. All else is in pg_wal, so that the next agent continues."""
 
     def __init__(self) -> None:
@@ -32,14 +32,14 @@ class Watch:
         self._next_history_check_at = 0.0
         self._history_archived = (0, "")
 
-    def primary(self, instance: Instance) -> bool:
+    def run_as_primary(self, instance: Instance) -> bool:
         """Archives what the promotion has left to do, and returns whether there was any. Raises ServerError."""
         backlog = archive_backlog.read(instance.data_dir)
         if backlog.timeline != self._timeline:
             self._timeline = backlog.timeline
             self._failures = 0
             self._next_attempt_at = 0.0
-        archive_holes.unblock(instance, backlog)
+        archive_holes.unblock_archiver(instance, backlog)
         if backlog.timeline and self._begin_attempt_if_due(instance):
             remaining = archive_holes.fill(instance, backlog, first=self._failures == 1 and not backlog.missing)
             if remaining.missing and not backlog.missing:
@@ -62,17 +62,17 @@ class Watch:
         if is_due and archive_holes.archive_history(instance, timeline):
             self._history_archived = wanted
 
-    def standby(self, instance: Instance) -> bool:
+    def run_as_standby(self, instance: Instance) -> bool:
         """Archives what this server has left behind as a primary, and returns whether there was any. Raises ServerError.
 
         With `archive_mode = always` the server's own archiver does this.
         """
         self._next_history_check_at = 0.0
-        names = archive_holes.left_behind(instance)
+        names = archive_holes.unarchived_as_primary(instance)
         is_due = (
             names and not archive.archives_as_standby(instance.options.parameters) and self._begin_attempt_if_due(instance)
         )
-        if is_due and archive_holes.archive_left_behind(instance, names):
+        if is_due and archive_holes.archive_segments(instance, names):
             self._failures = 0
             self._next_attempt_at = 0.0
         return bool(names)
@@ -89,7 +89,7 @@ class Watch:
 def task(services: SharedServices) -> Task:
     return Task(
         "WAL archive",
-        partial(_complete_archive, services, Watch()),
+        partial(_complete_archive, services, ArchiveCompleter()),
         _INTERVAL,
         _circumstances,
         delay=_INTERVAL,
@@ -97,15 +97,15 @@ def task(services: SharedServices) -> Task:
     )
 
 
-def _complete_archive(services: SharedServices, watch: Watch) -> float | None:
+def _complete_archive(services: SharedServices, watch: ArchiveCompleter) -> float | None:
     """A server that has nothing left to archive gets no more until its circumstances change. Raises ServerError."""
     view = services.published_state.last_view
     if not services.server.is_running():
         return None
     instance = services.instance()
     if (instance.data_dir / "standby.signal").exists():
-        return NEVER if not watch.standby(instance) and view.server.phase is Phase.STANDBY else None
-    if services.lease.read().held and not watch.primary(instance):
+        return NEVER if not watch.run_as_standby(instance) and view.server.phase is Phase.STANDBY else None
+    if services.lease.read().held and not watch.run_as_primary(instance):
         return _LONGEST_PAUSE
     return None
 
@@ -114,7 +114,7 @@ def _circumstances(view: View) -> object:
     return view.server.phase, view.server.postmaster, view.server.timeline
 
 
-def with_hole(state: ServerState, data_dir: Path) -> ServerState:
+def with_archive_hole(state: ServerState, data_dir: Path) -> ServerState:
     """Adds the hole to the state of a primary."""
     with suppress(ServerError):
         if state.phase is Phase.PRIMARY and (missing := archive_backlog.read(data_dir).missing):

@@ -59,14 +59,14 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     cluster = executor.read_cluster()
     request = command.body._replace(by=command.requested_by)
     name = request.candidate or ""
-    if (why := blocker(cluster, executor.name)) is not None:
+    if (why := handover_blocker(cluster, executor.name)) is not None:
         return Reply(409, why)
     executor.check_set_aside()
     if command.operation is operations.CHECK_HANDOVER:
         return Reply(200, "nothing is in the way")
     member = cluster.member(name)
     (candidate,) = executor.client.status([member or Member.at(cluster.scope, name, None)], budget=executor.budget(2.0))
-    if (why := unready(candidate, request.restored_to)) is not None:
+    if (why := candidate_blocker(candidate, request.restored_to)) is not None:
         return Reply(409, why)
     written = executor.write_request(cluster, request)
     if not isinstance(written, Applied):
@@ -74,7 +74,7 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     return executor.await_new_leader(command, request, executor.name)
 
 
-def blocker(cluster: Cluster, me: str) -> str | None:
+def handover_blocker(cluster: Cluster, me: str) -> str | None:
     """Why the leader lock cannot be handed over now, to any member; None if it can. `cluster` is a fresh reading."""
     if cluster.leader_name != me:
         return f"only the leader hands over, and {cluster.leader_name or 'no member'} is the leader"
@@ -85,7 +85,7 @@ def blocker(cluster: Cluster, me: str) -> str | None:
     return None
 
 
-def unready(candidate: PeerStatus, to: str) -> str | None:
+def candidate_blocker(candidate: PeerStatus, to: str) -> str | None:
     """Why the candidate cannot take over yet, judged by its own status; None if it can."""
     if not candidate.reachable:
         return f"{candidate.name} does not answer: {candidate.problem}"

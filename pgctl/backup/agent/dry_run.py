@@ -37,7 +37,7 @@ class _Check:
         instance = replace(self._services.server.configured(), progress=self._tell, cancelled=self.abandoned)
         try:
             check = partial(base_backup.prepare, instance, self._goal, dry_run=True)
-            found = sources.first_that_serves(instance, sources.every(instance), check)
+            found = sources.try_in_order(instance, sources.all_configured(instance), check)
             self._result = ArchiveCheck(
                 archive=str(found.source),
                 backup=found.backup,

@@ -21,23 +21,28 @@ log = logging.getLogger(__name__)
 def _clean_up(instance: Instance) -> None:
     """Cleans up after an interrupted restore. A failure does not keep the agent from starting."""
     try:
-        recover_beside.settle(instance)
+        recover_beside.clean_up_after_crash(instance)
     except ServerError as error:
         log.warning("%s", error)
 
 
 EXTENSION = Extension(
-    jobs={Recover: jobs.in_place, RecoverBeside: jobs.beside, ReplayRepositories: jobs.replay_repositories},
+    jobs={
+        Recover: jobs.recover_in_place,
+        RecoverBeside: jobs.recover_beside_primary,
+        ReplayRepositories: jobs.replay_repositories,
+    },
     handlers=(
         Handler(operations.CHECK_HANDOVER, in_loop=commands.hand_over, check=commands.check_handover),
         Handler(operations.HAND_OVER, in_loop=commands.hand_over, check=commands.check_handover),
         Handler(operations.RECOVER, in_loop=commands.recover, check=commands.check_recovery),
         Handler(operations.CHECK_ARCHIVE, beside_loop=listing.check_archive, check=commands.check_target),
-        Handler(operations.LIST_FOR_TARGET, beside_loop=listing.for_target, check=commands.check_target),
+        Handler(operations.LIST_FOR_TARGET, beside_loop=listing.list_for_target, check=commands.check_target),
         Handler(operations.LIST_LINKS, beside_loop=lambda services, _: copy_isolation.find(services.instance())),
         Handler(operations.NAME_ARCHIVE, beside_loop=lambda *_: UsedArchive("".join(jobs.restored_from))),
         Handler(
-            operations.LIST_BACKUPS, beside_loop=lambda services, _: listing.read(services.server, services.tasks.stopped)
+            operations.LIST_BACKUPS,
+            beside_loop=lambda services, _: listing.read_backups(services.server, services.tasks.stopped),
         ),
         Handler(operations.REQUEST_RUN, beside_loop=requests.request_run, check=requests.check_run),
         Handler(operations.READ_REPOSITORY, beside_loop=requests.read_repository, check=requests.require_enabled),
@@ -47,7 +52,7 @@ EXTENSION = Extension(
         Handler(operations.SHARE_KEYS, beside_loop=requests.share_keys),
     ),
     clone_methods={repository.CLONE_METHOD: replay.clone},
-    probes=(archive_watch.with_hole,),
+    probes=(archive_watch.with_archive_hole,),
     cleanups=(_clean_up,),
     tasks=(scheduler.tasks,),
 )

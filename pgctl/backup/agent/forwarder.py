@@ -68,7 +68,7 @@ class Forwarder:
         view = self._handle.view()
         now = self._clock.now()
         served = self._subject_in(view)
-        subject = served and (served, self._handle.own_digest())
+        subject = served and (served, self._handle.key_digest())
         if subject != self._subject:
             self._subject = subject
             self._forwarding = None

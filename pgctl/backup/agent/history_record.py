@@ -38,14 +38,16 @@ _CLAIMING = {ordinal: threading.Lock() for ordinal in Ordinal}
 """Checks, backups and requests have threads of their own, and none may decide by a listing that another has outdated."""
 
 
-def is_settled(handle: RepositoryHandle, view: ReadView, tool: PgBackRest, archive: Archive, names: Collection[str]) -> bool:
+def is_claim_current(
+    handle: RepositoryHandle, view: ReadView, tool: PgBackRest, archive: Archive, names: Collection[str]
+) -> bool:
     """Returns whether this listing shows that `claim` has nothing to do. That spares a routine check a second listing."""
     state = handle.state(view)
     line = view.server.history
     if line is None or state.take_over or state.displaced_by or tool.is_read_only():
         return False
-    own = ownership.draft(view.cluster, line.timeline, histories.highest(names))._replace(owner=state.owner)
-    is_recorded = ownership.next_record(max(ownership.records(names), default=None), own) is None
+    own = ownership.draft_record(view.cluster, line.timeline, histories.highest_timeline(names))._replace(owner=state.owner)
+    is_recorded = ownership.next_record(max(ownership.parse_records(names), default=None), own) is None
     return is_recorded and state.highest_timeline == own.highest and not _to_repair(tool, archive, line, names)
 
 
@@ -55,17 +57,17 @@ def claim(handle: RepositoryHandle, tool: PgBackRest, archive: Archive) -> None:
     Raises ServerError, also if another cluster is the owner; StoreUnreachable, OutcomeUnknown.
     """
     with _CLAIMING[handle.ordinal]:
-        names = inventory.read_top(tool.ask, archive.path)
+        names = inventory.list_names(tool.ask, archive.path)
         view = handle.view()
         line = view.server.history
         if not is_primary(view) or line is None or view.server.system_identifier != archive.identifier:
             raise ServerError("this member is no longer the primary of these data")
-        records = ownership.records(names)
+        records = ownership.parse_records(names)
         last = max(records, default=None)
-        own = ownership.draft(view.cluster, line.timeline, histories.highest(names))
+        own = ownership.draft_record(view.cluster, line.timeline, histories.highest_timeline(names))
 
         def change(state: RepositoryState) -> RepositoryState:
-            decided = ownership.claimed(state, last, own, tool.repository.digest, secrets.token_hex(6))
+            decided = ownership.state_after_claim(state, last, own, tool.repository.digest, secrets.token_hex(6))
             return decided._replace(highest_timeline=own.highest, partner_term=ownership.partner_term(records, own))
 
         state = handle.update(change)
@@ -87,7 +89,7 @@ def _to_repair(tool: PgBackRest, archive: Archive, line: TimelineHistory, names:
 
     That of the own timeline is read: another cluster that has skipped or opened the same number may have overwritten it.
     """
-    present = histories.with_history_file(names)
+    present = histories.timelines_with_history_file(names)
     missing = plain_restore.missing_histories(archive, line, present)
     if line.timeline not in present or not line.switches:
         return missing
@@ -97,33 +99,33 @@ def _to_repair(tool: PgBackRest, archive: Archive, line: TimelineHistory, names:
     return {line.timeline: timelines.show(line), **missing}
 
 
-def other_history(
+def describe_other_owner(
     tool: PgBackRest, archive: Archive, cluster: Cluster, state: RepositoryState, line: TimelineHistory
 ) -> str | None:
     """Describes the timeline of another owner, unless that is gone and this cluster continues it. Raises ServerError."""
     known = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
     if known.record is None or known.record.owner in (state.owner, state.former_owner):
         return None
-    theirs = known.line(known.record.timeline)
+    theirs = known.history(known.record.timeline)
     is_continued = theirs in timelines.lineage(line) and not known.loses_wal(theirs, line)
     if not is_continued or state.displaced_by:
         return known.describe(theirs)
     stored = service.last_known([archive], tool.repository.passphrase)
     own_urls = [each.api_url or "" for each in cluster.members]
-    sign = signs_of_life.ask_members(stored, [archive.identifier], tool.instance.clock, besides=own_urls)
+    sign = signs_of_life.find_running_member(stored, [archive.identifier], tool.instance.clock, besides=own_urls)
     return sign and f"{known.describe(theirs)}, and {sign}"
 
 
 def guard_standby(handle: RepositoryHandle, view: ReadView) -> None:
     """Decides beforehand whether a standby archives at once after a promotion, or only after `claim`. Raises ServerError."""
-    read_only = awaits_claim(view, handle.ordinal)
-    if read_only is not None and handle.own_digest():
+    read_only = must_await_claim(view, handle.ordinal)
+    if read_only is not None and handle.key_digest():
         handle.tool(handle.services.server.instance).set_read_only(read_only)
 
 
-def awaits_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
+def must_await_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
     """Returns None if nothing is to change. Only a planned switch is sure to make a standby cluster the owner."""
-    if view.server.phase is not Phase.STANDBY or ordinal not in repository.configured(view.settings.postgresql):
+    if view.server.phase is not Phase.STANDBY or ordinal not in repository.configured_locations(view.settings.postgresql):
         return None
     if view.settings.standby_cluster is None:
         return None if view.leads else bool(view.cluster.backup.of(ordinal).displaced_by)

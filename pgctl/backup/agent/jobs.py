@@ -33,7 +33,7 @@ restored_from: list[str] = []
 
 def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
     """Follows only the partner's timelines. A later one of this cluster was given up."""
-    ordinals = repository.configured(job.conf.postgresql)
+    ordinals = repository.configured_locations(job.conf.postgresql)
     reconfigure = partial(_change_restore_command, steps)
     return catch_up.run(steps.server, job.conf, ordinals, lambda timeline: not job.pair.may_open(timeline), reconfigure)
 
@@ -49,7 +49,7 @@ def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
         steps.start(conf, steps.after(PROMOTE_WITHIN))
 
 
-def in_place(steps: Steps, job: Recover) -> str:
+def recover_in_place(steps: Steps, job: Recover) -> str:
     """Without `job.line` the backup is restored already, and an interrupted replay continues."""
     used = None
     if (history := job.line) is not None:
@@ -64,10 +64,10 @@ def in_place(steps: Steps, job: Recover) -> str:
     return _result_with_source(used, started)
 
 
-def beside(steps: Steps, job: RecoverBeside) -> str:
+def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
     """Stops the primary only when the restored data is complete. An earlier failure changes nothing."""
     server = steps.server
-    recover_beside.check(server.instance.data_dir)
+    recover_beside.require_no_tablespaces(server.instance.data_dir)
 
     def restore(wanted: Restore) -> None:
         steps.tell_state(State.RUNNING)
@@ -100,15 +100,15 @@ def _from_any_archive(steps: Steps, job: Recover, history: TimelineHistory, rest
         return source
 
     try:
-        archives = sources.every(instance)
+        archives = sources.all_configured(instance)
     except ServerError as error:
         raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
-    return sources.first_that_serves(instance, archives, attempt)
+    return sources.try_in_order(instance, archives, attempt)
 
 
 def _result_with_source(used: Source | None, result: str) -> str:
     """The result of the job, which says which repository has served if there was a choice."""
-    had_choice = isinstance(used, sources.OwnRepository) and used.spare is not None
+    had_choice = isinstance(used, sources.OwnRepository) and used.fallback_directory is not None
     return "; ".join(filter(None, (f"restored from {used}", result))) if had_choice else result
 
 

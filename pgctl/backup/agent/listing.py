@@ -38,34 +38,34 @@ def check_archive(services: SharedServices, command: Command[Target]) -> Archive
     return dry_run.poll(services, command.body.check, _goal(services, command.body.to))
 
 
-def for_target(services: SharedServices, command: Command[Target]) -> BackupList:
+def list_for_target(services: SharedServices, command: Command[Target]) -> BackupList:
     """Lists the backups of the first archive that can serve the target, and the timeline of that time."""
     goal = _goal(services, command.body.to)
     instance = services.instance()
-    archives = sources.every(instance)
+    archives = sources.all_configured(instance)
 
     def listed(source: Source) -> BackupList:
         """An archive without a backup for the goal is passed over. Of a single one the command explains that itself."""
-        backups = read(services.server, services.tasks.stopped, source).backups
+        backups = read_backups(services.server, services.tasks.stopped, source).backups
         history = base_backup.find_history(instance, goal, backups, source)
         if len(archives) > 1:
             base_backup.choose(instance, goal, source, backups, history)
         return BackupList(str(source), backups, history)
 
-    return sources.first_that_serves(instance, archives, listed)
+    return sources.try_in_order(instance, archives, listed)
 
 
 def task(services: SharedServices) -> Task:
     """Returns the task that reads the time of the last backup, in an archive that pgctl does not manage."""
 
     def is_needed(view: View) -> bool:
-        return view.leads and not repository.in_use(view.settings)
+        return view.leads and not repository.location_in_use(view.settings)
 
     def read_last_backup() -> None:
         if not is_needed(services.published_state.last_view):
             return
         try:
-            read(services.server, services.tasks.stopped)
+            read_backups(services.server, services.tasks.stopped)
         except ServerError:
             if base_backup.has_archive(services.server.configured().options):
                 raise
@@ -73,7 +73,7 @@ def task(services: SharedServices) -> Task:
     return Task("last backup", read_last_backup, _INTERVAL, is_needed, delay=_FIRST_DELAY, covered_by=("backup",))
 
 
-def read(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:
+def read_backups(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:
     """The base backups in this or the first archive, of any cluster.
 
     May take long: call it in a thread of its own. From then on `Server.probe` reports the last one. Raises ServerError, also

@@ -13,8 +13,8 @@ from pgctl.backup.agent.forwarder import Forwarder
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
 from pgctl.backup.contents import Archive, Contents
 from pgctl.backup.histories import Histories
-from pgctl.backup.inventory import read_top
-from pgctl.backup.operations import OfRepository
+from pgctl.backup.inventory import list_names
+from pgctl.backup.operations import RepositoryRequest
 from pgctl.backup.postgresql import archive_holes, forwarding, pgbackrest
 from pgctl.backup.postgresql.pgbackrest import Archiver, PgBackRest
 from pgctl.ha import superseded
@@ -63,28 +63,30 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
     try:
         if handle.ordinal is Ordinal.FIRST:
             waiting = pgbackrest.read_unarchived_files(instance)
-            on_their_way = {*waiting, *archive_holes.under_way(instance)}
+            on_their_way = {*waiting, *archive_holes.pending_segments(instance)}
             stalled = pgbackrest.backlog_error(instance, waiting)
             archiver = pgbackrest.read_archiver(instance)
             stalled = archiver.error or stalled
-            archived = "" if archiver.error else archiver.archived
+            archived = "" if archiver.error else archiver.last_archived
         else:
             on_their_way = forwarding.local_files(instance, line)
         tool = handle.tool(instance)
         expiry = kinds.expiry(tool.repository.options)
         digest = tool.repository.digest
         tool.write_files()
-        archive = own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
+        archive = ensure_current_archive(
+            tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000
+        )
         archive = contents.without_deleted(tool.ask, archive)
         inventory = handle.survey.read(tool.ask, digest, archive)
-        if not history_record.is_settled(handle, view, tool, archive, inventory.top):
+        if not history_record.is_claim_current(handle, view, tool, archive, inventory.top_level_names):
             history_record.claim(handle, tool, archive)
             inventory = handle.survey.read(tool.ask, digest, archive)
         if Histories(tool.ask, archive, inventory).needs_first_segment(line):
             pgbackrest.switch_wal(instance)
-        contents_read = contents.judge(inventory, archive, line, archived)
+        contents_read = contents.read_restorable(inventory, archive, line, archived)
         if archived.startswith(f"{line.timeline:08X}"):  # the server keeps all later segments until they are archived
-            contents_read = contents_read._replace(restorable=contents_read.restorable.expecting_after(archived))
+            contents_read = contents_read._replace(restorable=contents_read.restorable.ignoring_hole_after(archived))
         if archiver is not None and archiver.error not in ("", handle.state(view).archiving_error):
             stalled = _await_reload(instance).error
     except ServerError as failure:
@@ -110,7 +112,7 @@ def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Ar
         state = schedule.with_member_error(state, view.me, "")
         if contents_read is not None:
             state = schedule.with_contents(state, contents_read, on_their_way)
-        return state._replace(overdue=schedule.overdue(state, view.settings, began))
+        return state._replace(overdue=schedule.describe_overdue(state, view.settings, began))
 
     state = handle.update(change)
     if handle.ordinal is Ordinal.FIRST:
@@ -131,13 +133,13 @@ def _await_reload(instance: Instance) -> Archiver:
         instance.clock.sleep(Seconds(0.25))
 
 
-def own_archive(tool: PgBackRest, cluster: Cluster, own: str, major: int) -> Archive:
+def ensure_current_archive(tool: PgBackRest, cluster: Cluster, own: str, major: int) -> Archive:
     """The archive of the primary's data, which is begun after a major upgrade or its rollback. Raises ServerError."""
     archive = tool.read_current()
     if archive.identifier == own:
         return archive
-    if not schedule.takes_over(cluster, archive.identifier, own):
-        raise contents.foreign(f"its system identifier is {archive.identifier}, and {own} here")
+    if not schedule.is_repository_of_cluster(cluster, archive.identifier, own):
+        raise contents.foreign_repository_error(f"its system identifier is {archive.identifier}, and {own} here")
     tool.check_program(major)
     with _UPGRADING[tool.directory]:
         tool.change_stanza("stanza-upgrade")
@@ -146,7 +148,7 @@ def own_archive(tool: PgBackRest, cluster: Cluster, own: str, major: int) -> Arc
     return tool.read_current()
 
 
-class Checks:
+class RepositoryChecker:
     """Gets the repository's keys if this member lacks them, and checks the repository."""
 
     def __init__(self, handle: RepositoryHandle, forwarder: Forwarder | None) -> None:
@@ -171,13 +173,15 @@ class Checks:
             with suppress(StoreUnreachable, OutcomeUnknown):
                 handle.update(schedule.without_repository)
         # The members of a paired standby cluster get the keys and check them, as they may have to use them at any time.
-        if not was_read(view) or not (handle.location(view) or repository.of_partner(view.settings, handle.ordinal)):
+        if not was_read(view) or not (
+            handle.location(view) or repository.location_after_promotion(view.settings, handle.ordinal)
+        ):
             self._subject = None
             return None
         state = handle.state(view)
         primary = is_primary(view) and bool(handle.location(view))
-        own = handle.own_digest()
-        recorded = (view.server.system_identifier, ownership.draft(view.cluster, view.server.timeline or 0, 0))
+        own = handle.key_digest()
+        recorded = (view.server.system_identifier, ownership.draft_record(view.cluster, view.server.timeline or 0, 0))
         subject = (own, state.configuration, primary and (recorded, state.take_over))
         if subject != self._subject:
             self._subject = subject
@@ -224,7 +228,7 @@ class Checks:
         others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
         of_partner = [each for each in view.cluster.partner_members if each.api_url]
         for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name) + of_partner:
-            call = ApiCall.of(member, operations.SHARE_KEYS, OfRepository(self._handle.ordinal, view.me))
+            call = ApiCall.of(member, operations.SHARE_KEYS, RepositoryRequest(self._handle.ordinal, view.me))
             with suppress(PgctlError):
                 if self._handle.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
                     return
@@ -239,7 +243,7 @@ class Checks:
             tool.check_program(view.server.version // 10000)
             archive = tool.read_current()
             if view.leads and view.settings.standby_cluster is not None:
-                highest = histories.highest(read_top(tool.ask, archive.path))
+                highest = histories.highest_timeline(list_names(tool.ask, archive.path))
         except ServerError as failure:
             error = str(failure)
 

@@ -43,7 +43,7 @@ class RepositoryHandle:
         """Raises ServerError if this member lacks the keys."""
         return PgBackRest.of(instance or self.instance(), self.ordinal)
 
-    def own_digest(self) -> str:
+    def key_digest(self) -> str:
         """The digest of the keys that this member has. It is empty without them; the checks report why.
 
         It is asked for every second, and read once in a cycle.
@@ -59,7 +59,7 @@ class RepositoryHandle:
 
     def location(self, view: View) -> str:
         """Empty if the cluster does not use this repository."""
-        return repository.in_use(view.settings, self.ordinal)
+        return repository.location_in_use(view.settings, self.ordinal)
 
     def state(self, view: ReadView) -> RepositoryState:
         return view.cluster.backup.of(self.ordinal)

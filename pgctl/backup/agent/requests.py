@@ -17,7 +17,7 @@ from pgctl.agent.shared.services import SharedServices
 from pgctl.backup import contents, operations, repository, schedule
 from pgctl.backup.agent import history_record, repository_checks
 from pgctl.backup.agent.repository_handle import STORE_WITHIN, RepositoryHandle, is_primary
-from pgctl.backup.operations import Contents, OfRepository, Proposal, RunRequest, RunRequested
+from pgctl.backup.operations import Proposal, RepositoryListing, RepositoryRequest, RunRequest, RunRequested
 from pgctl.backup.postgresql import pgbackrest, probe
 from pgctl.backup.postgresql.pgbackrest import PgBackRest
 from pgctl.backup.repository import HostCheck, Repository
@@ -31,11 +31,11 @@ from pgctl.primitives.errors import RequestRefused, ServerError
 _ARCHIVING = ("archive_mode", "archive_command", "archive_library")
 
 
-def require_enabled(change: ChangeRequest[RunRequest] | ChangeRequest[OfRepository]) -> None:
+def require_enabled(change: ChangeRequest[RunRequest] | ChangeRequest[RepositoryRequest]) -> None:
     settings = cluster_of(change).settings
-    if not repository.in_use(settings):
+    if not repository.location_in_use(settings):
         raise Refused(409, "the cluster takes no backups: run `pgctl backup enable`")
-    if not repository.in_use(settings, change.body.which):
+    if not repository.location_in_use(settings, change.body.which):
         raise Refused(409, "the cluster has no second repository: run `pgctl backup enable --second`")
 
 
@@ -44,7 +44,7 @@ def check_run(change: ChangeRequest[RunRequest]) -> None:
     require_enabled(change)
     if kind == RESTORE_TEST and cluster_of(change).backup.of(ordinal).last_backup is None:
         raise Refused(409, "there is no backup yet: run `pgctl backup now`")
-    if kind == RESTORE_TEST and not schedule.testers(cluster_of(change)):
+    if kind == RESTORE_TEST and not schedule.restore_testers(cluster_of(change)):
         raise Refused(409, "a restore is tested on a standby that streams, and there is none")
 
 
@@ -55,19 +55,19 @@ def request_run(services: SharedServices, command: Command[RunRequest]) -> RunRe
     def change(state: RepositoryState) -> RepositoryState:
         if kind == RESTORE_TEST:
             return state._replace(test_requested=True)
-        return state._replace(requested=schedule.stronger(state.requested, kind))
+        return state._replace(requested=schedule.strongest_kind(state.requested, kind))
 
     return RunRequested(RepositoryHandle(services, ordinal).update(change).runs, ordinal)
 
 
-def read_repository(services: SharedServices, command: Command[OfRepository]) -> Contents:
+def read_repository(services: SharedServices, command: Command[RepositoryRequest]) -> RepositoryListing:
     """Reads the repository, and answers with its part of the document and with its backups."""
     handle = RepositoryHandle(services, command.body.which)
     view = handle.view()
     if not is_primary(view):
         raise ServerError("only the primary checks the repository")
     state, archive = repository_checks.check(handle, view)
-    return Contents(state, tuple(each.run for each in archive.stored) if archive else (), handle.ordinal)
+    return RepositoryListing(state, tuple(each.run for each in archive.stored_backups) if archive else (), handle.ordinal)
 
 
 def try_proposal(
@@ -93,10 +93,10 @@ def install_keys(services: SharedServices, command: Command[Proposal]) -> HostCh
     return HostCheck()
 
 
-def share_keys(services: SharedServices, command: Command[OfRepository]) -> HostCheck:
+def share_keys(services: SharedServices, command: Command[RepositoryRequest]) -> HostCheck:
     ordinal, name = command.body
     _, view, state = _read_state(services, ordinal)
-    own = pgbackrest.read_own(services.server.instance, ordinal)
+    own = pgbackrest.read_keys(services.server.instance, ordinal)
     member = view.cluster.member_of_pair(name)
     if own is None or own.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
@@ -125,8 +125,8 @@ def _require_apart(handle: RepositoryHandle, view: ReadView, given: Repository) 
     def resolved(each: Repository) -> Repository:
         return each._replace(location=os.path.realpath(each.location)) if each.is_directory else each
 
-    for ordinal in repository.configured(view.settings.postgresql).keys() - {handle.ordinal}:
-        other = pgbackrest.read_own(handle.services.server.instance, ordinal)
+    for ordinal in repository.configured_locations(view.settings.postgresql).keys() - {handle.ordinal}:
+        other = pgbackrest.read_keys(handle.services.server.instance, ordinal)
         if other is not None and other.parts.kind is given.parts.kind and resolved(given).overlaps(resolved(other)):
             raise ServerError(f"the {ordinal} repository is there already", hint="Name a place that does not fail with it.")
 
@@ -155,19 +155,19 @@ def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> Host
         raise ServerError(f"{given.location} is inside the data directory")
     _require_unpinned(instance)
     archives = contents.read_archives(tool.ask)
-    if view.leads and archives and not schedule.takes_over(view.cluster, archives[-1].identifier, own):
-        raise contents.foreign(f"its system identifier is {archives[-1].identifier}, and {own} here")
+    if view.leads and archives and not schedule.is_repository_of_cluster(view.cluster, archives[-1].identifier, own):
+        raise contents.foreign_repository_error(f"its system identifier is {archives[-1].identifier}, and {own} here")
     mark = probe.PREFIX + given.digest[:12]
-    if not view.leads and mark not in probe.read(tool):
+    if not view.leads and mark not in probe.list_marks(tool):
         hint = "All members need the same repository: a bucket, or a directory that each of them mounts."
         raise ServerError(f"{given.location} is not the same as on the leader", hint=hint)
-    probe.write(tool, mark if view.leads else f"{mark}-{view.me}")
+    probe.write_mark(tool, mark if view.leads else f"{mark}-{view.me}")
     if not view.server.running:
         return HostCheck()
     archiver = pgbackrest.read_archiver(instance)
-    foreign = archiver.mode != "off" and (bool(archiver.library) or repository.is_foreign(archiver.command))
+    foreign = archiver.mode != "off" and (bool(archiver.library) or repository.archives_elsewhere(archiver.command))
     line = view.server.history if view.leads and archives and archives[-1].identifier == own else None
-    other = history_record.other_history(tool, archives[-1], view.cluster, state, line) if line is not None else None
+    other = history_record.describe_other_owner(tool, archives[-1], view.cluster, state, line) if line is not None else None
     return HostCheck(foreign_archive=foreign, needs_restart=archiver.mode != "on", other_history=other or "")
 
 
@@ -187,9 +187,11 @@ def _require_unpinned(instance: Instance) -> None:
 
 def create_stanza(tool: PgBackRest, view: ReadView, _state: RepositoryState) -> HostCheck:
     """Creates the stanza, on the primary. Nothing else does, as an empty directory may be a mount point without its disk."""
-    for name in probe.read(tool):
-        probe.remove(tool, name)
+    for name in probe.list_marks(tool):
+        probe.remove_mark(tool, name)
     if not contents.read_archives(tool.ask):
         tool.change_stanza("stanza-create")
-    repository_checks.own_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
+    repository_checks.ensure_current_archive(
+        tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000
+    )
     return HostCheck()

@@ -23,7 +23,7 @@ from pgctl.primitives.units import show_duration
 log = logging.getLogger(__name__)
 
 
-class Runs:
+class Runner:
     """Runs what is due, one at a time. So a run that the document names as this member's at a tick was cut short.
 
     The repositories take turns: a server takes one backup at a time, and a disk has space for one restore test.
@@ -56,7 +56,7 @@ class Runs:
             if schedule.release_test(state, view.me) != state:
                 state = handle.update(lambda stored: schedule.release_test(stored, view.me))
             self._keep_service(view)
-            if is_primary(view) and schedule.backup_due(state, view.settings, now):
+            if is_primary(view) and schedule.due_backup_kind(state, view.settings, now):
                 if self._has_keys(state) and self._gets_wal(view):
                     self._in_turn(self._back_up, view)
                 return repository_checks.BUSY_EVERY
@@ -95,13 +95,13 @@ class Runs:
         self.has_cleaned_up = True
         instance = self._handle.instance()
         try:
-            if pgbackrest.read_own(instance, self._handle.ordinal) is not None:
-                replay.clear(self._handle.tool(instance))
+            if pgbackrest.read_keys(instance, self._handle.ordinal) is not None:
+                replay.clean_up(self._handle.tool(instance))
         except ServerError as error:
             log.warning("could not clean up after a backup or a restore test: %s", error)
 
     def _has_keys(self, state: RepositoryState) -> bool:
-        own = self._handle.own_digest()
+        own = self._handle.key_digest()
         return own != "" and own == state.configuration
 
     def _gets_wal(self, view: View) -> bool:
@@ -129,7 +129,9 @@ class Runs:
         try:
             tool = handle.tool(watch.instance)
             major = view.server.version // 10000
-            archive = repository_checks.own_archive(tool, view.cluster, view.server.system_identifier or "", major)
+            archive = repository_checks.ensure_current_archive(
+                tool, view.cluster, view.server.system_identifier or "", major
+            )
             history_record.claim(handle, tool, archive)
             tool.make_scratch()
             tool.back_up(run.kind, repository.retention(view.settings, handle.ordinal))
@@ -167,7 +169,7 @@ class Runs:
         log.info("%s  backup=%s", handle.ordinal.about("a restore test begins"), run.label)
         failure: Exception | None = None
         try:
-            backup = replay.test(handle.tool(watch.instance), lambda: handle.view().server.history or line)
+            backup = replay.run_restore_test(handle.tool(watch.instance), lambda: handle.view().server.history or line)
             run = run._replace(label=backup.label, size=backup.size)
         except (ServerError, OSError) as error:
             failure = error
@@ -179,8 +181,8 @@ class Runs:
         def change(state: RepositoryState) -> RepositoryState:
             if cut_short or isinstance(failure, replay.NewTablespace):
                 return schedule.postpone_test(state, run, backup="" if cut_short else INCREMENTAL)
-            if failure is not None and (isinstance(failure, replay.Declined) or view.me in state.member_errors):
-                return schedule.decline_test(state, run, schedule.testers(cluster))
+            if failure is not None and (isinstance(failure, replay.RestoreTestDeclined) or view.me in state.member_errors):
+                return schedule.decline_test(state, run, schedule.restore_testers(cluster))
             return schedule.end_test(state, run)
 
         self._log_end(run, "restore test")
@@ -249,4 +251,4 @@ class _Watch:
         if not state.repository_error or state.checked_at < self._run.started:
             return False
         (other,) = (view.cluster.backup.of(each) for each in Ordinal if each is not self._handle.ordinal)
-        return not other.repository_error and bool(schedule.backup_due(other, view.settings, self._clock.wall()))
+        return not other.repository_error and bool(schedule.due_backup_kind(other, view.settings, self._clock.wall()))

@@ -14,9 +14,9 @@ from pgctl.agent.shared.tasks import Task
 from pgctl.backup import repository
 from pgctl.backup.agent import archive_watch, history_record, listing
 from pgctl.backup.agent.forwarder import Forwarder
-from pgctl.backup.agent.repository_checks import Checks
+from pgctl.backup.agent.repository_checks import RepositoryChecker
 from pgctl.backup.agent.repository_handle import RepositoryHandle
-from pgctl.backup.agent.runs import Runs
+from pgctl.backup.agent.runs import Runner
 from pgctl.ha.types.view import View, was_read
 from pgctl.model.features.backups import Ordinal
 
@@ -37,17 +37,17 @@ def tasks(services: SharedServices) -> Iterator[Task]:
 def _of_repository(
     prefix: str, handle: RepositoryHandle, turn: threading.Lock, forwarder: Forwarder | None
 ) -> Iterator[Task]:
-    runs = Runs(handle, turn, forwarder)
+    runs = Runner(handle, turn, forwarder)
     circumstances = partial(_circumstances, handle)
     yield Task(f"{prefix}backups", runs.tick, _EVERY, lambda view: circumstances(view) or not runs.has_cleaned_up)
-    yield Task(f"{prefix}repository", Checks(handle, forwarder).tick, _EVERY, circumstances)
+    yield Task(f"{prefix}repository", RepositoryChecker(handle, forwarder).tick, _EVERY, circumstances)
 
 
 def _circumstances(handle: RepositoryHandle, view: View) -> object:
     """Returns what the tasks of a repository react to at once. That is None unless the DCS has its setting or its state."""
     if not was_read(view):
         return None
-    if handle.ordinal not in repository.configured(view.settings.postgresql) and not handle.state(view).repository:
+    if handle.ordinal not in repository.configured_locations(view.settings.postgresql) and not handle.state(view).repository:
         return None
-    role = (view.leads, view.server.phase, view.server.history, history_record.awaits_claim(view, handle.ordinal))
+    role = (view.leads, view.server.phase, view.server.history, history_record.must_await_claim(view, handle.ordinal))
     return view.cluster.backup, view.cluster.config, role, view.server.archive_failure

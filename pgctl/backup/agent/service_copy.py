@@ -72,21 +72,25 @@ def _settings_for(cluster: Cluster, ordinal: Ordinal) -> Mapping[str, object]:
 def _read(settings: Mapping[str, object], own: Configuration) -> Service:
     """Raises PgctlError."""
     if not renewal.has_ca(own):
-        return service.of(settings, own)
-    if own.bootstrap is not None and own.bootstrap.method == origin.METHOD:  # it still needs what the repository has
+        return service.from_configuration(settings, own)
+    if (
+        own.bootstrap is not None and own.bootstrap.method == origin.BOOTSTRAP_METHOD
+    ):  # it still needs what the repository has
         raise PgctlError("`pgctl setup --from-backup` has not ended; run it again")
     layout = admission.layout_of(own)
-    return service.of(settings, own, host.required_text(layout.ca_certificate), host.required_text(layout.ca_key))
+    return service.from_configuration(
+        settings, own, host.required_text(layout.ca_certificate), host.required_text(layout.ca_key)
+    )
 
 
 def store(tool: PgBackRest, current: Service, identifier: str) -> None:
     """Annotates the newest backup, if it is of the cluster with this identifier, and no other. Raises ServerError."""
     archives = contents.read_archives(tool.ask)
     passphrase = tool.repository.passphrase
-    if not archives or archives[-1].identifier != identifier or not archives[-1].stored:
+    if not archives or archives[-1].identifier != identifier or not archives[-1].stored_backups:
         return  # the checks report it, or a backup is due
-    label = archives[-1].stored[-1].backup.label
-    others = service.annotations(archives)
+    label = archives[-1].stored_backups[-1].backup.label
+    others = service.sealed_by_label(archives)
     if not _holds(others.pop(label, ""), current, passphrase):
         tool.annotate(label, service.ANNOTATION, service.seal(current, passphrase))
         log.info("stored the settings, with CA and passwords, in the repository  backup=%s", label)

@@ -7,7 +7,7 @@ import math
 
 from pgctl.backup import contents
 from pgctl.backup.contents import Archive
-from pgctl.backup.inventory import Ask, Inventory, Known
+from pgctl.backup.inventory import AskPgBackRest, Inventory, ListingCache
 from pgctl.backup.wal_files import directory_of
 from pgctl.primitives.errors import ServerError
 
@@ -20,7 +20,7 @@ class Survey:
     """Only one thread calls `step` and `forget`. Each attribute that it shares with others is replaced as a whole."""
 
     def __init__(self) -> None:
-        self._known: tuple[object, Known] = (None, {})
+        self._known: tuple[object, ListingCache] = (None, {})
         self._last: tuple[Inventory, Archive] | None = None
         self._failed = ""
         """A directory that the pass could not list. The next check tries that again, and reports the error."""
@@ -29,7 +29,7 @@ class Survey:
         self._plan: list[tuple[float, str]] = []
         """When each directory is due, the next one last."""
 
-    def known(self, digest: str, archive: Archive) -> Known:
+    def known(self, digest: str, archive: Archive) -> ListingCache:
         """Returns the listings so far. Those of another repository or archive are forgotten."""
         subject = (digest, archive.name, archive.identifier)
         remembered, known = self._known
@@ -38,7 +38,7 @@ class Survey:
             self._known = (subject, known)
         return known
 
-    def read(self, ask: Ask, digest: str, archive: Archive) -> Inventory:
+    def read(self, ask: AskPgBackRest, digest: str, archive: Archive) -> Inventory:
         """Reads the archive for a check. The pass continues with the directories that it has now. Raises ServerError."""
         inventory = contents.read_inventory(ask, archive, self.known(digest, archive))
         inventory.read([self._failed])
@@ -76,7 +76,7 @@ class Survey:
 
     def _make_plan(self, inventory: Inventory, archive: Archive, now: float) -> None:
         """Unread directories go first, beginning with the newest."""
-        recent = directory_of(archive.first_segment(archive.stored[-1].backup)) if archive.stored else ""
+        recent = directory_of(archive.first_segment(archive.stored_backups[-1].backup)) if archive.stored_backups else ""
         self._listed_at = {name: self._listed_at.get(name, now) for name in inventory.directories - inventory.unread}
 
         def due(name: str) -> float:

@@ -6,7 +6,7 @@ import click
 
 from pgctl.backup import operations, repository
 from pgctl.backup.cli import bootstrap, enable, runs
-from pgctl.backup.operations import OfRepository
+from pgctl.backup.operations import RepositoryRequest
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations
@@ -29,11 +29,13 @@ def list_(context: CommandContext, cluster: str | None) -> ExitCode:
     with status 3 if the leader did not read a repository.
     """
     found = context.read_cluster(cluster)
-    if repository.of_partner(found.settings):
-        raise runs.not_enabled(found)
-    if not repository.in_use(found.settings):
+    if repository.location_after_promotion(found.settings):
+        raise runs.not_enabled_error(found)
+    if not repository.location_in_use(found.settings):
         return context.print_output(_of_own_archive(context, found))
-    readings = {ordinal: _read(context, found, ordinal) for ordinal in repository.configured(found.settings.postgresql)}
+    readings = {
+        ordinal: _read(context, found, ordinal) for ordinal in repository.configured_locations(found.settings.postgresql)
+    }
     state = BackupState(*(state for state, _ in readings.values()))
     return context.print_output(render(state, {ordinal: listed for ordinal, (_, listed) in readings.items()}))
 
@@ -42,7 +44,7 @@ def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[
     """Has the leader read a repository, and returns its state and its backups; without an answer, the DCS's and None."""
     leader = cluster.leader_member
     context.print_status(ordinal.about("reading the repository"))
-    result = leader and member_operations.call(context, leader, operations.READ_REPOSITORY, OfRepository(ordinal))
+    result = leader and member_operations.call(context, leader, operations.READ_REPOSITORY, RepositoryRequest(ordinal))
     why = result.text if result else "there is no leader"
     if result and (contents := result.read(operations.READ_REPOSITORY)):
         if contents.which == ordinal:

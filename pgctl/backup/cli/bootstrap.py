@@ -12,7 +12,7 @@ import click
 
 from pgctl.backup import former, origin, repository
 from pgctl.backup.cli import from_backup, questions
-from pgctl.backup.kinds import Given
+from pgctl.backup.kinds import RepositoryOptions
 from pgctl.cli import options
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
@@ -64,15 +64,15 @@ def bootstrap(
         if data_dir.exists() and any(data_dir.iterdir()):
             raise RequestRefused(f"{data_dir} is not empty", hint="To restore a cluster that exists, use `pgctl recover`.")
         target = times.parse_past(to, context.local_time())
-        source = from_backup.read_repository(location, Given(**given), lasting=False)
-        source = from_backup.as_of(source, times.parse_past(as_of, context.local_time()))
-        chosen = from_backup.find(context, source, target, label, timeline)
+        source = from_backup.read_repository(location, RepositoryOptions(**given), needs_permanent_keys=False)
+        source = from_backup.repository_as_of(source, times.parse_past(as_of, context.local_time()))
+        chosen = from_backup.choose_restore(context, source, target, label, timeline)
         if not (copy or take_over) and (sign := from_backup.find_sign_of_life(context, source)):
             # A refusal would reach nobody, and the agent would repeat it until the old cluster is unreachable for once.
             context.warn(f"the old cluster still runs ({sign}), so --copy is implied; --take-over would replace it")
             copy = True
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
-        for name, text in repository.files(source, directory, {"pg1-path": data_dir}).items():
+        for name, text in repository.render_files(source, directory, {"pg1-path": data_dir}).items():
             _write(directory / name, text)
         context.if_interrupted = f"Empty {data_dir} before the next attempt."
         _restore(origin.bootstrap_method(chosen, directory, data_dir, copy=copy), data_dir)
@@ -99,8 +99,8 @@ def _write(path: Path, text: str, mode: str = "w") -> None:
 
 def _keep_former_settings(directory: Path, data_dir: Path) -> None:
     """Leaves a file for `pgctl edit-config --apply` beside the data."""
-    settings, rules = (host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER)
-    patch = former_settings(former.with_rules(json_values.fields(json_values.load(settings)), rules))
+    settings, rules = (host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES)
+    patch = former_settings(former.with_pg_hba(json_values.fields(json_values.load(settings)), rules))
     _write(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch))
 
 

@@ -53,10 +53,10 @@ def recover(
     member = plan.select_member(found, statuses, name, to, only=only)
     if dry_run:
         permission.check(context, (member,), operations.RECOVER.path)
-    there = any(follow.holds(status, to) for status in statuses if status.name == member.name)
+    there = any(follow.has_recovery_target(status, to) for status in statuses if status.name == member.name)
     wanted = None if there else plan.make(context, found, member, to)
     if not only:
-        plan.check(context, found, member, to, wanted.backup.size if wanted else 0)
+        plan.check_handover(context, found, member, to, wanted.backup.size if wanted else 0)
     if dry_run and wanted is not None:
         wanted = plan.check_archive(context, member, to, wanted)
     expected = plan.forecast(found, member, to, wanted, only=only)
@@ -65,25 +65,25 @@ def recover(
     context.print_message(*expected.steps, *forecast.costs(expected))
     if not force and not (there and only):
         prompt.confirm(f"Restore {member.name}?" if only else f"Recover {found.scope} to {times.to_exact_text(to)}?")
-    again = plan.command(found.scope, member, to, only=only)
-    before = follow.last_recovery(context, member)
-    if plan.alone(found) and not only:
+    again = plan.resume_command(found.scope, member, to, only=only)
+    before = follow.last_recovery_time(context, member)
+    if plan.has_only_leader(found) and not only:
         context.sent_requests.append(f"recovery of {member.name}, which changes over by itself and cannot be withdrawn")
         if not there:
             follow.request_recovery(context, member, to)
-        follow.wait_alone(context, member, before, again)
+        follow.wait_for_only_member(context, member, before, again)
         follow.print_repository(context, found, member)
         return _finish(context, found, member, to)
     if not there:
         cancel = f"`pgctl reinit {found.scope} {member.name}` cancels it"
         context.sent_requests.append(f"recovery of {member.name}. {again} continues it; {cancel}")
         follow.request_recovery(context, member, to)
-    text = follow.wait(context, found.scope, member, to, None if there else before)
+    text = follow.wait_for_recovery(context, found.scope, member, to, None if there else before)
     follow.print_repository(context, found, member)
     if only:
         value = {"cluster": found.scope, "member": member.name, "to": times.to_exact_text(to)}
         context.print_output(formats.single_result(f"{member.name} {text}.", {**value, "result": "restored"}))
-        _print_links(context, member, plan.command(found.scope, member, to, only=False))
+        _print_links(context, member, plan.resume_command(found.scope, member, to, only=False))
         _print_usage(context, found, member)
         return ExitCode.DONE
     context.print_message(f"{member.name} {text}.")

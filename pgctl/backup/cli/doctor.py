@@ -16,10 +16,11 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     sections = (cluster.settings.postgresql, postgres.local if postgres else {})
     parameters = [json_values.fields(each.get(key)) for each in sections for key in ("parameters", "parameters_primary")]
     archives = any(
-        each.get("archive_library") or repository.is_foreign(str(each.get("archive_command") or "")) for each in parameters
+        each.get("archive_library") or repository.archives_elsewhere(str(each.get("archive_command") or ""))
+        for each in parameters
     )
     known = any(answer.report.last_backup is not None or answer.report.archive_failure for answer in reading.answers)
-    if not (archives or known or repository.in_use(cluster.settings) or cluster.settings.standby_cluster):
+    if not (archives or known or repository.location_in_use(cluster.settings) or cluster.settings.standby_cluster):
         remedy = "run `pgctl backup enable` with s3://BUCKET/PATH, or with a directory that all members mount"
         if any(answer.patroni for answer in reading.answers):
             remedy = "make sure that another program takes them. `pgctl backup enable` needs pgctl-agent on every member"

@@ -9,7 +9,7 @@ import click
 
 from pgctl.backup import kinds, operations, repository, schedule
 from pgctl.backup.cli import questions, runs
-from pgctl.backup.kinds import Given
+from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.operations import Proposal
 from pgctl.backup.repository import HostCheck, Repository
 from pgctl.cli import options
@@ -65,10 +65,10 @@ def enable(
     and says so.
     """
     patch = _retention(ordinal, retention)
-    wanted = questions.read(location, Given(**given), secrets.token_hex(16))
+    wanted = questions.read_repository(location, RepositoryOptions(**given), secrets.token_hex(16))
     found = context.read_cluster(cluster)
     leader = _leader(found)
-    if ordinal is Ordinal.SECOND and not repository.in_use(found.settings):
+    if ordinal is Ordinal.SECOND and not repository.location_in_use(found.settings):
         raise RequestRefused(f"{found.scope} has no first repository", hint="Leave out --second.")
     _warn_of_plain_http(context, found)
     if expiry := kinds.expiry(wanted.options):
@@ -82,7 +82,7 @@ def enable(
         _confirm_take_over(context, other)
     steps.install(leader)
     if ordinal is Ordinal.FIRST:
-        patch["postgresql"] = repository.enabling(wanted.location, found.settings.postgresql)
+        patch["postgresql"] = repository.patch_to_enable(wanted.location, found.settings.postgresql)
     else:
         patch["postgresql"] = {repository.SETTINGS[ordinal]: wanted.location}
     settings_operations.change(context, found, patch, "backups")
@@ -153,7 +153,7 @@ class _Steps:
             )
         context.sent_requests.append("a part of the setup. The same command, with this passphrase, continues it")
         self._require_passed(self._send([leader], operations.CREATE_REPOSITORY))
-        update(context, self._cluster.scope, self._ordinal, self._using)
+        update_state(context, self._cluster.scope, self._ordinal, self._using)
         self._require_passed(self._send(self._cluster.members, operations.INSTALL_KEYS))
 
     def _using(self, state: RepositoryState) -> RepositoryState:
@@ -165,7 +165,7 @@ class _Steps:
 
     def _propose(self, leader: Member) -> dict[str, HostCheck]:
         digest = self._wanted.digest
-        update(self._context, self._cluster.scope, self._ordinal, lambda state: state._replace(proposed=digest))
+        update_state(self._context, self._cluster.scope, self._ordinal, lambda state: state._replace(proposed=digest))
         self._context.print_status(f"checking {self._wanted.location}")
         return self._send([leader], operations.CHECK_REPOSITORY)
 
@@ -205,7 +205,7 @@ def _warn_of_plain_http(context: CommandContext, cluster: Cluster) -> None:
         context.warn("the members' REST APIs have no TLS, so the repository's keys cross the network unencrypted")
 
 
-def update(
+def update_state(
     context: CommandContext, scope: str, ordinal: Ordinal, change: Callable[[RepositoryState], RepositoryState]
 ) -> None:
     """Changes the state of a repository in the DCS. Raises StoreUnreachable, OutcomeUnknown."""
@@ -265,17 +265,17 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     stopped using them.
     """
     found = context.read_cluster(cluster)
-    if repository.of_partner(found.settings, ordinal):
-        raise runs.not_enabled(found)
-    if not repository.in_use(found.settings, ordinal):
+    if repository.location_after_promotion(found.settings, ordinal):
+        raise runs.not_enabled_error(found)
+    if not repository.location_in_use(found.settings, ordinal):
         context.print_message(
             f"{found.scope} {'takes no backups' if ordinal is Ordinal.FIRST else 'has no second repository'}."
         )
         return
-    locations = repository.configured(found.settings.postgresql)
+    locations = repository.configured_locations(found.settings.postgresql)
     if ordinal is Ordinal.FIRST:
         question = f"What {found.scope} writes from now on could not be restored. Stop its backups?"
-        patch = repository.disabling(found.settings.postgresql)
+        patch = repository.patch_to_disable(found.settings.postgresql)
         result = f"takes no more backups. Those in {' and '.join(locations.values())}"
     else:
         question = f"What {found.scope} writes from now on would be in {locations[Ordinal.FIRST]} alone. Continue?"

@@ -29,13 +29,13 @@ _IDLE = 20.0
 """Seconds without a job and without an event for its end, after which the recovery counts as interrupted."""
 
 
-def holds(status: PeerStatus, to: datetime) -> bool:
+def has_recovery_target(status: PeerStatus, to: datetime) -> bool:
     """Whether the member has the data of that time, or is recovering to it."""
     found, _ = json_values.timestamp(status.report.restored_to)
     return found == to
 
 
-def read(status: PeerStatus, explanation: Explanation, to: datetime, before: str | None = None) -> JobState:
+def read_progress(status: PeerStatus, explanation: Explanation, to: datetime, before: str | None = None) -> JobState:
     """The progress of a member that was asked to recover to that target.
 
     `before` is the time of its previous recovery, if this command has asked for another.
@@ -45,7 +45,7 @@ def read(status: PeerStatus, explanation: Explanation, to: datetime, before: str
     if (job := member_operations.job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     last = _last_recovery(explanation)
-    if not holds(status, to):
+    if not has_recovery_target(status, to):
         failed = last.failed if last else ""
         return RequestOutcome.FAILED, failed or "the recovery was cut short, and the member is made a standby again"
     if before is not None and last is not None and last.at != before and last.failed:
@@ -65,16 +65,16 @@ def request_recovery(context: CommandContext, member: Member, to: datetime) -> N
     """Requests the recovery, and returns once it has begun. Raises OutcomeUnknown, or PgctlError if nothing was changed."""
     result = member_operations.call(context, member, operations.RECOVER, Target(to), _BEGUN_WITHIN)
     if result.outcome is RequestOutcome.UNKNOWN:
-        if any(holds(status, to) for status in member_operations.ask_status(context, [member])):
+        if any(has_recovery_target(status, to) for status in member_operations.ask_status(context, [member])):
             return  # it still checks the archive
         raise OutcomeUnknown(f"{member.name} did not say whether it has begun", detail=result.text)
     if result.outcome not in member_operations.SUCCESSFUL:
         raise PgctlError(f"{member.name} did not begin, and is unchanged", detail=result.text)
 
 
-def wait(context: CommandContext, scope: str, member: Member, to: datetime, before: str | None) -> str:
+def wait_for_recovery(context: CommandContext, scope: str, member: Member, to: datetime, before: str | None) -> str:
     """Prints the member's progress until it has recovered, and returns its last text. Raises PgctlError, OutcomeUnknown."""
-    followed = jobs.follow(context, Cluster(scope), [member], partial(read, to=to, before=before))
+    followed = jobs.follow(context, Cluster(scope), [member], partial(read_progress, to=to, before=before))
     result = followed[member.name]
     if result.outcome is RequestOutcome.FAILED:
         (status,) = member_operations.ask_status(context, [member])
@@ -82,13 +82,15 @@ def wait(context: CommandContext, scope: str, member: Member, to: datetime, befo
         if status.state == State.RESTORED:
             next_step = "The same command continues with the data as it is"
         hint = f"{next_step}. `pgctl reinit {scope} {member.name}` makes it a standby again."
-        raise PgctlError(f"{member.name} is not recovered", detail=result.text, hint=hint if holds(status, to) else "")
+        raise PgctlError(
+            f"{member.name} is not recovered", detail=result.text, hint=hint if has_recovery_target(status, to) else ""
+        )
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"stopped waiting for {member.name}", detail=result.text)
     return result.text
 
 
-def wait_alone(context: CommandContext, member: Member, before: str, again: str) -> None:
+def wait_for_only_member(context: CommandContext, member: Member, before: str, again: str) -> None:
     """Waits for the recovery of a cluster's only member, which stays the leader meanwhile.
 
     `before` is the time of its previous recovery, and `again` the command that retries. Raises PgctlError, OutcomeUnknown.
@@ -119,14 +121,14 @@ def wait_alone(context: CommandContext, member: Member, before: str, again: str)
 
 def print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:
     """With two repositories the member may have gone on to the other one, so it is asked which has served."""
-    if not repository.in_use(cluster.settings, Ordinal.SECOND):
+    if not repository.location_in_use(cluster.settings, Ordinal.SECOND):
         return
     result = member_operations.call(context, member, operations.NAME_ARCHIVE, None, timeout=10.0)
     if (answer := result.read(operations.NAME_ARCHIVE)) and answer.used:
         context.print_progress(member.name, f"restored from {answer.used}")
 
 
-def last_recovery(context: CommandContext, member: Member) -> str:
+def last_recovery_time(context: CommandContext, member: Member) -> str:
     """When the last recovery ended; empty if there was none."""
     last = _last_recovery(*member_operations.explain(context, member))
     return last.at if last else ""

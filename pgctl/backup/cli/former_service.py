@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from pgctl.backup import former, origin, service
-from pgctl.backup.former import Document, Target
+from pgctl.backup.former import Destination, Document
 from pgctl.backup.service import Service
 from pgctl.cli.context import CommandContext
 from pgctl.config import machine
@@ -21,7 +21,9 @@ from pgctl.setup.proxy import access
 from pgctl.setup.steps import File, Generate, Step
 
 _PARAMETERS = ("bootstrap", "dcs", "postgresql", "parameters")
-INSTEAD = "If the old cluster still runs, add --copy. --virtual-address, --no-pooler and --no-proxy restore it differently."
+PROXY_ADVICE = (
+    "If the old cluster still runs, add --copy. --virtual-address, --no-pooler and --no-proxy restore it differently."
+)
 
 
 class FormerService:
@@ -47,14 +49,14 @@ class FormerService:
         return Wanted(True, proxy.virtual_address, proxy.pooler) if proxy.hosts else wanted
 
     def _proxy(self, before: Document) -> Proxy:
-        proxy = former.proxy_of(before)
+        proxy = former.read_proxy(before)
         return self._wanted.over(proxy) if proxy.hosts and not self._copy and self._wanted.proxy is not False else Proxy()
 
     def _check(self, proxy: Proxy) -> None:
         try:
             proxies.check(Wanted(bool(proxy.hosts), proxy.virtual_address, proxy.pooler))
         except ConfigError as error:
-            hint = f"{error.hint.rstrip('.')}. {INSTEAD}".lstrip(". ")
+            hint = f"{error.hint.rstrip('.')}. {PROXY_ADVICE}".lstrip(". ")
             raise ConfigError("the cluster's proxies cannot be restored", detail=str(error), hint=hint) from error
 
     def configure(self, text: str) -> str:
@@ -62,7 +64,7 @@ class FormerService:
         if self._stored is None:
             return text
         own = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
-        new = former.restored(self._stored.settings, Target(own, machine.memory(), self._copy))
+        new = former.restored_settings(self._stored.settings, Destination(own, machine.memory(), self._copy))
         for name, value in json_values.fields(json_values.fields(new["postgresql"]).get("parameters")).items():
             text = yaml_edit.put(text, (*_PARAMETERS, name), value)
         return text if self._copy else with_accounts(text, self._stored.accounts)
@@ -86,20 +88,20 @@ class FormerService:
         own = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
         before = self._former_settings(directory, own)
         host.Worker(hosts.LAYOUT).run([File(str(directory / "former-settings.json"), json_values.dump(before))])
-        new = former.restored(before, Target(own, machine.memory(), self._copy)) | dict(self._overrides)
+        new = former.restored_settings(before, Destination(own, machine.memory(), self._copy)) | dict(self._overrides)
         proxy = self._usable_proxy(before, text)
         self._write(access.with_proxy(new, Proxy(), proxy))
-        left_out = former.missing(before, new)
+        left_out = former.omitted_settings(before, new)
         return self._report(
-            new, (*left_out, *(("proxy",) if former.proxy_of(before).hosts and not proxy.hosts else ())), text
+            new, (*left_out, *(("proxy",) if former.read_proxy(before).hosts and not proxy.hosts else ())), text
         )
 
     def _former_settings(self, directory: Path, own: Document) -> Document:
-        of_backup, rules = (host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER)
+        of_backup, rules = (host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES)
         if self._stored is None:
-            return former.with_rules(json_values.fields(json_values.load(of_backup)) or own, rules)
+            return former.with_pg_hba(json_values.fields(json_values.load(of_backup)) or own, rules)
         stored = self._stored.settings
-        return stored if json_values.fields(stored.get("postgresql")).get("pg_hba") else former.with_rules(stored, rules)
+        return stored if json_values.fields(stored.get("postgresql")).get("pg_hba") else former.with_pg_hba(stored, rules)
 
     def _usable_proxy(self, before: Document, text: str) -> Proxy:
         """With this host alone. Those of an earlier release's backup are known only now, and must not fail the restore."""

@@ -16,9 +16,9 @@ import click
 
 from pgctl.backup import contents, kinds, origin, repository, service, signs_of_life
 from pgctl.backup.cli import enable, new_cluster, questions
-from pgctl.backup.cli.former_service import INSTEAD, FormerService
-from pgctl.backup.inventory import Ask
-from pgctl.backup.kinds import Given
+from pgctl.backup.cli.former_service import PROXY_ADVICE, FormerService
+from pgctl.backup.inventory import AskPgBackRest
+from pgctl.backup.kinds import RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.backup.signs_of_life import ArchiveWatch
 from pgctl.cli.context import CommandContext, NoSuchCluster
@@ -50,7 +50,7 @@ from pgctl.setup.steps import Command, File, Step, systemctl
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_METHOD = ("bootstrap", origin.METHOD)
+_METHOD = ("bootstrap", origin.BOOTSTRAP_METHOD)
 _SILENT_FOR = 120.0
 _OWNED_WITHIN = 30.0
 _COPY_OR_TAKE_OVER = (
@@ -82,7 +82,7 @@ def options(command: F) -> F:
 
 def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
     """Removes its options from those of the command, and asks for what is missing. Raises UsageError."""
-    given = Given(*(wanted.pop(name) for name in Given._fields))
+    given = RepositoryOptions(*(wanted.pop(name) for name in RepositoryOptions._fields))
     location, to, label, then, copy = (wanted.pop(name) for name in ("from_backup", "to", "label", "as_of", "copy"))
     timeline = wanted.pop("timeline")
     take_over = wanted.pop("take_over")
@@ -95,7 +95,7 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
     check_intent(copy=copy, take_over=take_over)
     target = times.parse_past(to, context.local_time())
     moment = times.parse_past(then, context.local_time())
-    source = as_of(read_repository(location, given, lasting=not (copy or moment)), moment)
+    source = repository_as_of(read_repository(location, given, needs_permanent_keys=not (copy or moment)), moment)
     return FromBackup(context, source, target, label, timeline, copy=copy, take_over=take_over)
 
 
@@ -106,25 +106,25 @@ def check_intent(*, copy: bool, take_over: bool) -> None:
         raise UsageError("--copy and --take-over exclude each other", hint=hint)
 
 
-def as_of(source: Repository, moment: datetime | None) -> Repository:
+def repository_as_of(source: Repository, moment: datetime | None) -> Repository:
     """The repository as it was at that moment, which can only be read. Raises UsageError."""
     if moment is None:
         return source
     if not source.parts.kind.keeps_versions:
         raise UsageError(f"{source.location} keeps no versions of its files", hint="--as-of needs S3, Azure or GCS.")
-    return source._replace(options={**source.options, kinds.AS_OF: f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S}+00"})
+    return source._replace(options={**source.options, kinds.AS_OF_OPTION: f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S}+00"})
 
 
-def read_repository(location: str, given: Given, *, lasting: bool) -> Repository:
+def read_repository(location: str, given: RepositoryOptions, *, needs_permanent_keys: bool) -> Repository:
     """A repository that has backups, with their passphrase. Raises UsageError."""
-    found = questions.read(location, given, secrets.token_hex(16), lasting=lasting)
+    found = questions.read_repository(location, given, secrets.token_hex(16), needs_permanent_keys=needs_permanent_keys)
     passphrase = found.passphrase or questions.ask_secret("The passphrase of the backups", "--passphrase-file")
     return found._replace(passphrase=passphrase)
 
 
-def find(
+def choose_restore(
     context: CommandContext, source: Repository, to: datetime | None, label: str | None, timeline: int | None
-) -> origin.Origin:
+) -> origin.RestorePlan:
     """Reads the repository, and says what is restored. Raises PgctlError."""
     installed = new_cluster.installed_version()
     if installed is None:
@@ -136,12 +136,12 @@ def find(
     context.print_status(f"reading {source.location}")
     with _reading(source) as ask:
         chosen = origin.choose(ask, to, label, timeline)
-    _require_program(source, installed, chosen.found.archive.major)
-    backup = chosen.stored.backup
-    until = times.to_text(times.local_time(Wall(chosen.until)))
+    _require_program(source, installed, chosen.contents.archive.major)
+    backup = chosen.stored_backup.backup
+    until = times.to_text(times.local_time(Wall(chosen.end_time)))
     context.print_message(f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}.")
-    for other in chosen.passed_over:
-        context.print_message(f"It follows timeline {chosen.found.line.timeline}. Not restored: {other}.")
+    for other in chosen.other_timelines:
+        context.print_message(f"It follows timeline {chosen.contents.history.timeline}. Not restored: {other}.")
     if chosen.period.hole is not None and chosen.to is None:
         context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
     return chosen
@@ -158,10 +158,10 @@ def find_sign_of_life(context: CommandContext, source: Repository) -> str | None
     context.print_status("looking for the old cluster")
     with _reading(source) as ask:
         archives = contents.read_archives(ask)
-        can_grow = bool(archives) and kinds.AS_OF not in source.options
+        can_grow = bool(archives) and kinds.AS_OF_OPTION not in source.options
         watch = ArchiveWatch(ask, archives[-1], context.clock) if can_grow else None
         stored = service.last_known(archives, source.passphrase)
-        sign = signs_of_life.ask_members(stored, [each.identifier for each in archives], context.clock)
+        sign = signs_of_life.find_running_member(stored, [each.identifier for each in archives], context.clock)
         return sign or (watch.await_sign(announce) if watch else None)
 
 
@@ -179,9 +179,9 @@ def _require_lost(context: CommandContext, source: Repository) -> None:
 
 
 @contextmanager
-def _reading(source: Repository) -> Iterator[Ask]:
+def _reading(source: Repository) -> Iterator[AskPgBackRest]:
     with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
-        for name, content in repository.files(source, Path(directory), {}).items():
+        for name, content in repository.render_files(source, Path(directory), {}).items():
             Path(directory, name).write_text(content, encoding="utf-8")
         yield partial(_ask, source, Path(directory))
 
@@ -195,19 +195,19 @@ def _require_program(source: Repository, installed: str, major: int = 0) -> None
 
 
 def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
-    program = (*repository.program(directory, stanza=False), repository.THIS_ONE)
+    program = (*repository.base_command(directory, stanza=False), repository.REPO_OPTION)
     command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *program, *words)
     try:
         lines = host.run(command, timeout=seconds).splitlines()
     except PgctlError as error:
         raise PgctlError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
     if lines[-1:] == ["failed"]:
-        raise contents.failure([source.scrubbed(line) for line in lines[:-1]])
+        raise contents.error_from_output([source.redact(line) for line in lines[:-1]])
     return lines
 
 
 class FromBackup(Origin):
-    proxy_advice = INSTEAD
+    proxy_advice = PROXY_ADVICE
     brings_data = True
 
     def __init__(
@@ -228,9 +228,9 @@ class FromBackup(Origin):
         self._copy = copy
         self._timeline = timeline
         self._take_over = take_over
-        self._continues = not copy and kinds.AS_OF not in source.options
+        self._continues = not copy and kinds.AS_OF_OPTION not in source.options
         """Whether the new cluster writes to the repository. What it holds today may be damaged, or somebody else's."""
-        self._chosen: origin.Origin
+        self._chosen: origin.RestorePlan
         self._member: Member
         self._service: FormerService
 
@@ -242,18 +242,18 @@ class FromBackup(Origin):
         if text and (began := _began(text)) != (self._copy, self._continues):
             how = "as a copy" if began[0] else "without --copy and --as-of" if began[1] else "with --as-of, and no --copy"
             raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
-        self._chosen = find(context, self._repository, self._to, self._label, self._timeline)
+        self._chosen = choose_restore(context, self._repository, self._to, self._label, self._timeline)
         chosen = self._chosen
         overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
         self._service = FormerService(context, chosen.sealed, self._repository.passphrase, overrides, copy=self._copy)
-        backup = chosen.stored.backup
-        major = chosen.found.archive.major
+        backup = chosen.stored_backup.backup
+        major = chosen.contents.archive.major
         if wanted["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
         if not text:
             wanted["version"] = major
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
-            wanted["scope"] = chosen.stored.notes.get("cluster") or wanted["scope"]
+            wanted["scope"] = chosen.stored_backup.annotations.get("cluster") or wanted["scope"]
         if not (text or self._copy or self._take_over):
             _require_lost(context, self._repository)
         if self._continues:
@@ -268,13 +268,13 @@ class FromBackup(Origin):
 
     def member(self, member: Member) -> Member:
         """The agent logs in by the superuser that the backup has."""
-        name = str(self._chosen.stored.notes.get("superuser") or member.superuser)
+        name = str(self._chosen.stored_backup.annotations.get("superuser") or member.superuser)
         rules = () if name == member.superuser else defaults.agent_rules(name)
         return member._replace(superuser=name, pg_hba=(*rules, *member.pg_hba))
 
     @property
     def _directory(self) -> Path:
-        return Path(f"{os.path.realpath(self._member.data_dir)}.{repository.SUFFIX}")
+        return Path(f"{os.path.realpath(self._member.data_dir)}.{repository.DIRECTORY_SUFFIX}")
 
     def configure(self, member: Member, text: str) -> str:
         self._member = member
@@ -282,7 +282,7 @@ class FromBackup(Origin):
         text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), _METHOD[1]), _METHOD, method)
         text = self._service.configure(text)
         section = ("bootstrap", "dcs", "postgresql")
-        patch = repository.enabling(self._repository.location, {}) if self._continues else {}
+        patch = repository.patch_to_enable(self._repository.location, {}) if self._continues else {}
         for name, value in json_values.fields(patch.pop("parameters", {})).items():
             text = yaml_edit.put(text, (*section, "parameters", name), value)
         for name, value in patch.items():
@@ -292,7 +292,7 @@ class FromBackup(Origin):
     def steps(self, steps: Sequence[Step], *, shown: bool) -> tuple[Step, ...]:
         """An agent that runs already has failed with other choices."""
         server = {"pg1-path": self._member.data_dir, "pg1-port": self._member.port}
-        texts = repository.files(self._repository, self._directory, server)
+        texts = repository.render_files(self._repository, self._directory, server)
         own = (File(str(self._directory / name), "(secret)" if shown else text) for name, text in texts.items())
         make = Command(("mkdir", "-p", "-m", "700", str(self._directory)))
         first = (each for step in steps[:-1] for each in self._service.steps(step, shown=shown))
@@ -302,15 +302,15 @@ class FromBackup(Origin):
         context = self._context
         cluster = self._wait()
         text = host.required_text(hosts.LAYOUT.configuration)
-        receipt = host.text_of(str(self._directory / origin.RECEIPT))
-        if why := origin.mismatch(self._chosen, cluster.known_identifier, receipt):
+        receipt = host.text_of(str(self._directory / origin.RECEIPT_FILE))
+        if why := origin.describe_mismatch(self._chosen, cluster.known_identifier, receipt):
             hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
             raise PgctlError("the server does not have the data that were asked for", detail=why, hint=hint)
         report = self._service.finish(self._directory, text)
         if not self._continues:
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
-            enable.update(context, cluster.scope, Ordinal.FIRST, self._claiming)
+            enable.update_state(context, cluster.scope, Ordinal.FIRST, self._claiming)
         # Were the data and the DCS lost again, the agent would go back to this same backup.
         text = yaml_edit.put(yaml_edit.put(text, _METHOD, None), ("bootstrap", "method"), None)
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
@@ -337,7 +337,7 @@ class FromBackup(Origin):
         """Waits for as long as the agent restores. Raises PgctlError when that fails."""
         context = self._context
         heard = self._context.clock.now()
-        size = self._chosen.stored.backup.size
+        size = self._chosen.stored_backup.backup.size
         while context.clock.now() - heard < _SILENT_FOR:
             with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
                 cluster = context.read_cluster(event_history=False)
@@ -371,7 +371,7 @@ def _await_ownership(context: CommandContext, scope: str) -> None:
 def _began(text: str) -> tuple[bool, bool]:
     """Whether the restore in this file of the agent makes a copy, and whether its cluster continues in the repository."""
     bootstrap = configuration.section(text, "bootstrap")
-    command = str(json_values.fields(bootstrap.get(origin.METHOD)).get("command"))
+    command = str(json_values.fields(bootstrap.get(origin.BOOTSTRAP_METHOD)).get("command"))
     section = json_values.fields(json_values.fields(bootstrap.get("dcs")).get("postgresql"))
     return outside_links.COPY_MARK in command, repository.SETTING in section
 
@@ -380,7 +380,7 @@ def _failed(why: str) -> PgctlError:
     """The agent only names the file with pgBackRest's output, as any reader of its API sees that message."""
     named = re.search(r'"(.*\.script\.log)"', why)
     if named and (output := host.text_of(named[1])):
-        why = str(contents.failure(output.splitlines()))
+        why = str(contents.error_from_output(output.splitlines()))
     hint = (
         "`journalctl -u pgctl-agent` has more. Run the command again, if need be with an earlier --backup or another --to."
     )

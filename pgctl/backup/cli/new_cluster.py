@@ -20,12 +20,12 @@ class NewCluster(Origin):
 
     def member(self, member: Member) -> Member:
         major = machine.versioned_directories().get(member.bin_dir, 0)
-        if warning := too_old(major):
+        if warning := old_pgbackrest_warning(major):
             self._context.warn(warning)
         return member
 
 
-def too_old(major: int) -> str | None:
+def old_pgbackrest_warning(major: int) -> str | None:
     """Says so if the pgBackRest that is installed, or else the one that apt offers, does not know this PostgreSQL."""
     if backups.pgbackrest_needed("0", major) is None:
         return None

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from pgctl.backup import operations
 from pgctl.backup.cli import follow
 from pgctl.backup.operations import Target
-from pgctl.backup.rules import catalog as backup_lists
+from pgctl.backup.rules import catalog
 from pgctl.backup.rules.catalog import Backup
 from pgctl.cli import target
 from pgctl.cli.context import CommandContext
@@ -51,7 +51,7 @@ def parse_target(context: CommandContext, text: str) -> datetime:
     return found.astimezone()
 
 
-def command(scope: str, member: Member, to: datetime, *, only: bool) -> str:
+def resume_command(scope: str, member: Member, to: datetime, *, only: bool) -> str:
     """Returns the command that continues this recovery. Its time is absolute, because `30 minutes ago` would move."""
     words = ["pgctl", "recover", scope, "--to", to.isoformat(), "--member", member.name, *(["--only"] if only else [])]
     return f"`{shlex.join(words)}`"
@@ -64,9 +64,9 @@ def select_member(
 
     The leader is chosen only if it is the only member. Raises PgctlError.
     """
-    if alone(cluster) and not only and name in (None, cluster.leader_name):
+    if has_only_leader(cluster) and not only and name in (None, cluster.leader_name):
         return cluster.members[0]
-    holds = {status.name for status in statuses if follow.holds(status, to)}
+    holds = {status.name for status in statuses if follow.has_recovery_target(status, to)}
     others = [member for member in cluster.members if member.name != cluster.leader_name]
     able = [member for member in others if member.name in holds or only or not member.tags.nofailover]
     if name is not None:
@@ -88,7 +88,7 @@ def select_member(
     return min(able, key=rank)
 
 
-def alone(cluster: Cluster) -> bool:
+def has_only_leader(cluster: Cluster) -> bool:
     """Whether the leader is the only member. It then restores beside its running server, and switches to that data."""
     return [member.name for member in cluster.members] == [cluster.leader_name]
 
@@ -98,12 +98,12 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     failed = f"{member.name} did not list its backups"
     found = member_operations.ask(context, member, operations.LIST_FOR_TARGET, Target(to), otherwise=failed)
     own = [backup for backup in found.backups if backup.identifier in ("", cluster.known_identifier)]
-    present = backup_lists.current_history(cluster)
+    present = catalog.current_history(cluster)
     line = found.line or present
-    backup = backup_lists.choose(own, to, line)
+    backup = catalog.choose(own, to, line)
     now = context.clock.wall()
     if backup is None:
-        first = backup_lists.oldest(own, line)
+        first = catalog.oldest(own, line)
         raise PgctlError(
             f"there is no backup from before {times.to_exact_text(to)}",
             detail=f"{found.archive}, as {member.name} sees it, has {len(own) or 'no'} backups of {cluster.scope}",
@@ -139,7 +139,7 @@ def check_archive(context: CommandContext, member: Member, to: datetime, plan: R
     raise OutcomeUnknown(f"the wait for {member.name} to check the archive timed out")
 
 
-def check(context: CommandContext, cluster: Cluster, member: Member, to: datetime, needed: int) -> None:
+def check_handover(context: CommandContext, cluster: Cluster, member: Member, to: datetime, needed: int) -> None:
     """Checks that the leader could hand over, and has `needed` bytes free for a copy of the data. Raises PgctlError."""
     leader = cluster.leader_member
     if leader is None:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import click
 
 from pgctl.backup import kinds, repository, tuning
-from pgctl.backup.kinds import Given, Inputs, Kind
+from pgctl.backup.kinds import CredentialSources, Kind, RepositoryOptions
 from pgctl.backup.repository import Repository
 from pgctl.cli import options
 from pgctl.cli.output import prompt
@@ -39,43 +39,46 @@ _OPTIONS = (
 
 
 def repository_options(command: F) -> F:
-    """Adds the options whose values are the fields of `Given`."""
+    """Adds the options whose values are the fields of `RepositoryOptions`."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def read(text: str, given: Given, salt: str, *, lasting: bool = True) -> Repository:
-    """The repository at this location; its passphrase is empty unless one was given. Raises UsageError, PgctlError.
+def read_repository(text: str, given: RepositoryOptions, salt: str, *, needs_permanent_keys: bool = True) -> Repository:
+    """Returns the repository that the command line describes, and asks for credentials that are missing.
 
-    `lasting`: the cluster keeps using its keys. Call it before root becomes another user, who could not read root's files.
+    Its passphrase is empty unless one was given. `needs_permanent_keys` means that the cluster keeps using the keys. Call
+    this before root becomes another user, who could not read root's files. Raises UsageError, PgctlError.
     """
     extra = dict(map(tuning.read_option, given.extra))
     bare = Repository(repository.read_location(text), "", {}, salt=salt)
     kind = bare.parts.kind
     _require_applicable(bare.location, kind, given)
-    inputs = Inputs(given, load.environment(), lasting, prompt.on_terminal(), _ask, ask_secret, _read_file)
+    inputs = CredentialSources(
+        given, load.environment(), needs_permanent_keys, prompt.on_terminal(), _ask, ask_secret, _read_file
+    )
     passphrase = _passphrase(inputs)
     ca = _ca(given.ca_file)
     access = kind.read_access(inputs, {**bare.parts.options, **extra})
     return bare._replace(passphrase=passphrase, options={**access.options, **extra}, ca=ca, key_files=access.files)
 
 
-def _require_applicable(location: str, kind: Kind, given: Given) -> None:
+def _require_applicable(location: str, kind: Kind, given: RepositoryOptions) -> None:
     """Raises UsageError for an option that would have no effect."""
     takes = (*kind.takes, "passphrase_file", "extra")
     names = [f"--{name.replace('_', '-')}" for name, value in given._asdict().items() if value and name not in takes]
     if names:
-        raise UsageError(f"{location} is {kind.title}, and {names[0]} does not apply to that", hint=repository.FORMS)
+        raise UsageError(f"{location} is {kind.title}, and {names[0]} does not apply to that", hint=repository.FORMS_HINT)
     if given.identity and (given.key_id or given.secret_file):
         raise UsageError("--identity needs no key", hint="Leave out --key-id and --secret-file, or --identity.")
 
 
-def _passphrase(inputs: Inputs) -> str:
+def _passphrase(inputs: CredentialSources) -> str:
     if path := inputs.given.passphrase_file:
-        return kinds.one_line(_read_file(path), path)
+        return kinds.require_one_line(_read_file(path), path)
     value = inputs.variables.get("PGCTL_PASSPHRASE")
-    return kinds.one_line(value, "PGCTL_PASSPHRASE") if value else ""
+    return kinds.require_one_line(value, "PGCTL_PASSPHRASE") if value else ""
 
 
 def _ca(path: str | None) -> str:
@@ -93,7 +96,7 @@ def ask_secret(what: str, option: str) -> str:
     """Asks without echo. Raises UsageError where nobody can answer."""
     try:
         if prompt.on_terminal():
-            return kinds.one_line(getpass.getpass(f"{what}: ", stream=sys.stderr), "the answer")
+            return kinds.require_one_line(getpass.getpass(f"{what}: ", stream=sys.stderr), "the answer")
     except EOFError:
         pass
     raise UsageError(f"{what[0].lower()}{what[1:]} is needed", hint=f"Name a file that holds it: {option} PATH.")

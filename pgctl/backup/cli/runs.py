@@ -32,10 +32,10 @@ def second_option(help_text: str) -> Callable[[F], F]:
     )
 
 
-def not_enabled(cluster: Cluster) -> RequestRefused:
+def not_enabled_error(cluster: Cluster) -> RequestRefused:
     """Returns the error for a cluster that has no repository in use."""
     pair = cluster.settings.pair
-    if pair is not None and repository.of_partner(cluster.settings):
+    if pair is not None and repository.location_after_promotion(cluster.settings):
         return RequestRefused(f"the backups of {cluster.scope} are taken by {pair.partner}", hint="Run this command there.")
     where = " on the cluster that it follows" if cluster.settings.standby_cluster is not None else ""
     return RequestRefused(f"{cluster.scope} takes no backups", hint=f"Run `pgctl backup enable REPOSITORY`{where}.")
@@ -43,9 +43,9 @@ def not_enabled(cluster: Cluster) -> RequestRefused:
 
 def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str) -> int:
     """Returns the number of runs before the requested one. Raises PgctlError."""
-    if not repository.in_use(cluster.settings):
-        raise not_enabled(cluster)
-    if not repository.in_use(cluster.settings, ordinal):
+    if not repository.location_in_use(cluster.settings):
+        raise not_enabled_error(cluster)
+    if not repository.location_in_use(cluster.settings, ordinal):
         hint = "Run `pgctl backup enable --second REPOSITORY`."
         raise RequestRefused(f"{cluster.scope} has no second repository", hint=hint)
     result = member_operations.send_to_any(context, cluster, operations.REQUEST_RUN, RunRequest(kind, ordinal))

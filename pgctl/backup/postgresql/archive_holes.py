@@ -37,7 +37,7 @@ def archive_command(instance: Instance) -> str:
     return "" if parameters.get("archive_library") else archive.command_in(parameters)
 
 
-def under_way(instance: Instance) -> tuple[str, ...]:
+def pending_segments(instance: Instance) -> tuple[str, ...]:
     """Returns the inherited segments that are about to be archived, and so are no hole yet."""
     with suppress(ServerError):
         backlog = archive_backlog.read(instance.data_dir)
@@ -45,7 +45,7 @@ def under_way(instance: Instance) -> tuple[str, ...]:
     return ()
 
 
-def unblock(instance: Instance, backlog: Backlog) -> None:
+def unblock_archiver(instance: Instance, backlog: Backlog) -> None:
     """Takes the held segments from the archiver, to which a checkpoint has given them. Raises ServerError."""
     ready_files = [path for name in backlog.held if (path := status_file(instance, name, "ready")).exists()]
     if not ready_files or not archive_command(instance):
@@ -180,7 +180,7 @@ def archive_history(instance: Instance, timeline: int) -> bool:
         return is_archived or _offer(instance, name) or not fetcher.command
 
 
-def left_behind(instance: Instance) -> list[str]:
+def unarchived_as_primary(instance: Instance) -> list[str]:
     """The segments that this standby had yet to archive when it was the primary, oldest first."""
     ready = {path.stem for path in (instance.wal_dir / "archive_status").glob("*.ready") if segments.is_name(path.stem)}
     history = timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1) if ready else None
@@ -191,7 +191,7 @@ def left_behind(instance: Instance) -> list[str]:
     return sorted(ready.intersection(recent))
 
 
-def archive_left_behind(instance: Instance, names: Sequence[str]) -> bool:
+def archive_segments(instance: Instance, names: Sequence[str]) -> bool:
     """Archives them in order, as the new primary may not have the oldest. False if one fails. Raises ServerError."""
     command = archive_command(instance)
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:

@@ -19,9 +19,8 @@ from pgctl.backup.postgresql.archives import wal as archived_wal
 from pgctl.backup.postgresql.archives.source import Source
 from pgctl.backup.postgresql.archives.sources import OwnRepository
 from pgctl.backup.postgresql.archives.wal import Fetcher
-from pgctl.backup.postgresql.wal_check import Checked
-from pgctl.backup.rules import catalog as backup_lists
-from pgctl.backup.rules import served
+from pgctl.backup.postgresql.wal_check import CheckedWal
+from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.catalog import Backup
 from pgctl.backup.rules.served import Goal
 from pgctl.model.features.backups import Ordinal
@@ -57,22 +56,22 @@ class Restore(NamedTuple):
     source: Source
     backup: Backup
     to: datetime
-    line: TimelineHistory
-    wal: Checked
+    history: TimelineHistory
+    wal: CheckedWal
     restore_command: str
     """By which the WAL was checked."""
-    scrubbed: Callable[[str], str] = str
+    redact: Callable[[str], str] = str
     """Takes the repository's secrets out of a text."""
 
     def explain(self, lines: Sequence[str]) -> str:
         """See `Source.explain`."""
-        return self.source.explain([self.scrubbed(line) for line in lines])
+        return self.source.explain([self.redact(line) for line in lines])
 
 
 def has_archive(options: Options) -> bool:
     """Whether an archive is configured, as far as the files show."""
     try:
-        return sources.configured(options) is not None
+        return sources.first_configured(options) is not None
     except ServerError:
         return True
 
@@ -81,7 +80,7 @@ def read_backups(instance: Instance, source: Source | None = None) -> tuple[Sour
     """Returns `source` or else the first archive, and its backups of any cluster. Raises ServerError, also without an
     archive.
     """
-    source = source or sources.every(instance)[0]
+    source = source or sources.all_configured(instance)[0]
 
     def ask(command: Sequence[str]) -> tuple[str, ...]:
         return instance.run_script(command, instance.after(_ASK_WITHIN)).require(f"{source} did not list its backups")
@@ -97,7 +96,7 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
     try:
         instance.progress("looking for a backup")
         source, backups = read_backups(instance, source)
-        keys = pgbackrest.read_own(instance, source.ordinal if isinstance(source, OwnRepository) else Ordinal.FIRST)
+        keys = pgbackrest.read_keys(instance, source.ordinal if isinstance(source, OwnRepository) else Ordinal.FIRST)
         history = find_history(instance, goal, backups, source)
         backup = choose(instance, goal, source, backups, history)
         source.restore(backup, instance.data_dir)  # refuses what it could not restore
@@ -118,13 +117,13 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
                 _commit(conn, until)
     except ServerError as error:
         raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
-    return Restore(source, backup, goal.to, history, wal, command, keys.scrubbed if keys else str)
+    return Restore(source, backup, goal.to, history, wal, command, keys.redact if keys else str)
 
 
 def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Backup], history: TimelineHistory) -> Backup:
     """Returns the backup that the recovery begins with. Raises ServerError if none is old enough."""
     own = _of_this_cluster(instance, backups)
-    backup = backup_lists.choose(own, goal.to, history)
+    backup = catalog.choose(own, goal.to, history)
     if backup is None:
         raise ServerError(f"{source} has no backup from before {goal.to}", detail=_describe_earliest_target(own, history))
     return backup
@@ -132,7 +131,9 @@ def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Bac
 
 def find_history(instance: Instance, goal: Goal, backups: Sequence[Backup], source: Source | None = None) -> TimelineHistory:
     """Returns the timeline history that leads to the recovery target. Raises ServerError."""
-    present = goal.present._replace(timeline=goal.present.timeline or segments.newest_timeline(instance) or 1)
+    present = goal.current_history._replace(
+        timeline=goal.current_history.timeline or segments.newest_timeline(instance) or 1
+    )
     with archived_wal.fetching(instance, archived_wal.restore_command(instance, source)) as fetcher:
 
         def history_of(timeline: int) -> TimelineHistory | None:
@@ -140,7 +141,9 @@ def find_history(instance: Instance, goal: Goal, backups: Sequence[Backup], sour
             is_known_locally = timeline == 1 or (local and local.switches)
             return local if is_known_locally or not fetcher.command else fetcher.history(timeline)
 
-        history = served.history_at_target(goal._replace(present=present), _of_this_cluster(instance, backups), history_of)
+        history = served.history_at_target(
+            goal._replace(current_history=present), _of_this_cluster(instance, backups), history_of
+        )
     if history is None:
         raise ServerError(f"the archive lacks the history file of the timeline that served at {goal.to}")
     return history
@@ -158,17 +161,17 @@ def _run_to_end(instance: Instance, command: Sequence[str]) -> Finished:
     return Finished(instance.run_script(command, None, on_line=lines.append).status, tuple(lines))
 
 
-def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: TimelineHistory, goal: Goal) -> Checked:
+def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: TimelineHistory, goal: Goal) -> CheckedWal:
     instance = fetcher.instance
 
     def archive_newest() -> None:
-        if goal.leader is not None and history.timeline >= goal.present.timeline:
+        if goal.leader is not None and history.timeline >= goal.current_history.timeline:
             instance.progress("waiting for the leader to archive its newest WAL")
             if source.lags:
                 _await_forwarding(fetcher, goal.leader)
             else:
                 _await_archiving(instance, goal.leader, goal.to)
-        for command in source.take_in_wal:
+        for command in source.wal_import_commands:
             instance.run_script(command, instance.after(_ASK_WITHIN))
 
     wal = continuity.Wal(history, segments.size(instance) or continuity.SEGMENT_SIZE)
@@ -176,7 +179,7 @@ def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: Timeli
 
 
 def _describe_earliest_target(backups: list[Backup], history: TimelineHistory) -> str:
-    oldest = backup_lists.oldest(backups, history)
+    oldest = catalog.oldest(backups, history)
     if oldest is None:
         return "there is none of this cluster's data"
     return (

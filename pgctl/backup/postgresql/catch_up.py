@@ -88,7 +88,7 @@ def run(
         finally:
             shutil.rmtree(instance.data_dir / _OFFERED, ignore_errors=True)
             reconfigure(conf)
-    omissions += to_replay.left
+    omissions += to_replay.omissions
     for sentence in omissions:
         log.warning("%s", sentence)
     return _describe(before, after, omissions)
@@ -124,7 +124,7 @@ def _list_all(
 def _list(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool]) -> _Listing:
     """Lists one repository. It gets more time for that once it has answered a small request. Raises ServerError."""
     tool = PgBackRest.of(instance, ordinal)
-    inventory.read_top(lambda words, _: tool.ask(words, SILENT_AFTER), "archive")
+    inventory.list_names(lambda words, _: tool.ask(words, SILENT_AFTER), "archive")
     archive = tool.read_current()
     archived = contents.read_inventory(lambda words, _: tool.ask(words), archive).files
     names = sorted(name for name in archived.histories if is_later(int(name[:8], 16)))
@@ -146,9 +146,9 @@ def _replay(instance: Instance, to_replay: Continuation, tools: list[PgBackRest]
                     f"The WAL from {name} to {to_replay.files[-1]} was left, because it could not be fetched: {error}."
                 )
                 break
-            _write_histories(instance, to_replay.wal.line, int(name[:8], 16))
+            _write_histories(instance, to_replay.wal.history, int(name[:8], 16))
             segment = (incoming / name).rename(offered / name.removesuffix(".partial"))
-            _await_server(instance, conn, segment, Lsn((to_replay.wal.number(name) + 1) * to_replay.wal.size))
+            _await_server(instance, conn, segment, Lsn((to_replay.wal.number(name) + 1) * to_replay.wal.segment_size))
         _await_server(instance, conn)
     return omissions
 

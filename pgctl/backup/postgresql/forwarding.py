@@ -28,7 +28,7 @@ from pgctl.primitives.errors import ServerError, explained
 
 log = logging.getLogger(__name__)
 
-Read = Callable[[Ordinal, PgBackRest, Archive], Inventory]
+ReadInventory = Callable[[Ordinal, PgBackRest, Archive], Inventory]
 """Begins a reading of one of the repositories. Raises ServerError."""
 
 
@@ -41,12 +41,12 @@ def local_files(instance: Instance, history: TimelineHistory) -> set[str]:
     with explained(f'could not read "{instance.wal_dir}"'):
         marked = [name.rpartition(".")[0] for name in os.listdir(instance.wal_dir / "archive_status")]
     wal = _wal(instance, history)
-    complete = map(wal.name, wal.numbers([*marked, *archive_holes.under_way(instance)]))
+    complete = map(wal.name, wal.numbers([*marked, *archive_holes.pending_segments(instance)]))
     histories = map(continuity.history_name, (history.timeline, *(switch.timeline for switch in history.switches)))
     return {name for name in (*histories, *complete) if (instance.wal_dir / name).exists()}
 
 
-def in_order(wanted: WalFiles) -> list[str]:
+def in_wal_order(wanted: WalFiles) -> list[str]:
     """Returns the history files first, and then the segments in the order of the WAL. Pure."""
     return [*sorted(wanted.histories), *sorted(wanted.segments(), key=lambda name: (name[8:], name))]
 
@@ -57,8 +57,8 @@ def oldest_needed(archive: Archive, stored: WalFiles, local: WalFiles) -> str:
     That is the one in which its oldest backup began. Before the first backup the WAL is continued from where it begins in
     the repository, or begun with the newest complete segment.
     """
-    if archive.stored:
-        return archive.first_segment(archive.stored[0].backup)
+    if archive.stored_backups:
+        return archive.first_segment(archive.stored_backups[0].backup)
     return next(stored.segments(), max(local.ends, default=""))
 
 
@@ -89,7 +89,7 @@ def _is_history(name: str) -> bool:
 class Forwarding:
     """Compares the repositories once, and then follows the server. After a failure a new one begins with the comparison."""
 
-    def __init__(self, second: PgBackRest, history: TimelineHistory, identifier: str, read: Read) -> None:
+    def __init__(self, second: PgBackRest, history: TimelineHistory, identifier: str, read: ReadInventory) -> None:
         """Raises ServerError."""
         self._second = second
         self._instance = second.instance
@@ -108,12 +108,12 @@ class Forwarding:
         in_first = self._read_first(identifier, read)
         # Without an oldest one no segment is complete yet, and the WAL begins with the next one.
         lacking = read_lacking(stored, in_first, local, oldest) if oldest else local - stored.files
-        self._queue = in_order(lacking)
+        self._queue = in_wal_order(lacking)
         offered = local | in_first.files if in_first and oldest else local
         self._newest = max((run[-1] for run in self._wal.runs(offered)), default=None)
         """The number of the last segment that was queued, or found to be stored."""
 
-    def _read_first(self, identifier: str, read: Read) -> Inventory | None:
+    def _read_first(self, identifier: str, read: ReadInventory) -> Inventory | None:
         """Returns what the first repository has of these data; None if it cannot be read, which the checks report."""
         with suppress(ServerError):
             first = PgBackRest.of(self._instance, Ordinal.FIRST)

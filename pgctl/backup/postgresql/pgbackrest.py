@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from pgctl.backup import contents, kinds, repository
 from pgctl.backup.contents import Archive, Contents
-from pgctl.backup.inventory import Known
+from pgctl.backup.inventory import ListingCache
 from pgctl.backup.postgresql import wal_wait
 from pgctl.backup.postgresql.wal_wait import WalWait
 from pgctl.backup.repository import Repository
@@ -51,16 +51,16 @@ FROM pg_settings WHERE name = 'archive_command'
 
 def directory_of(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Path:
     """Returns the directory with this member's files for a repository, which is beside the data directory."""
-    return repository.directory_for(ordinal, files.beside(instance.data_dir, repository.SUFFIX))
+    return repository.directory_for(ordinal, files.beside(instance.data_dir, repository.DIRECTORY_SUFFIX))
 
 
-def read_own(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository | None:
+def read_keys(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository | None:
     """Returns the repository whose keys this member has, or None. Raises ServerError."""
-    return _read_keys(directory_of(instance, ordinal))
+    return _read_keys_in(directory_of(instance, ordinal))
 
 
-def _read_keys(directory: Path) -> Repository | None:
-    stored = repository.read(json_values.load(files.read_own(directory / repository.OWN_FILE) or ""))
+def _read_keys_in(directory: Path) -> Repository | None:
+    stored = repository.read(json_values.load(files.read_own(directory / repository.KEYS_FILE) or ""))
     return stored if stored.location else None
 
 
@@ -104,7 +104,7 @@ class PgBackRest:
 
     @classmethod
     def of(cls, instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> "PgBackRest":
-        if (own := read_own(instance, ordinal)) is None:
+        if (own := read_keys(instance, ordinal)) is None:
             hint = "It gets them from another member. If none has them, run `pgctl backup enable` again."
             raise ServerError("this member does not have the repository's keys", hint=hint)
         return cls(instance, own, directory_of(instance, ordinal))
@@ -124,7 +124,9 @@ class PgBackRest:
             hint = "Create it, for the user who runs PostgreSQL. It may be a link to another disk."
             raise ServerError(f'could not create "{self.directory}"', detail=error.strerror or "", hint=hint) from error
         server = {"pg1-path": self.instance.data_dir.absolute(), "pg1-port": section.port}
-        for name, text in repository.files(self.repository, self.directory, server, read_only=self.is_read_only()).items():
+        for name, text in repository.render_files(
+            self.repository, self.directory, server, read_only=self.is_read_only()
+        ).items():
             files.write_if_changed(self.directory / name, text, 0o600)
         for name in kinds.FILE_OPTIONS.keys() - self.repository.key_files.keys():  # of a former repository
             files.remove_if_there(self.directory / name)
@@ -143,7 +145,7 @@ class PgBackRest:
             files.write(mark, "")
         else:
             files.remove_if_there(mark)
-        replace(self, repository=_read_keys(self.directory) or self.repository).write_files()  # new keys may have come
+        replace(self, repository=_read_keys_in(self.directory) or self.repository).write_files()  # new keys may have come
 
     def _require_writable(self) -> None:
         if self.is_read_only():
@@ -168,7 +170,7 @@ class PgBackRest:
 
     def ask(self, arguments: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
         """Runs a short command on the repository, and returns the lines of its output. It is an `inventory.Ask`."""
-        return self._run([*repository.program(self.directory, stanza=False), *arguments], seconds)
+        return self._run([*repository.base_command(self.directory, stanza=False), *arguments], seconds)
 
     def read_current(self) -> Archive:
         """Returns the archive that receives WAL now."""
@@ -177,8 +179,8 @@ class PgBackRest:
             raise ServerError(f"{self.repository.location} is empty", hint=hint)
         return archives[-1]
 
-    def read_contents(self, archive: Archive, line: TimelineHistory, known: Known | None = None) -> Contents:
-        return contents.judge(contents.read_inventory(self.ask, archive, known), archive, line)
+    def read_contents(self, archive: Archive, line: TimelineHistory, known: ListingCache | None = None) -> Contents:
+        return contents.read_restorable(contents.read_inventory(self.ask, archive, known), archive, line)
 
     def change_stanza(self, verb: str) -> None:
         """Runs stanza-create or stanza-upgrade, on the primary.
@@ -223,17 +225,17 @@ class PgBackRest:
     def annotate(self, label: str, name: str, value: str) -> None:
         """An empty value removes the annotation. It fails while a backup runs on this host."""
         self._require_writable()
-        arguments = [contents.QUICKLY, f"--set={label}", f"--annotation={name}={value}", "annotate"]
-        self._run([*repository.program(self.directory), *arguments], contents.ANSWER_WITHIN)
+        arguments = [contents.SHORT_IO_TIMEOUT, f"--set={label}", f"--annotation={name}={value}", "annotate"]
+        self._run([*repository.base_command(self.directory), *arguments], contents.ANSWER_WITHIN)
 
     def fetch_wal(self, name: str, path: Path) -> None:
         """Copies a file of the archive to the absolute `path`. A missing one is a failure too."""
         arguments = ["--io-timeout=10", "--no-archive-async", "archive-get", name, str(path)]
-        self._run([*repository.program(self.directory), *arguments], _FILE_WITHIN)
+        self._run([*repository.base_command(self.directory), *arguments], _FILE_WITHIN)
 
     def push_wal(self, path: Path) -> None:
         """Archives the file at this absolute path under its name."""
-        self._run([*repository.program(self.directory), "--no-archive-async", "archive-push", str(path)], _FILE_WITHIN)
+        self._run([*repository.base_command(self.directory), "--no-archive-async", "archive-push", str(path)], _FILE_WITHIN)
 
     def push_text(self, name: str, text: str) -> None:
         """Archives a file that is no segment, also while the repository is read-only: that is how a claim is made."""
@@ -241,7 +243,7 @@ class PgBackRest:
         arguments = [f"--lock-path={path.with_name('lock')}", "--no-archive-async", "archive-push", str(path)]
         files.write(path, text)
         try:
-            self._run([*repository.program(self.directory), *arguments], contents.ANSWER_WITHIN)
+            self._run([*repository.base_command(self.directory), *arguments], contents.ANSWER_WITHIN)
         finally:
             files.remove_if_there(path)
 
@@ -249,12 +251,12 @@ class PgBackRest:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
         arguments = [
             f"--set={label}",
-            *repository.AS_BACKED_UP,
+            *repository.RESTORE_OPTIONS,
             f"--pg1-path={place}",
             *options,
             "--log-level-console=detail",
         ]
-        self._run([*prefix, *repository.program(self.directory), *arguments, "restore"], None, self.scratch)
+        self._run([*prefix, *repository.base_command(self.directory), *arguments, "restore"], None, self.scratch)
         auto_conf = place / "postgresql.auto.conf"
         files.write(auto_conf, config_text.without_settings(files.read_text(auto_conf) or "", parameters.RECOVERY)[0])
         files.remove_if_there(place / "standby.signal")
@@ -275,7 +277,7 @@ class PgBackRest:
         server = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
         with login.files_for([(host or "localhost", port), ("localhost", port)], role) as passwords:
             self._run(
-                [*prefix, *repository.program(self.directory), *server, *arguments], seconds, cwd, variables | passwords
+                [*prefix, *repository.base_command(self.directory), *server, *arguments], seconds, cwd, variables | passwords
             )
 
     def _run(
@@ -320,7 +322,7 @@ class PgBackRest:
 
         In that case pgBackRest reports only an unrelated errno, or that WAL was not archived in time.
         """
-        error = contents.failure([self.repository.scrubbed(line) for line in lines])
+        error = contents.error_from_output([self.repository.redact(line) for line in lines])
         location = self.repository.location
         with suppress(OSError):
             is_write_failure = self.repository.is_directory and re.search("unable to write|was not archived", error.detail)
@@ -335,7 +337,7 @@ class Archiver(NamedTuple):
     mode: str
     command: str
     library: str
-    archived: str
+    last_archived: str
 
     @property
     def error(self) -> str:

@@ -16,12 +16,12 @@ PREFIX = "pgctl-probe-"
 _STANZA = "--stanza=probe"
 
 
-def read(tool: PgBackRest) -> list[str]:
+def list_marks(tool: PgBackRest) -> list[str]:
     """The names of the marks."""
-    return [name for name in tool.ask([contents.QUICKLY, "repo-ls"]) if name.startswith(PREFIX)]
+    return [name for name in tool.ask([contents.SHORT_IO_TIMEOUT, "repo-ls"]) if name.startswith(PREFIX)]
 
 
-def write(tool: PgBackRest, name: str) -> None:
+def write_mark(tool: PgBackRest, name: str) -> None:
     """A member without data cannot create a stanza. It writes nothing to a server, for which it has the leader's keys."""
     if tool.repository.is_directory:
         try:
@@ -32,13 +32,13 @@ def write(tool: PgBackRest, name: str) -> None:
         tool.ask([*_stanza_in(tool, name), "--no-online", "stanza-create"])
 
 
-def remove(tool: PgBackRest, name: str) -> None:
+def remove_mark(tool: PgBackRest, name: str) -> None:
     if not tool.repository.is_directory:
         tool.ask([_STANZA, "stop"])  # stanza-delete insists on it
         tool.ask([*_stanza_in(tool, name), "--force", "stanza-delete"])
-        if name in read(tool):  # an SFTP server keeps the empty directories, which only an internal command removes
+        if name in list_marks(tool):  # an SFTP server keeps the empty directories, which only an internal command removes
             with suppress(ServerError):
-                tool.ask([contents.QUICKLY, "--recurse", "repo-rm", name])
+                tool.ask([contents.SHORT_IO_TIMEOUT, "--recurse", "repo-rm", name])
         return
     try:
         Path(tool.repository.location, name).unlink(missing_ok=True)
@@ -48,7 +48,7 @@ def remove(tool: PgBackRest, name: str) -> None:
 
 def _stanza_in(tool: PgBackRest, name: str) -> list[str]:
     path = f"{tool.repository.parts.path.rstrip('/')}/{name}"
-    return [contents.QUICKLY, _STANZA, f"--repo1-path={path}", f"--pg1-path={tool.instance.data_dir.absolute()}"]
+    return [contents.SHORT_IO_TIMEOUT, _STANZA, f"--repo1-path={path}", f"--pg1-path={tool.instance.data_dir.absolute()}"]
 
 
 def _failure(error: OSError) -> ServerError:

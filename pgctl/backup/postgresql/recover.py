@@ -47,7 +47,7 @@ def restore(instance: Instance, wanted: Restore, reason: str, permission: Permis
     """
     data_dir = instance.data_dir
     with files.writing(data_dir), ExitStack() as at_the_end:
-        at_the_end.callback(settle_staged, data_dir)
+        at_the_end.callback(discard_unfinished_restore, data_dir)
         staged = staging.prepare(data_dir, [], 0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
@@ -68,7 +68,7 @@ def restore(instance: Instance, wanted: Restore, reason: str, permission: Permis
         files.remove_if_there(data_dir / "standby.signal")
 
 
-def settle_staged(data_dir: Path) -> None:
+def discard_unfinished_restore(data_dir: Path) -> None:
     """Removes an unfinished restore, and gives the old data their tablespaces back. Raises OSError.
 
     If the restore has destroyed those, the old data are removed.
@@ -103,7 +103,7 @@ def _prepare_for_recovery(instance: Instance, wanted: Restore, staged: Path) -> 
     staged.chmod(staged.stat().st_mode & 0o750)
     stop_lsn = wanted.wal.stop
     timeline = wanted.wal.timeline
-    history = TimelineHistory(timeline, tuple(switch for switch in wanted.line.switches if switch.timeline < timeline))
+    history = TimelineHistory(timeline, tuple(switch for switch in wanted.history.switches if switch.timeline < timeline))
     target = {"recovery_target_lsn": lsns.show(stop_lsn)} if stop_lsn else {"recovery_target": "immediate"}
     target |= {"recovery_target_inclusive": "on", "recovery_target_timeline": str(history.timeline)}
     if history.switches:  # PostgreSQL reads it here if the archive lacks it

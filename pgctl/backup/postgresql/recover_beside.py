@@ -24,7 +24,7 @@ _STAGED = f"{staging.NAME}-recovered"
 _REPLACED = "recovery.replaced"
 
 
-def check(data_dir: Path) -> None:
+def require_no_tablespaces(data_dir: Path) -> None:
     """Raises NotBegun if a restore beside the running server would write over its files.
 
     Tablespaces are restored to their original locations, which the running server uses.
@@ -50,7 +50,7 @@ def restore(instance: Instance, wanted: Restore, conf: ServerConfig, timeline: i
         raise
 
 
-def settle(instance: Instance) -> None:
+def clean_up_after_crash(instance: Instance) -> None:
     """Cleans up after a crash. Raises ServerError.
 
     It kills the second server, whose data the next attempt removes. If the crash interrupted the exchange, it puts the old
@@ -65,7 +65,7 @@ def settle(instance: Instance) -> None:
     unmark_replaced(data_dir)
     if (data_dir / files.PG_CONTROL).exists():
         with files.writing(data_dir):
-            recover.settle_staged(data_dir)
+            recover.discard_unfinished_restore(data_dir)
 
 
 def _kill_second_server(instance: Instance) -> None:
@@ -82,7 +82,7 @@ def _remove_second_instance(instance: Instance) -> None:
 
 
 def mark_replaced(data_dir: Path) -> None:
-    """Marks the current data before they are set aside, so that `settle` can put them back. Raises ServerError."""
+    """Marks the current data before they are set aside, so that they can be put back after a crash. Raises ServerError."""
     files.write(data_dir / _REPLACED, "")
 
 

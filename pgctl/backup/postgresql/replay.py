@@ -17,7 +17,7 @@ from dataclasses import replace
 from pgctl.backup import contents, repository
 from pgctl.backup.contents import Contents
 from pgctl.backup.histories import Histories
-from pgctl.backup.inventory import Known
+from pgctl.backup.inventory import ListingCache
 from pgctl.backup.postgresql import pgbackrest
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.postgresql.archives.sources import OwnRepository
@@ -52,7 +52,7 @@ _GB = 1024**3
 _TABLES = "SELECT count(*), sum(pg_relation_size(oid)) FROM pg_class"
 
 
-class Declined(ServerError):
+class RestoreTestDeclined(ServerError):
     """This member cannot run the test now; another may."""
 
 
@@ -75,7 +75,7 @@ def _replay(
     """Recovers the data in `restored` into the last archived segment. Returns whether the server runs afterwards."""
     (backup, last) = _last_backup_and_segment(listing)
     scratch = tool.scratch
-    target = listing.start_of(last)
+    target = listing.start_lsn_of(last)
     timeline = int(last[:8], 16)
     parameters = {
         **start.managed_parameters(restored, ServerConfig(standby=True)),
@@ -127,7 +127,7 @@ def _report_segment(restored: Instance) -> None:
 
 
 def _recovery_error(tool: PgBackRest) -> ServerError:
-    logged = tool.repository.scrubbed(files.read_text(tool.scratch / "server.log") or "")
+    logged = tool.repository.redact(files.read_text(tool.scratch / "server.log") or "")
     return ServerError("the restored server did not recover", detail=quoting.of_program(logged.splitlines()))
 
 
@@ -136,7 +136,7 @@ def _stop(restored: Instance) -> None:
     postmasters.stop(replace(restored, cancelled=run.never), StopMode.IMMEDIATE, restored.after(_TIMEOUT))
 
 
-def clear(tool: PgBackRest) -> None:
+def clean_up(tool: PgBackRest) -> None:
     """Ends and removes what a backup or a test has left, also before a crash. Raises ServerError."""
     _stop(tool.instance.at(tool.scratch / "data"))
     tool.clear_scratch()
@@ -145,8 +145,8 @@ def clear(tool: PgBackRest) -> None:
 # --- the restore test ----------------------------------------------------------------------------------------------------
 
 
-def test(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> Backup:
-    """Restores the last backup until it accepts writes, and opens each database. The caller calls `clear` afterwards.
+def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> Backup:
+    """Restores the last backup until it accepts writes, and opens each database. The caller calls `clean_up` afterwards.
 
     `read_history` gives the cluster's present history. Raises ServerError.
     """
@@ -154,7 +154,7 @@ def test(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> Backu
     data = tool.scratch / "data"
     listing = read_once_holes_close(tool, _await_restorable_history(tool, read_history))
     backup, last = _last_backup_and_segment(listing)
-    if listing.archive.of(backup).bad_pages:
+    if listing.archive.stored_backup(backup).has_checksum_errors:
         raise ServerError(
             f"the backup {backup.label} has pages with wrong checksums", detail="the primary's data is damaged"
         )
@@ -162,13 +162,13 @@ def test(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> Backu
     total, _, free = shutil.disk_usage(tool.scratch)
     reserve = min(total // 10, 5 * _GB)
     if free < (needed := backup.size + min(backup.size, _GB) + reserve):
-        raise Declined(f"it needs {show_bytes(needed)} of disk space, and {show_bytes(free)} are free")
-    _await_position(instance, max(listing.start_of(last), backup.end_lsn))
+        raise RestoreTestDeclined(f"it needs {show_bytes(needed)} of disk space, and {show_bytes(free)} are free")
+    _await_position(instance, max(listing.start_lsn_of(last), backup.end_lsn))
     tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
 
     def cancelled() -> bool:
         if shutil.disk_usage(tool.directory).free < reserve // 2:
-            raise Declined("the disk was about to fill")
+            raise RestoreTestDeclined("the disk was about to fill")
         return instance.cancelled()
 
     tool = replace(tool, instance=replace(instance, cancelled=cancelled))
@@ -209,7 +209,7 @@ def read_once_holes_close(tool: PgBackRest, history: TimelineHistory) -> Content
     a busy one uploads several at once. So only the holes of the first reading are awaited.
     """
     instance = tool.instance
-    known: Known = {}
+    known: ListingCache = {}
     listing = tool.read_contents(tool.read_current(), history, known)
     awaited = max((hole.last for hole in listing.restorable.holes), default="")
     until = instance.after(_HOLE_CLOSES_WITHIN)
@@ -220,7 +220,7 @@ def read_once_holes_close(tool: PgBackRest, history: TimelineHistory) -> Content
         instance.progress("waiting for WAL to reach the archive")
         instance.clock.sleep(_LISTING_INTERVAL)
         listing = tool.read_contents(tool.read_current(), history, known)
-        listing = listing._replace(restorable=listing.restorable.expecting_after(awaited))
+        listing = listing._replace(restorable=listing.restorable.ignoring_hole_after(awaited))
 
 
 def _await_position(instance: Instance, lsn: int) -> None:
@@ -237,7 +237,7 @@ def _await_position(instance: Instance, lsn: int) -> None:
                 replayed_before = replayed
                 until = instance.after(_TIMEOUT)
             instance.clock.sleep(_POLL_INTERVAL)
-    raise Declined("its own server is behind the archive")
+    raise RestoreTestDeclined("its own server is behind the archive")
 
 
 def _check_databases(restored: Instance) -> None:
@@ -279,12 +279,12 @@ def clone(instance: Instance, source: Upstream | None) -> None:
         _clone_from(instance, source, candidate.ordinal)
         log.info("cloned from %s", candidate)
 
-    sources.first_that_serves(instance, repositories, attempt)
+    sources.try_in_order(instance, repositories, attempt)
 
 
 def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
     until = instance.after(_KEYS_WITHIN)
-    while pgbackrest.read_own(instance, ordinal) is None and instance.clock.now() < until and not instance.cancelled():
+    while pgbackrest.read_keys(instance, ordinal) is None and instance.clock.now() < until and not instance.cancelled():
         instance.clock.sleep(_POLL_INTERVAL)
     tool = replace(PgBackRest.of(instance, ordinal), scratch_name="clone")
     archive = tool.read_current()
@@ -316,11 +316,11 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
 def _require_recent(instance: Instance, source: Upstream, listing: Contents) -> None:
     """Raises ServerError unless the source still has the WAL that follows the archive's."""
     last = _last_backup_and_segment(listing)[1]
-    if int(last[:8], 16) != listing.line.timeline:
-        raise ServerError(f"the archive has no WAL of timeline {listing.line.timeline} yet")
+    if int(last[:8], 16) != listing.history.timeline:
+        raise ServerError(f"the archive has no WAL of timeline {listing.history.timeline} yet")
     sql = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
     until = instance.after(_TIMEOUT)
     with connection.remote(instance, source, instance.section.superuser, until) as conn:
         oldest = conn.row(sql, None, until)[0]
-    if listing.start_of(last[:8] + oldest) > listing.start_of(last) + listing.archive.segment_size:
+    if listing.start_lsn_of(last[:8] + oldest) > listing.start_lsn_of(last) + listing.archive.segment_size:
         raise ServerError(f"the archive ends at {last}, and {source.name} no longer has the WAL after it")

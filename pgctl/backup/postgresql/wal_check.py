@@ -34,7 +34,7 @@ _TRANSACTION_END = re.compile(
 _NO_RECORD = "could not find a valid record"
 
 
-class Checked(NamedTuple):
+class CheckedWal(NamedTuple):
     """`stop` is where the last record to replay begins; None if the backup has all until the target."""
 
     stop: Lsn | None
@@ -43,7 +43,7 @@ class Checked(NamedTuple):
     segments: int
 
 
-class Search:
+class TargetSearch:
     """Follows pg_waldump's lines up to the target. Times are compared as text, as there may be millions."""
 
     def __init__(self, to: datetime) -> None:
@@ -73,13 +73,13 @@ class Search:
 
 def check(
     fetcher: Fetcher, wal: Wal, backup: Backup, to: datetime, identifier: str, archive_newest: Callable[[], object]
-) -> Checked:
+) -> CheckedWal:
     """Reads the WAL from the backup up to the target `to`, and returns where the recovery has to stop.
 
     Raises ServerError if a segment is missing or damaged, or if the WAL ends before `to`. `archive_newest` is called once,
     when a segment is missing.
     """
-    search = Search(to)
+    search = TargetSearch(to)
     needed = wal.needed_by(backup)
     has_asked_leader = False
     first_kept = needed[0]
@@ -103,13 +103,15 @@ def check(
         archive_newest()
         has_asked_leader = True
     stop = lsns.parse(search.last or "0/0")
-    last = max(needed[-1], (waldump.end_of_record(stop, search.last_length, wal.size, _PAGE) - 1) // wal.size)
-    return Checked(stop if stop >= backup.end_lsn else None, wal.timeline(last), last + 1 - needed[0])
+    last = max(
+        needed[-1], (waldump.end_of_record(stop, search.last_length, wal.segment_size, _PAGE) - 1) // wal.segment_size
+    )
+    return CheckedWal(stop if stop >= backup.end_lsn else None, wal.timeline(last), last + 1 - needed[0])
 
 
 def _segment_path(fetcher: Fetcher, wal: Wal, number: int) -> Path:
     """Returns where a fetched segment is kept. All are named as of the first timeline, because pg_waldump reads only one."""
-    return fetcher.place / Wal(TimelineHistory(1), wal.size).name(number)
+    return fetcher.directory / Wal(TimelineHistory(1), wal.segment_size).name(number)
 
 
 def _fetch(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
@@ -119,7 +121,7 @@ def _fetch(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
     path = fetcher.fetch(name)
     if path is None:
         return f"the archive lacks the WAL segment {name}, or restore_command fails"
-    if path.stat().st_size != wal.size:
+    if path.stat().st_size != wal.segment_size:
         return f"the WAL segment {name} in the archive is incomplete"
     with path.open("rb") as file:
         (segment_identifier,) = _IDENTIFIER.unpack(file.read(_IDENTIFIER.size))
@@ -129,13 +131,13 @@ def _fetch(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
     return ""
 
 
-def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: Search, needed: range) -> None:
+def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: TargetSearch, needed: range) -> None:
     """Feeds the segments' transactions to `search`. Raises ServerError for a damaged record, unless recovery stops before
     it.
     """
     instance = fetcher.instance
-    start, end = (lsns.show(number * wal.size) for number in (numbers.start, numbers.stop))
-    command = ["pg_waldump", f"--path={fetcher.place}", "--rmgr=Transaction", f"--start={start}", f"--end={end}"]
+    start, end = (lsns.show(number * wal.segment_size) for number in (numbers.start, numbers.stop))
+    command = ["pg_waldump", f"--path={fetcher.directory}", "--rmgr=Transaction", f"--start={start}", f"--end={end}"]
     until = instance.after(_READ_WITHIN)
     done = instance.run(command, until, variables={"TZ": "UTC"}, on_line=search.read, cancelled=instance.cancelled)
     errors = "; ".join(line for line in done.lines if line.startswith("pg_waldump"))
@@ -143,7 +145,7 @@ def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: Search, n
     if done.ok or within_one_record:
         return
     positions = re.findall(r"\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b", errors)
-    damaged_segment = lsns.parse(positions[-1]) // wal.size if positions else numbers.start
+    damaged_segment = lsns.parse(positions[-1]) // wal.segment_size if positions else numbers.start
     if not search.later or damaged_segment < needed.stop:
         raise _target_unreachable(
             f"the WAL in the archive is damaged, in or after {wal.name(damaged_segment)}",
@@ -153,7 +155,7 @@ def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: Search, n
         )
 
 
-def _target_unreachable(problem: str, search: Search, *, consistent: bool, detail: str = "") -> ServerError:
+def _target_unreachable(problem: str, search: TargetSearch, *, consistent: bool, detail: str = "") -> ServerError:
     """Returns the error for WAL that ends too early. If the backup is `consistent` by then, it names the latest target."""
     if consistent and search.last_time:
         detail = f"the WAL before it ends with a transaction of {search.last_time}+00, the latest possible target there"

@@ -33,7 +33,7 @@ class Goal(NamedTuple):
     """A recovery target, and what the DCS says about the way there. `leader` is to archive what it has."""
 
     to: datetime
-    present: TimelineHistory
+    current_history: TimelineHistory
     served: tuple[Serving, ...] = ()
     leader: Upstream | None = None
 
@@ -64,7 +64,7 @@ def history_at_target(
     It continues to the last timeline that followed without a recovery, as the last segment of each is archived only as
     the first of the next. `history_of` reads a history file.
     """
-    present = history_of(goal.present.timeline) or goal.present
+    present = history_of(goal.current_history.timeline) or goal.current_history
     served = [
         *goal.served,
         *(Serving(each.timeline, each.ended) for each in backups if catalog.is_in_history(each, present)),

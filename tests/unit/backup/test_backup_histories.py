@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.backup import contents, origin, ownership, plain_restore
-from pgctl.backup.histories import Undecided
+from pgctl.backup.histories import AmbiguousHistory
 from pgctl.backup.ownership import Record
 from pgctl.model.features.backups import RepositoryState
 from pgctl.model.stored.cluster import Cluster
@@ -20,7 +20,7 @@ STRAY = [*SHARED, (1, 4), (1, 5), (2, 4)]
 
 
 def chosen(wal, histories, *records, to=None, timeline=None):
-    return origin.choose(asking(wal, histories, records=records), to and at(to), None, timeline).found.line.timeline
+    return origin.choose(asking(wal, histories, records=records), to and at(to), None, timeline).contents.history.timeline
 
 
 @pytest.mark.parametrize("to", [None, 440, 500])
@@ -34,7 +34,7 @@ def test_the_recorded_timeline_wins_over_a_higher_one(to):
     [(SPLIT, [], (2, 3)), (SPLIT, [DR._replace(highest=2)], (2, 3)), (STRAY, [], (1, 2)), (STRAY, [PROD], (1, 2))],
 )
 def test_the_operator_chooses_between_two_possible_histories(wal, records, possible):
-    with pytest.raises(Undecided) as raised:
+    with pytest.raises(AmbiguousHistory) as raised:
         chosen(wal, [FAILOVER, OTHER_SITE], *records)
     for timeline in possible:
         assert f"timeline {timeline} " in raised.value.detail and f"--timeline {timeline}" in raised.value.hint
@@ -47,7 +47,7 @@ REBUILT = Record(2, 2, 2, 0, "", "r", "prod")
 
 
 def test_a_cluster_that_archives_after_its_rebuild_is_a_possible_history():
-    with pytest.raises(Undecided) as raised:
+    with pytest.raises(AmbiguousHistory) as raised:
         chosen(STRAY, [FAILOVER], PROD, REBUILT)
     assert "--timeline 1 or --timeline 2" in raised.value.hint
     assert chosen(STRAY, [FAILOVER], PROD, REBUILT, PROD._replace(number=3, highest=2, owner="back")) == 1
@@ -63,8 +63,8 @@ def test_a_cluster_that_archives_after_its_rebuild_is_a_possible_history():
 )
 def test_the_wal_of_a_former_owner_is_never_left_out_silently(wal, records):
     restored = origin.choose(asking(wal, [FAILOVER], records=[PROD, *records]), None, None)
-    (other,) = restored.passed_over
-    assert restored.found.line.timeline == 2 and other.startswith("timeline 1 (recorded by prod)")
+    (other,) = restored.other_timelines
+    assert restored.contents.history.timeline == 2 and other.startswith("timeline 1 (recorded by prod)")
 
 
 def test_a_failover_just_before_the_loss_needs_no_choice():
@@ -73,7 +73,7 @@ def test_a_failover_just_before_the_loss_needs_no_choice():
 
 
 def test_abandoned_wal_does_not_stand_in_for_a_timeline_without_wal():
-    with pytest.raises(Undecided, match="no WAL was archived"):
+    with pytest.raises(AmbiguousHistory, match="no WAL was archived"):
         chosen([*SHARED, (1, 4)], [FAILOVER], PROD, DR)
 
 
@@ -104,16 +104,16 @@ FORMER = NEW._replace(owner="x")
     ],
 )
 def test_who_owns_the_repository(state, last, own, owner):
-    after = ownership.claimed(state, last, own, "keys", "new")
+    after = ownership.state_after_claim(state, last, own, "keys", "new")
     assert (None if after.displaced_by else after.owner) == owner
     assert after.take_over == (state.configuration != "keys")
-    assert ownership.claimed(after, last, own, "keys", "newer") == after
+    assert ownership.state_after_claim(after, last, own, "keys", "newer") == after
 
 
 def test_a_record_is_added_only_for_a_change_and_is_read_from_its_name():
-    own = ownership.draft(Cluster("a/b.ü c"), 3, 2)._replace(owner="p")
+    own = ownership.draft_record(Cluster("a/b.ü c"), 3, 2)._replace(owner="p")
     added = ownership.next_record(PROD._replace(number=9), own)
-    assert ownership.records([added.name, DR.name, f"{PROD.name}.pgbackrest.tmp", "00000002.history"]) == [DR, added]
+    assert ownership.parse_records([added.name, DR.name, f"{PROD.name}.pgbackrest.tmp", "00000002.history"]) == [DR, added]
     assert ownership.next_record(added, own) is None
 
 
@@ -122,7 +122,7 @@ def test_what_plain_pgbackrest_needs():
     (archive,) = contents.read_archives(asking([], backups=[(2, 2), (4, 3)]))
     missing = plain_restore.missing_histories(archive, line, {3, 6})
     assert [(number, len(timelines.parse(number, text).switches)) for number, text in missing.items()] == [(5, 0), (4, 2)]
-    state = plain_restore.with_options(RepositoryState(highest_timeline=7), archive, line)
+    state = plain_restore.with_restore_options(RepositoryState(highest_timeline=7), archive, line)
     assert state.restore_options == "--set=2F --target-timeline=6"
 
 

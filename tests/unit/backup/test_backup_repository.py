@@ -47,11 +47,11 @@ def test_an_allowed_option_has_one_name():
 
 
 def test_a_members_files_keep_the_digest_and_the_users_options_win():
-    files = repository.files(BUCKET, PurePath("/d"), {"pg1-path": "/data"})
-    assert repository.read(json_values.load(files[repository.OWN_FILE])).digest == BUCKET.digest
+    files = repository.render_files(BUCKET, PurePath("/d"), {"pg1-path": "/data"})
+    assert repository.read(json_values.load(files[repository.KEYS_FILE])).digest == BUCKET.digest
     assert BUCKET._replace(salt="").digest != BUCKET.digest
     assert files["pgbackrest.conf"].count("process-max") == 1 and "repo1-path=/p\n" in files["pgbackrest.conf"]
-    assert BUCKET.scrubbed("hush, open sesame") == "<redacted>, <redacted>" and "hush" not in repr(BUCKET)
+    assert BUCKET.redact("hush, open sesame") == "<redacted>, <redacted>" and "hush" not in repr(BUCKET)
 
 
 @pytest.mark.parametrize(
@@ -63,7 +63,7 @@ def test_a_members_files_keep_the_digest_and_the_users_options_win():
     ],
 )
 def test_archiving_is_tuned_for_speed_unless_the_user_has_chosen(location, options, expected):
-    text = repository.files(Repository(location, "", options), PurePath("/d"), {})["pgbackrest.conf"]
+    text = repository.render_files(Repository(location, "", options), PurePath("/d"), {})["pgbackrest.conf"]
     assert text.partition("[global:archive-push]")[2].partition("[")[0].split() == ["io-timeout=10", *expected]
 
 
@@ -81,12 +81,14 @@ def test_two_repositories_are_apart_unless_server_and_path_are_shared():
 
 def test_enabling_keeps_the_users_methods_and_timeout():
     before = {"create_replica_methods": ["mine"], "parameters": {"archive_timeout": 10}}
-    enabled = merge.merge_patch(before, repository.enabling("/r", before))[0]
+    enabled = merge.merge_patch(before, repository.patch_to_enable("/r", before))[0]
     assert enabled["create_replica_methods"] == ["from_backup", "mine"] and enabled["parameters"]["archive_timeout"] == 10
-    assert merge.merge_patch(enabled, repository.enabling("/r", enabled)) == (enabled, False)
-    disabled = merge.merge_patch(enabled, repository.disabling(enabled))[0]
+    assert merge.merge_patch(enabled, repository.patch_to_enable("/r", enabled)) == (enabled, False)
+    disabled = merge.merge_patch(enabled, repository.patch_to_disable(enabled))[0]
     assert disabled["create_replica_methods"] == ["mine"] and "backup_repository" not in disabled
-    assert not repository.is_foreign(disabled["parameters"]["archive_command"]) and repository.is_foreign("cp %p /a")
+    assert not repository.archives_elsewhere(disabled["parameters"]["archive_command"]) and repository.archives_elsewhere(
+        "cp %p /a"
+    )
 
 
 @pytest.mark.parametrize(("status", "for_postgresql"), [(0, 0), (1, 1), (103, 255)])
@@ -110,7 +112,7 @@ def test_a_repository_that_fails_is_not_taken_for_the_end_of_the_wal(status, for
     ],
 )
 def test_errors_are_explained_without_their_headers(said, meant):
-    error = contents.failure(["P00 INFO: begin", said, "  authorization: x"])
+    error = contents.error_from_output(["P00 INFO: begin", said, "  authorization: x"])
     assert meant in error.message and "authorization" not in str(error)
 
 
@@ -126,9 +128,9 @@ def test_status_0_does_not_hide_a_wrong_passphrase_or_another_clusters_stanza():
 
 def test_a_time_is_reached_on_the_timeline_that_served_then():
     ask = asking(WAL, [FAILOVER, RECOVERY])
-    assert origin.choose(ask, None, None).found.line.timeline == 4
-    assert origin.choose(ask, at(500), None).found.line.timeline == 2
-    assert origin.choose(ask, at(440), None).found.line.timeline == 2, "the next commit may come after the failover"
+    assert origin.choose(ask, None, None).contents.history.timeline == 4
+    assert origin.choose(ask, at(500), None).contents.history.timeline == 2
+    assert origin.choose(ask, at(440), None).contents.history.timeline == 2, "the next commit may come after the failover"
     with pytest.raises(PgctlError, match="it can be from"):
         origin.choose(ask, at(100), None)
 
@@ -143,7 +145,7 @@ def test_the_new_timeline_comes_after_all_in_the_archive():
 
 def test_an_earlier_backup_may_be_named():
     ask = asking([(1, 2), (1, 3), (1, 4)], backups=[(2, 1), (4, 1)])
-    assert [origin.choose(ask, None, label).stored.backup.label for label in (None, "2F")] == ["4F", "2F"]
+    assert [origin.choose(ask, None, label).stored_backup.backup.label for label in (None, "2F")] == ["4F", "2F"]
 
 
 def test_a_restored_cluster_takes_over_what_applications_need():
@@ -163,12 +165,12 @@ def test_other_data_than_those_asked_for_are_noticed():
     ask = asking([(1, 2), (1, 3)])
     latest = origin.choose(ask, None, None)
     earlier = origin.choose(ask, at(300), None)
-    assert origin.mismatch(latest, "7", f"{latest.options}\n") is None
-    assert origin.mismatch(latest, "7", None) is None
-    assert "system identifier is 8" in origin.mismatch(latest, "8", None)
-    assert "with --to 1970-01-01T00:05:00+00:00" in origin.mismatch(latest, "7", earlier.options)
+    assert origin.describe_mismatch(latest, "7", f"{latest.options}\n") is None
+    assert origin.describe_mismatch(latest, "7", None) is None
+    assert "system identifier is 8" in origin.describe_mismatch(latest, "8", None)
+    assert "with --to 1970-01-01T00:05:00+00:00" in origin.describe_mismatch(latest, "7", earlier.options)
 
 
 def test_a_repository_that_is_half_gone_has_a_way_out():
     for said in ("archive.info exists but backup.info is missing", "unable to open missing file '/backup/archive.info'"):
-        assert "move the rest aside" in contents.failure([f"ERROR: [055]: {said}"]).hint
+        assert "move the rest aside" in contents.error_from_output([f"ERROR: [055]: {said}"]).hint

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 import pytest
 
 from pgctl.backup import contents, schedule
-from pgctl.backup.contents import Archive, Stored
+from pgctl.backup.contents import Archive, StoredBackup
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.features.backups import FULL, INCREMENTAL, RESTORE_TEST, BackupState, RepositoryState, Run
 from pgctl.model.features.upgrade import UpgradePlan
@@ -32,23 +32,25 @@ def cluster(*standbys, state=DONE):
     [(0, ""), (DAY - 1, ""), (DAY, INCREMENTAL), (3 * DAY + HOUR, INCREMENTAL), (7 * DAY, FULL), (30 * DAY, FULL)],
 )
 def test_a_time_that_has_passed_is_made_up_for(after, kind):
-    assert schedule.backup_due(DONE, SETTINGS, SUNDAY + after) == kind
+    assert schedule.due_backup_kind(DONE, SETTINGS, SUNDAY + after) == kind
 
 
 def test_a_backup_on_request_does_not_move_the_schedule_and_0_turns_it_off():
     state = DONE._replace(last_backup=Run(INCREMENTAL, started=SUNDAY + 23 * HOUR))
-    assert schedule.backup_due(state, SETTINGS, SUNDAY + DAY) == INCREMENTAL
-    assert not schedule.backup_due(state, Settings(backup_full_interval=0, backup_incremental_interval=0), SUNDAY + 9 * DAY)
+    assert schedule.due_backup_kind(state, SETTINGS, SUNDAY + DAY) == INCREMENTAL
+    assert not schedule.due_backup_kind(
+        state, Settings(backup_full_interval=0, backup_incremental_interval=0), SUNDAY + 9 * DAY
+    )
 
 
 def test_nothing_is_due_before_the_repository_is_known():
-    assert not schedule.backup_due(RepositoryState(), SETTINGS, SUNDAY)
-    assert not schedule.backup_due(DONE._replace(repository_error="away"), SETTINGS, SUNDAY + DAY)
-    assert schedule.backup_due(RepositoryState(checked_at=1), SETTINGS, SUNDAY) == FULL
+    assert not schedule.due_backup_kind(RepositoryState(), SETTINGS, SUNDAY)
+    assert not schedule.due_backup_kind(DONE._replace(repository_error="away"), SETTINGS, SUNDAY + DAY)
+    assert schedule.due_backup_kind(RepositoryState(checked_at=1), SETTINGS, SUNDAY) == FULL
 
 
 def test_a_hole_calls_for_a_backup():
-    assert schedule.backup_due(DONE._replace(hole="a hole"), SETTINGS, SUNDAY) == INCREMENTAL
+    assert schedule.due_backup_kind(DONE._replace(hole="a hole"), SETTINGS, SUNDAY) == INCREMENTAL
 
 
 def test_the_next_leader_repeats_a_backup_and_the_former_cannot_end_that():
@@ -56,7 +58,7 @@ def test_the_next_leader_repeats_a_backup_and_the_former_cannot_end_that():
     second = schedule.begin_backup(first, SETTINGS, "b", SUNDAY + 9)
     assert (second.running.member, second.running.kind) == ("b", FULL)
     assert schedule.end_backup(second, first.running) == second
-    assert not schedule.backup_due(schedule.end_backup(second, second.running), SETTINGS, SUNDAY + 10)
+    assert not schedule.due_backup_kind(schedule.end_backup(second, second.running), SETTINGS, SUNDAY + 10)
 
 
 def test_a_failed_backup_is_repeated_after_growing_pauses():
@@ -65,7 +67,7 @@ def test_a_failed_backup_is_repeated_after_growing_pauses():
         state = schedule.begin_backup(state, SETTINGS, "a", now)
         assert state.running.kind == FULL
         state = schedule.end_backup(state, state.running._replace(ended=now, error="no"))
-        pauses.append(next(wait for wait in range(0, DAY, 60) if schedule.backup_due(state, SETTINGS, now + wait)))
+        pauses.append(next(wait for wait in range(0, DAY, 60) if schedule.due_backup_kind(state, SETTINGS, now + wait)))
         now += pauses[-1]
     assert pauses == [60, 120, 240, 480, 960, 1920, 3600, 3600]
 
@@ -89,20 +91,20 @@ def test_a_test_that_a_power_cut_has_ended_is_repeated_although_its_member_is_th
 
 def test_a_run_without_progress_is_reported():
     state = schedule.begin_test(DONE, cluster("b"), "b", SUNDAY)
-    assert "restore test on b has made no progress" in schedule.overdue(state, SETTINGS, SUNDAY + 2 * HOUR)
+    assert "restore test on b has made no progress" in schedule.describe_overdue(state, SETTINGS, SUNDAY + 2 * HOUR)
     state = schedule.with_progress(state, state.testing, "copying: 9%", SUNDAY + 1.5 * HOUR)
-    assert not schedule.overdue(state, SETTINGS, SUNDAY + 2 * HOUR)
+    assert not schedule.describe_overdue(state, SETTINGS, SUNDAY + 2 * HOUR)
     assert schedule.with_progress(state, state.testing._replace(number=7), "another's", SUNDAY) == state
 
 
 def test_a_run_that_nobody_begins_is_reported_after_a_day():
     tested = DONE._replace(last_test=Run(RESTORE_TEST, started=SUNDAY))
-    assert not schedule.overdue(tested, SETTINGS, SUNDAY + DAY + HOUR)
-    assert schedule.overdue(tested, SETTINGS, SUNDAY + 2 * DAY + HOUR).startswith("the backup is overdue")
+    assert not schedule.describe_overdue(tested, SETTINGS, SUNDAY + DAY + HOUR)
+    assert schedule.describe_overdue(tested, SETTINGS, SUNDAY + 2 * DAY + HOUR).startswith("the backup is overdue")
     now = SUNDAY + 8 * DAY + HOUR
     backed_up = tested._replace(last_backup=Run(FULL, started=now - HOUR), last_full=now - HOUR)
-    assert schedule.overdue(backed_up, SETTINGS, now).startswith("the restore test is overdue")
-    assert not schedule.overdue(backed_up, Settings(restore_test_interval=0), now)
+    assert schedule.describe_overdue(backed_up, SETTINGS, now).startswith("the restore test is overdue")
+    assert not schedule.describe_overdue(backed_up, Settings(restore_test_interval=0), now)
 
 
 def test_a_test_is_weekly_and_follows_the_backup():
@@ -136,10 +138,10 @@ def test_a_test_for_which_no_standby_has_disk_space_has_failed():
 
 def found(ends, segments):
     size = 1 << 24
-    stored = [Stored(Backup(f"{n}", n * 100, 1, n * size + 9), Run(FULL, started=n, label=f"{n}"), {}) for n in ends]
+    stored = [StoredBackup(Backup(f"{n}", n * 100, 1, n * size + 9), Run(FULL, started=n, label=f"{n}"), {}) for n in ends]
     ask = FakeArchive({f"{1:08X}{n:016X}": n * 100 + 5 for n in segments})
     archive = Archive("15-1", "1", tuple(stored))
-    return contents.judge(contents.read_inventory(ask, archive), archive, TimelineHistory(1))
+    return contents.read_restorable(contents.read_inventory(ask, archive), archive, TimelineHistory(1))
 
 
 def test_restorable_ends_at_a_hole_until_a_backup_has_passed_it():
@@ -155,10 +157,10 @@ def test_a_segment_that_waits_for_the_archiver_is_no_hole():
 
 def test_only_the_clusters_own_repository_follows_an_upgrade():
     own = "1111111111"
-    assert not schedule.takes_over(cluster(), "2", own)
-    assert schedule.takes_over(cluster()._replace(upgrade=UpgradePlan(old="2", new=own)), "2", own)
-    assert schedule.takes_over(cluster(state=RepositoryState(identifier="2")), "2", own)
-    assert not schedule.takes_over(cluster(state=RepositoryState(identifier="2")), "2", "3"), (
+    assert not schedule.is_repository_of_cluster(cluster(), "2", own)
+    assert schedule.is_repository_of_cluster(cluster()._replace(upgrade=UpgradePlan(old="2", new=own)), "2", own)
+    assert schedule.is_repository_of_cluster(cluster(state=RepositoryState(identifier="2")), "2", own)
+    assert not schedule.is_repository_of_cluster(cluster(state=RepositoryState(identifier="2")), "2", "3"), (
         "data that are not the cluster's"
     )
 

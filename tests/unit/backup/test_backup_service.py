@@ -7,7 +7,7 @@ import pytest
 from pgctl.backup import contents, former, repository, service
 from pgctl.backup.agent import service_copy
 from pgctl.backup.cli import former_service
-from pgctl.backup.former import Target
+from pgctl.backup.former import Destination
 from pgctl.backup.service import Service
 from pgctl.config.layout import Layout
 from pgctl.model.settings.proxy_setting import Proxy
@@ -59,31 +59,39 @@ def test_what_this_format_was_written_as_still_opens():
 
 
 def test_a_restored_cluster_has_the_last_settings_but_those_of_the_lost_hosts():
-    new = former.restored(LOST, Target(OWN, 8 * GB))
+    new = former.restored_settings(LOST, Destination(OWN, 8 * GB))
     assert new == {
         "ttl": 20,
         "notify": LOST["notify"],
         "slots": LOST["slots"],
         "postgresql": {"pg_hba": RULES, "parameters": {"max_connections": 300, "shared_buffers": "3GB", "ssl": True}},
     }
-    assert set(former.missing(LOST, new)) == {"pause", "postgresql.pre_promote", "postgresql.poolers", "ssl_crl_file"}
+    assert set(former.omitted_settings(LOST, new)) == {
+        "pause",
+        "postgresql.pre_promote",
+        "postgresql.poolers",
+        "ssl_crl_file",
+    }
 
 
 def test_a_copy_on_a_smaller_host_takes_less_and_says_so():
-    new = former.restored(LOST, Target(OWN, 4 * GB, copy=True))
+    new = former.restored_settings(LOST, Destination(OWN, 4 * GB, copy=True))
     assert new.keys() == {"ttl", "postgresql", "staging_copy"}
     assert new["postgresql"]["parameters"]["shared_buffers"] == "1GB"
-    assert {"notify", "slots", "shared_buffers"} <= set(former.missing(LOST, new))
+    assert {"notify", "slots", "shared_buffers"} <= set(former.omitted_settings(LOST, new))
 
 
 def test_the_rules_of_a_cluster_that_setup_did_not_make_come_after_those_for_the_agents():
-    lost = former.with_rules({}, "# a\nhost  a a all md5\n")
-    assert former.restored(lost, Target(OWN, 0))["postgresql"]["pg_hba"] == [*defaults.rules(), "host a a all md5"]
+    lost = former.with_pg_hba({}, "# a\nhost  a a all md5\n")
+    assert former.restored_settings(lost, Destination(OWN, 0))["postgresql"]["pg_hba"] == [
+        *defaults.rules(),
+        "host a a all md5",
+    ]
 
 
 def test_a_password_in_a_rule_keeps_its_hash_sign():
     rule = 'host all all all ldap ldapbindpasswd="a#b  c"'
-    assert former.with_rules({}, f"{rule} # why\n")["postgresql"]["pg_hba"] == [rule]
+    assert former.with_pg_hba({}, f"{rule} # why\n")["postgresql"]["pg_hba"] == [rule]
 
 
 def test_a_role_gets_only_the_password_of_its_own_name():
@@ -104,7 +112,7 @@ def test_a_role_gets_only_the_password_of_its_own_name():
 @pytest.mark.parametrize(("identifier", "annotated"), [("77", {"tuesday": KEPT}), ("78", {"monday": Service({})})])
 def test_the_newest_backup_alone_has_the_copy_unless_it_is_of_another_cluster(monkeypatch, identifier, annotated):
     notes, calls = {"monday": {service.ANNOTATION: service.seal(Service({}), "p")}, "tuesday": {}}, []
-    stored = tuple(SimpleNamespace(backup=SimpleNamespace(label=label), notes=each) for label, each in notes.items())
+    stored = tuple(SimpleNamespace(backup=SimpleNamespace(label=label), annotations=each) for label, each in notes.items())
     archives = (contents.Archive("15-1", "77", stored),)
     monkeypatch.setattr(contents, "read_archives", lambda ask: archives)
 
@@ -115,5 +123,5 @@ def test_the_newest_backup_alone_has_the_copy_unless_it_is_of_another_cluster(mo
     tool = SimpleNamespace(ask=None, repository=repository.Repository("/r", "p", {}), annotate=annotate)
     for _ in range(2):
         service_copy.store(tool, KEPT, identifier)
-    assert {label: service.unseal(value, "p") for label, value in service.annotations(archives).items()} == annotated
+    assert {label: service.unseal(value, "p") for label, value in service.sealed_by_label(archives).items()} == annotated
     assert calls == (["tuesday", "monday"] if identifier == "77" else []), "the new copy first, and each once"

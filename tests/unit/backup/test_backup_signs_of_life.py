@@ -65,7 +65,7 @@ def closed_url():
 
 def ask(address, certificate="", **options):
     stored = Service({}, READER, certificate, scope="prod", members={"db1": address})
-    return signs_of_life.ask_members(service.unseal(service.seal(stored, "x"), "x"), ["7"], SystemClock(), **options)
+    return signs_of_life.find_running_member(service.unseal(service.seal(stored, "x"), "x"), ["7"], SystemClock(), **options)
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_a_copy_at_the_old_address_does_not_count_and_gets_no_password(tmp_path,
 def test_the_partner_counts_once_it_is_promoted(role):
     with agent([], scope="dr", role=role) as place:
         pair = {"id": "p", "partner": "dr", "term": {"number": 1}, "members": {"dr1": {"api_url": f"http://{place}"}}}
-        sign = signs_of_life.ask_members(Service({"pair": pair}), ["7"], SystemClock())
+        sign = signs_of_life.find_running_member(Service({"pair": pair}), ["7"], SystemClock())
     assert bool(sign) == (role == "primary")
 
 

@@ -36,4 +36,4 @@ def test_the_way_through_the_archive(archived, fork, replayed, left):
     later = [TimelineHistory(3, (Switch(1, fork),) if fork else ())]
     way = continuation.find(Wal(TimelineHistory(1)), END, later, WalFiles.of(names(archived)))
     assert way.files == names(replayed)
-    assert left in way.left[0] if left else not way.left
+    assert left in way.omissions[0] if left else not way.omissions

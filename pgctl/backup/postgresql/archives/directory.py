@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pgctl.backup.postgresql.archives import incremental
-from pgctl.backup.postgresql.archives.source import Ask, Run, Source
+from pgctl.backup.postgresql.archives.source import AskProgram, RunProgram, Source
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
@@ -40,7 +40,7 @@ class Directory(Source):
     def __str__(self) -> str:
         return str(self.path)
 
-    def backups(self, ask: Ask) -> tuple[Backup, ...]:
+    def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
         """The backups; incremental ones only if they can be combined."""
         with self._reading():
             return tuple(backup for place in sorted(self.path.iterdir()) for backup in _read_backup(place))
@@ -71,7 +71,7 @@ class Directory(Source):
                 combine = _require_installed(self.program("pg_combinebackup"), backup_dir)
                 return ([combine, f"--output={place}", *map(str, chain)],)
 
-    def verify(self, backup: Backup, run: Run) -> str:
+    def verify(self, backup: Backup, run: RunProgram) -> str:
         """Files that were added to a backup, and changes to its configuration, are no damage."""
         backup_dir = self.path / backup.label
         for archive in sorted(backup_dir.glob("*.tar*")):

@@ -10,7 +10,7 @@ from pathlib import Path, PurePath
 from typing import ClassVar
 
 from pgctl.backup import contents, repository
-from pgctl.backup.postgresql.archives.source import Ask, Run, Source
+from pgctl.backup.postgresql.archives.source import AskProgram, RunProgram, Source
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.values import json_values
 from pgctl.model.wal import lsns
@@ -98,7 +98,7 @@ class PgBackRest(Source):
         """Not asynchronous, as the running standby uses the queue."""
         return f'{shlex.join(self._program).replace("%", "%%")} --pg1-path="$PWD" --no-archive-async archive-get %f %p'
 
-    def backups(self, ask: Ask) -> tuple[Backup, ...]:
+    def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
         lines = ask([*self._program, "--output=json", "info"])
         found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
         if found is None:
@@ -108,7 +108,7 @@ class PgBackRest(Source):
             raise ServerError("pgBackRest cannot read its repository", detail=errors[0])
         return backups
 
-    def verify(self, backup: Backup, run: Run) -> str:
+    def verify(self, backup: Backup, run: RunProgram) -> str:
         """Before version 2.55 it reads all backups. Its exit status says nothing about them."""
         words = [*self._program, "--output=text", "--verbose", "verify"]
         done = run([*words, f"--set={backup.label}"])
@@ -121,11 +121,11 @@ class PgBackRest(Source):
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
         """With --type=standby pgBackRest writes the restore_command that goes with this backup."""
         words = [*self.words.program, *self.words.options_in(_PGBACKREST_CHOSEN_HERE, others=True)]
-        return ([*words, f"--set={backup.label}", *repository.AS_BACKED_UP, f"--pg1-path={place}", "restore"],)
+        return ([*words, f"--set={backup.label}", *repository.RESTORE_OPTIONS, f"--pg1-path={place}", "restore"],)
 
     def explain(self, lines: Sequence[str]) -> str:
         """Only pgBackRest's own error is quoted, and nothing of a sudo or ssh before it."""
-        return str(contents.failure(lines)) if any("ERROR: [" in line for line in lines) else ""
+        return str(contents.error_from_output(lines)) if any("ERROR: [" in line for line in lines) else ""
 
 
 def pgbackrest(section: Mapping[str, object]) -> PgBackRest | None:
@@ -186,14 +186,14 @@ class Barman(Source):
         return f"{shlex.join([*self._program, 'get-wal', self.server])} %f > %p"
 
     @property
-    def take_in_wal(self) -> tuple[Sequence[str], ...]:
+    def wal_import_commands(self) -> tuple[Sequence[str], ...]:
         return ([*self._program, "archive-wal", self.server],)
 
-    def verify(self, backup: Backup, run: Run) -> str:
+    def verify(self, backup: Backup, run: RunProgram) -> str:
         """Barman has checksums only of some kinds of backups."""
         return ""
 
-    def backups(self, ask: Ask) -> tuple[Backup, ...]:
+    def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
         done = [row for row in json_values.rows(self._ask(ask, "list-backup", self.server)) if row.get("status") == "DONE"]
         labels = [str(row.get("backup_id")) for row in done]
         return tuple(
@@ -210,7 +210,7 @@ class Barman(Source):
     def _program(self) -> list[str]:
         return [*self.words.program, *self.words.options_in(_BARMAN_GENERAL)]
 
-    def _ask(self, ask: Ask, *words: str) -> object:
+    def _ask(self, ask: AskProgram, *words: str) -> object:
         """Barman's answer about this server. Raises ServerError."""
         lines = ask([*self._program, "--format=json", *words])
         for found in map(json_values.fields, map(json_values.load, lines)):

@@ -7,9 +7,9 @@ from typing import ClassVar, Protocol
 from pgctl.backup.rules.catalog import Backup
 from pgctl.postgresql.run import Finished
 
-Ask = Callable[[Sequence[str]], tuple[str, ...]]
+AskProgram = Callable[[Sequence[str]], tuple[str, ...]]
 """Runs a program, and returns the lines that it printed. Raises ServerError when it fails."""
-Run = Callable[[Sequence[str]], Finished]
+RunProgram = Callable[[Sequence[str]], Finished]
 """Runs a program that may take long, and may fail."""
 
 
@@ -26,7 +26,7 @@ class Source(Protocol):
         return False
 
     @property
-    def take_in_wal(self) -> tuple[Sequence[str], ...]:
+    def wal_import_commands(self) -> tuple[Sequence[str], ...]:
         """The commands after which WAL that was just archived can be fetched."""
         return ()
 
@@ -40,10 +40,10 @@ class Source(Protocol):
         """A restore_command that works before a backup is restored. If empty, the configured one applies."""
         return self.restore_command
 
-    def backups(self, ask: Ask) -> tuple[Backup, ...]:
+    def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
         """The complete backups. Raises ServerError."""
 
-    def verify(self, backup: Backup, run: Run) -> str:
+    def verify(self, backup: Backup, run: RunProgram) -> str:
         """Reads the whole backup. Returns what is wrong with it; empty if nothing is. Raises ServerError."""
 
     def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:

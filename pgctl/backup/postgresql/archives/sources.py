@@ -9,7 +9,7 @@ from typing import TypeVar
 from pgctl.backup import contents, repository
 from pgctl.backup.postgresql.archives import programs
 from pgctl.backup.postgresql.archives.directory import Directory
-from pgctl.backup.postgresql.archives.source import Ask, Source
+from pgctl.backup.postgresql.archives.source import AskProgram, Source
 from pgctl.backup.rules.catalog import Backup
 from pgctl.model.features.backups import Ordinal
 from pgctl.postgresql import files
@@ -27,15 +27,17 @@ _PROGRAMS: tuple[Callable[[Mapping[str, object]], Source | None], ...] = (progra
 
 @dataclass(frozen=True, slots=True)
 class OwnRepository(programs.PgBackRest):
-    """A repository of `pgctl backup enable`. `spare` has the files of the cluster's other one, if there is one."""
+    """This is a repository that `pgctl backup enable` has set up."""
 
     ordinal: Ordinal
     location: str
     directory: Path
-    spare: Path | None
+    """The directory with this member's configuration and keys for the repository."""
+    fallback_directory: Path | None
+    """The same for the cluster's other repository; None if it has only one."""
 
     def __str__(self) -> str:
-        return f"the {self.ordinal} repository ({self.location})" if self.spare else "pgBackRest"
+        return f"the {self.ordinal} repository ({self.location})" if self.fallback_directory else "pgBackRest"
 
     @property
     def lags(self) -> bool:
@@ -44,25 +46,27 @@ class OwnRepository(programs.PgBackRest):
     @property
     def restore_command(self) -> str:
         """Both repositories have the same WAL, so a recovery continues with the other one if this one fails midway."""
-        return repository.restore_command(self.directory, self.spare) if self.spare else ""
+        return repository.restore_command(self.directory, self.fallback_directory) if self.fallback_directory else ""
 
-    def backups(self, ask: Ask) -> tuple[Backup, ...]:
-        return programs.PgBackRest.backups(self, lambda words: ask([*words, contents.QUICKLY]))
+    def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
+        return programs.PgBackRest.backups(self, lambda words: ask([*words, contents.SHORT_IO_TIMEOUT]))
 
 
 def own_repositories(options: Options, data_dir: Path) -> list[OwnRepository]:
-    locations = repository.configured(options.section)
-    directories = {each: repository.directory_for(each, files.beside(data_dir, repository.SUFFIX)) for each in locations}
+    locations = repository.configured_locations(options.section)
+    directories = {
+        each: repository.directory_for(each, files.beside(data_dir, repository.DIRECTORY_SUFFIX)) for each in locations
+    }
     repositories = []
     for ordinal, directory in directories.items():
-        program, *words = repository.program(directory)
-        spare = next((other for other in directories.values() if other != directory), None)
+        program, *words = repository.base_command(directory)
+        fallback_directory = next((other for other in directories.values() if other != directory), None)
         command = programs.Command((program,), tuple(words), ("restore",))
-        repositories.append(OwnRepository(command, ordinal, locations[ordinal], directory, spare))
+        repositories.append(OwnRepository(command, ordinal, locations[ordinal], directory, fallback_directory))
     return repositories
 
 
-def first_that_serves(instance: Instance, archives: Sequence[S], attempt: Callable[[S], R]) -> R:
+def try_in_order(instance: Instance, archives: Sequence[S], attempt: Callable[[S], R]) -> R:
     """Returns the result of the first attempt that succeeds. There must be at least one archive.
 
     Raises ServerError with the failure of each, and NotBegun if all of them are of that kind.
@@ -81,9 +85,9 @@ def first_that_serves(instance: Instance, archives: Sequence[S], attempt: Callab
     raise kind("neither repository can serve", detail=reasons, hint=failures[0].hint)
 
 
-def every(instance: Instance) -> Sequence[Source]:
+def all_configured(instance: Instance) -> Sequence[Source]:
     """The archives in the order in which they are tried. Raises ServerError, also if there is none."""
-    first = configured(instance.options, instance.program, instance.data_dir)
+    first = first_configured(instance.options, instance.program, instance.data_dir)
     if first is None:
         raise ServerError(
             "no archive of base backups is configured on this member",
@@ -93,7 +97,7 @@ def every(instance: Instance) -> Sequence[Source]:
     return own_repositories(instance.options, instance.data_dir) or [first]
 
 
-def configured(options: Options, program: Callable[[str], str] = str, data_dir: Path = Path()) -> Source | None:
+def first_configured(options: Options, program: Callable[[str], str] = str, data_dir: Path = Path()) -> Source | None:
     """The first configured archive, or None. A method counts even if `create_replica_methods` does not list it.
 
     `program` returns the path of a PostgreSQL program. Raises ServerError.

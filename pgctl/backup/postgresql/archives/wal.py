@@ -23,7 +23,7 @@ _FETCH_WITHIN = 120.0
 
 def restore_command(instance: Instance, source: Source | None = None) -> str:
     """The command of this or the first archive, or else the configured one; empty without both. Raises ServerError."""
-    source = source or sources.configured(instance.options, instance.program, instance.data_dir)
+    source = source or sources.first_configured(instance.options, instance.program, instance.data_dir)
     return (source.fetch_command if source is not None else "") or config_files.restore_command(instance)
 
 
@@ -33,12 +33,12 @@ class Fetcher:
 
     instance: Instance
     command: str
-    place: Path
+    directory: Path
 
     @property
     def file(self) -> Path:
         """Where a file is fetched to."""
-        return self.place / "fetched"
+        return self.directory / "fetched"
 
     def fetch(self, name: str) -> Path | None:
         """The file, until the next call; None if the command fails. Raises ServerError if it hangs or is cancelled.
@@ -49,7 +49,7 @@ class Fetcher:
         path = self.file
         files.remove_if_there(path)
         text = archive.expand_placeholders(self.command, path=shlex.quote(str(path)), name=name, r="0" * 24)
-        cwd = instance.data_dir if instance.data_dir.is_dir() else self.place
+        cwd = instance.data_dir if instance.data_dir.is_dir() else self.directory
         try:
             done = instance.run(["/bin/sh", "-c", text], instance.after(_FETCH_WITHIN), cwd=cwd, own_locale=True,
                                 cancelled=instance.cancelled)  # fmt: skip

@@ -60,12 +60,14 @@ def test_a_leader_hands_over_only_to_a_member_that_has_the_data_of_that_moment(c
 
 def test_what_keeps_a_cluster_from_going_back() -> None:
     led = Cluster("prod", leader=Leader(ME, Revision(1)))
-    assert commands.blocker(led, "a") is None
-    assert "maintenance" in commands.blocker(led._replace(settings=Settings(pause=True)), "a")
-    assert "standby cluster" in commands.blocker(led._replace(settings=Settings(standby_cluster=StandbyCluster("h"))), "a")
+    assert commands.handover_blocker(led, "a") is None
+    assert "maintenance" in commands.handover_blocker(led._replace(settings=Settings(pause=True)), "a")
+    assert "standby cluster" in commands.handover_blocker(
+        led._replace(settings=Settings(standby_cluster=StandbyCluster("h"))), "a"
+    )
     there = PeerStatus("b", True, restored_to="T", report=report_document.read({"state": "restored"}))
-    assert commands.unready(there, "T") is None and "does not have" in commands.unready(there, "U")
-    assert "gone" in commands.unready(PeerStatus("b", False, problem="gone"), "T")
+    assert commands.candidate_blocker(there, "T") is None and "does not have" in commands.candidate_blocker(there, "U")
+    assert "gone" in commands.candidate_blocker(PeerStatus("b", False, problem="gone"), "T")
 
 
 def test_no_recovery_begins_during_a_job(client: CommandClient) -> None:

@@ -15,7 +15,7 @@ BACKUPS = BackupList("pgBackRest", (Backup("monday", 100.5, 2, Lsn(0x4000100), 4
 
 
 def test_the_list_is_read_back_as_it_was(monkeypatch):
-    monkeypatch.setattr(listing, "read", lambda server, cancelled: BACKUPS)
+    monkeypatch.setattr(listing, "read_backups", lambda server, cancelled: BACKUPS)
     read = operations.LIST_BACKUPS.read_answer
     assert read(Asked().reply("/backups").body) == BACKUPS
     targeted = BACKUPS._replace(line=TimelineHistory(3, (Switch(1, Lsn(77), "after LSN 0/4D"),)))
@@ -25,7 +25,7 @@ def test_the_list_is_read_back_as_it_was(monkeypatch):
 
 def test_only_a_leader_polls_for_its_last_backup(monkeypatch):
     polls = []
-    monkeypatch.setattr(listing, "read", lambda server, cancelled: polls.append(1))
+    monkeypatch.setattr(listing, "read_backups", lambda server, cancelled: polls.append(1))
     tasks = SteppedTasks(FakeClock())
     tasks.start([listing.task(shared_services(tasks=tasks, published_state=tasks))])
     tasks.see(snapshot(standby(), cluster()).view, 100)

@@ -33,7 +33,7 @@ def handle(tmp_path, monkeypatch):
 
 def test_a_symptom_that_begins_or_ends_brings_the_next_check_forward(handle, monkeypatch):
     monkeypatch.setattr(repository_checks, "check", check := Mock())
-    checks = repository_checks.Checks(handle, None)
+    checks = repository_checks.RepositoryChecker(handle, None)
 
     def is_checked(after, archive_failure=""):
         view = handle.view()
@@ -57,8 +57,8 @@ def test_an_archive_command_that_is_about_to_be_loaded_is_no_problem(handle, mon
 
     monkeypatch.setattr(pgbackrest, "read_archiver", read_archiver)
     monkeypatch.setattr(pgbackrest, "switch_wal", Mock())
-    for name in ("kinds", "own_archive", "history_record", "Histories"):
+    for name in ("kinds", "ensure_current_archive", "history_record", "Histories"):
         monkeypatch.setattr(repository_checks, name, Mock())
-    monkeypatch.setattr(repository_checks, "contents", Mock(judge=lambda *_: None))
+    monkeypatch.setattr(repository_checks, "contents", Mock(read_restorable=lambda *_: None))
     state, _ = repository_checks.check(handle, handle.view())
     assert ("archive_command is not" in state.archiving_error) == is_reported

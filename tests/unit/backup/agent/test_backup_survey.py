@@ -4,7 +4,7 @@ import pytest
 
 from pgctl.backup import contents, schedule
 from pgctl.backup.agent.survey import Survey
-from pgctl.backup.contents import Archive, Stored
+from pgctl.backup.contents import Archive, StoredBackup
 from pgctl.backup.continuity import SEGMENT_SIZE
 from pgctl.backup.postgresql import forwarding
 from pgctl.backup.rules.catalog import Backup
@@ -18,7 +18,7 @@ LINE = TimelineHistory(1)
 BACKUPS = (10, 1000, 2000, 4000)
 """The segment of each. Segment n is archived at the time n."""
 ARCHIVE = Archive(
-    "15-1", "7", tuple(Stored(Backup(f"{n}F", n, 1, n * SEGMENT_SIZE + 9), Run(FULL, started=n), {}) for n in BACKUPS)
+    "15-1", "7", tuple(StoredBackup(Backup(f"{n}F", n, 1, n * SEGMENT_SIZE + 9), Run(FULL, started=n), {}) for n in BACKUPS)
 )
 END = 4500
 DAY = 86400
@@ -44,7 +44,7 @@ class Primary:
 
     def check(self):
         inventory = self.survey.read(self.ask, "keys", ARCHIVE)
-        self.state = schedule.with_contents(self.state, contents.judge(inventory, ARCHIVE, LINE), ())
+        self.state = schedule.with_contents(self.state, contents.read_restorable(inventory, ARCHIVE, LINE), ())
         return self.state
 
     def run_pass(self, now):
@@ -116,13 +116,13 @@ def test_what_cannot_be_listed_is_an_error_of_the_check():
     ("wanted", "directories"), [({"to": 1500}, [3, 4, 5, 6, 7, 17]), ({"label": "2000F"}, list(range(7, 18)))]
 )
 def test_a_restore_lists_the_wal_that_it_would_replay(wanted, directories):
-    contents.judge(contents.read_inventory(ask := wal(), ARCHIVE), ARCHIVE, LINE, **wanted)
+    contents.read_restorable(contents.read_inventory(ask := wal(), ARCHIVE), ARCHIVE, LINE, **wanted)
     assert listed(ask) == directories
 
 
 def test_a_restore_lists_further_back_if_the_last_backup_lacks_its_wal():
-    found = contents.judge(contents.read_inventory(wal(without=[2500, 4000]), ARCHIVE), ARCHIVE, LINE)
-    assert found.restorable.ranges[-1].last == segment(2499)
+    found = contents.read_restorable(contents.read_inventory(wal(without=[2500, 4000]), ARCHIVE), ARCHIVE, LINE)
+    assert found.restorable.periods[-1].last == segment(2499)
 
 
 def test_repositories_are_compared_only_where_they_seem_to_differ():
@@ -131,7 +131,7 @@ def test_repositories_are_compared_only_where_they_seem_to_differ():
 
     def lacking():
         inventories = (contents.read_inventory(ask, ARCHIVE) for ask in (second, first))
-        return forwarding.in_order(forwarding.read_lacking(*inventories, WalFiles.of([segment(END + 1)]), segment(10)))
+        return forwarding.in_wal_order(forwarding.read_lacking(*inventories, WalFiles.of([segment(END + 1)]), segment(10)))
 
     assert lacking() == [segment(n) for n in range(4300, END + 2) if n != 4400]
     assert (listed(first), listed(second)) == ([16, 17], [16])

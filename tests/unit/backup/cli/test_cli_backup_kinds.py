@@ -13,7 +13,7 @@ import pytest
 
 from pgctl.backup import kinds, repository
 from pgctl.backup.cli import new_cluster, questions
-from pgctl.backup.kinds import Given
+from pgctl.backup.kinds import RepositoryOptions
 from pgctl.primitives.errors import ServerError, UsageError
 from tests.e2e.cluster import PGCTL
 
@@ -134,7 +134,7 @@ def test_a_temporary_key_is_refused_for_archiving():
     ],
 )
 def test_a_machines_own_identity_needs_no_key(location, more, expected, too_old):
-    made = questions.read(location, Given(identity=True, **more), "")
+    made = questions.read_repository(location, RepositoryOptions(identity=True, **more), "")
     assert {name: made.options[f"repo1-{name}"] for name in expected} == expected
     assert not made.key_files and not [name for name in made.options if name.endswith(("-key", "-secret"))]
     if too_old:
@@ -160,39 +160,39 @@ other.example ssh-ed25519 OTHER
 def sftp(tmp_path):
     (tmp_path / "key").write_text(PRIVATE_KEY)
     (tmp_path / "known_hosts").write_text(KNOWN_HOSTS)
-    return Given(secret_file=str(tmp_path / "key"), known_hosts=str(tmp_path / "known_hosts"))
+    return RepositoryOptions(secret_file=str(tmp_path / "key"), known_hosts=str(tmp_path / "known_hosts"))
 
 
 def test_an_sftp_server_is_known_by_its_own_host_keys_alone(sftp):
-    made = questions.read("SFTP://backup@LocalHost:2222/srv//prod/", sftp, "")
+    made = questions.read_repository("SFTP://backup@LocalHost:2222/srv//prod/", sftp, "")
     assert made.key_files["known_hosts"] == "[localhost]:2222 ssh-ed25519 PLAIN\n[localhost]:2222 ssh-rsa INHASH\n"
-    text = repository.files(made, Path("/d"), {})["pgbackrest.conf"]
+    text = repository.render_files(made, Path("/d"), {})["pgbackrest.conf"]
     for line in ("host-user=backup", "host=localhost", "host-port=2222", "host-key-check-type=strict"):
         assert f"repo1-sftp-{line}\n" in text
     assert "repo1-sftp-known-host=/d/known_hosts\n" in text and "repo1-path=/srv/prod\n" in text
     with pytest.raises(ServerError, match="SFTP"):
         made.require_program("2.45")
     with pytest.raises(UsageError, match="no host key of localhost"):
-        questions.read("sftp://backup@localhost/srv", sftp, "")
+        questions.read_repository("sftp://backup@localhost/srv", sftp, "")
 
 
 def test_credentials_of_the_wrong_sort_are_refused_without_being_shown(sftp):
     for location, given, why in (
         ("sftp://u@localhost:2222/p", sftp._replace(secret_file=sftp.known_hosts), "not a private key"),
         ("sftp://u:AAAA@localhost/p", sftp, "is not a repository"),
-        ("gs://b", Given(secret_file=sftp.secret_file), "not the key of a service account"),
-        ("gs://b", Given(region="eu-1"), "--region does not apply"),
-        ("gs://b", Given(identity=True, secret_file=sftp.secret_file), "needs no key"),
+        ("gs://b", RepositoryOptions(secret_file=sftp.secret_file), "not the key of a service account"),
+        ("gs://b", RepositoryOptions(region="eu-1"), "--region does not apply"),
+        ("gs://b", RepositoryOptions(identity=True, secret_file=sftp.secret_file), "needs no key"),
     ):
         with pytest.raises(UsageError, match=why) as raised:
-            questions.read(location, given, "")
+            questions.read_repository(location, given, "")
         assert "AAAA" not in raised.value.with_hint
 
 
 def azure_options(tmp_path, secret, location="azure://c/p", **given):
     """Only reads: no program runs, and nothing is contacted."""
     (tmp_path / "secret").write_text(f"{secret}\n")
-    made = questions.read(location, Given(secret_file=str(tmp_path / "secret"), **given), "")
+    made = questions.read_repository(location, RepositoryOptions(secret_file=str(tmp_path / "secret"), **given), "")
     return {name.removeprefix("repo1-azure-"): value for name, value in made.options.items() if "azure" in name}
 
 
@@ -243,7 +243,7 @@ def test_a_signature_says_when_it_expires(signature):
 
 def test_setup_says_if_pgbackrest_is_too_old_for_its_postgresql(stand_in):
     stand_in("2.45")
-    assert "need pgBackRest 2.53.1 or later, and this host has 2.45" in new_cluster.too_old(17)
-    assert new_cluster.too_old(15) is None
+    assert "need pgBackRest 2.53.1 or later, and this host has 2.45" in new_cluster.old_pgbackrest_warning(17)
+    assert new_cluster.old_pgbackrest_warning(15) is None
     stand_in("2.55.1")
-    assert new_cluster.too_old(17) is None
+    assert new_cluster.old_pgbackrest_warning(17) is None

@@ -25,7 +25,7 @@ TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 def said(state="running", restored_to="", **explanation):
     body = {"state": state, "pgctl": {"restored_to": restored_to} if restored_to else {}}
     status = PeerStatus("b", True, state=state, report=report_document.read(body))
-    return follow.read(status, explanation_document.read(explanation), TO)
+    return follow.read_progress(status, explanation_document.read(explanation), TO)
 
 
 def test_how_far_it_is():
@@ -41,13 +41,15 @@ def test_why_it_failed():
     assert said(deeds=deeds) == (RequestOutcome.FAILED, "no room")
     assert "cut short" in said()[1]
     assert said("restored", "2026-12-17T14:05:00+00:00")[0] is RequestOutcome.FAILED
-    assert follow.read(PeerStatus("b", False, problem="gone"), NO_EXPLANATION, TO)[0] is RequestOutcome.UNKNOWN
+    assert follow.read_progress(PeerStatus("b", False, problem="gone"), NO_EXPLANATION, TO)[0] is RequestOutcome.UNKNOWN
 
 
 def test_data_at_the_target_are_no_success_if_this_recovery_has_failed():
     status = PeerStatus("b", True, state="restored", report=report_document.read({"pgctl": {"restored_to": TO.isoformat()}}))
     explanation = {"deeds": [{"what": "recover", "at": "2", "failed": "DROP DATABASE had begun"}]}
-    outcomes = [follow.read(status, explanation_document.read(explanation), TO, before)[0] for before in ("1", "2", None)]
+    outcomes = [
+        follow.read_progress(status, explanation_document.read(explanation), TO, before)[0] for before in ("1", "2", None)
+    ]
     assert outcomes == [RequestOutcome.FAILED, RequestOutcome.DONE, RequestOutcome.DONE]
 
 
@@ -129,18 +131,18 @@ def told(**explanation):
 @pytest.mark.timeout(20)
 def test_the_waits_of_a_recovery_keep_to_the_timeout():
     with pytest.raises(OutcomeUnknown, match="timed out"):
-        follow.wait_alone(told(job={"name": "recover"}), member("a"), "1", "`pgctl recover`")
+        follow.wait_for_only_member(told(job={"name": "recover"}), member("a"), "1", "`pgctl recover`")
     with pytest.raises(OutcomeUnknown, match="timed out"):
         follow._wait_for_standbys(told(), THREE)
 
 
 def test_the_wait_for_an_only_member_has_an_end():
     done, failed = ({"what": "recover", "at": "2", "failed": why} for why in ("", "no WAL"))
-    follow.wait_alone(told(deeds=[done]), member("a"), "1", "`pgctl recover`")
+    follow.wait_for_only_member(told(deeds=[done]), member("a"), "1", "`pgctl recover`")
     with pytest.raises(PgctlError, match="continues with today's data: no WAL"):
-        follow.wait_alone(told(deeds=[failed]), member("a"), "1", "`pgctl recover`")
+        follow.wait_for_only_member(told(deeds=[failed]), member("a"), "1", "`pgctl recover`")
     with pytest.raises(PgctlError, match="cut short"):
-        follow.wait_alone(told(deeds=[done]), member("a"), "2", "`pgctl recover`")
+        follow.wait_for_only_member(told(deeds=[done]), member("a"), "2", "`pgctl recover`")
 
 
 def test_a_member_that_does_not_answer_is_the_last_choice():

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.backup.agent.archive_watch import Watch, with_hole
+from pgctl.backup.agent.archive_watch import ArchiveCompleter, with_archive_hole
 from pgctl.backup.postgresql import archive_holes
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server.server_state import Phase, ServerState
@@ -58,9 +58,9 @@ class Promoted:
         text = f"archive_mode = on\narchive_command = '{command.format(self.archive)}'\n"
         (self.wal.parent / "postgresql.conf").write_text(text)
 
-    def rounds(self, count=3, role=Watch.primary):
+    def rounds(self, count=3, role=ArchiveCompleter.run_as_primary):
         """Those of a new agent."""
-        watch = Watch()
+        watch = ArchiveCompleter()
         for _ in range(count):
             role(watch, self.instance)
             self.instance.clock.ahead += 100
@@ -71,7 +71,7 @@ class Promoted:
 
     @property
     def hole(self):
-        return with_hole(ServerState(phase=Phase.PRIMARY), self.instance.data_dir).archive_hole
+        return with_archive_hole(ServerState(phase=Phase.PRIMARY), self.instance.data_dir).archive_hole
 
     def marked(self, state):
         return sorted(int(path.stem[8:], 16) for path in self.status.glob(f"00000001*.{state}"))
@@ -109,13 +109,13 @@ def test_an_archive_that_is_away_is_not_taken_for_one_that_has_all(tmp_path, res
 @pytest.mark.parametrize("restores", [True, False])
 def test_a_refused_segment_is_reported_and_tried_again_and_blocks_no_archiver(tmp_path, restores):
     server = Promoted(tmp_path, f"test %f != {name(7)} && {REFUSES}", restores=restores)
-    assert name(7) in archive_holes.under_way(server.instance)
+    assert name(7) in archive_holes.pending_segments(server.instance)
     server.rounds(1)
     assert not (restores and server.hole), "the former primary may be at it"
     (server.status / f"{name(7)}.ready").touch()
     server.rounds()
     assert (server.hole, server.marked("ready")) == (name(7), [])
-    assert not archive_holes.under_way(server.instance), "the schedule is to take a backup"
+    assert not archive_holes.pending_segments(server.instance), "the schedule is to take a backup"
     server.use(REFUSES)
     server.rounds(1)
     assert (server.hole, server.archived) == ("", list(range(1, 9)))
@@ -155,7 +155,7 @@ def test_a_former_primary_archives_its_rest_as_a_standby(tmp_path):
     server = Promoted(tmp_path, REFUSES, archived=(1, 2, 3, 6))
     for number in range(4, 10):
         (server.status / f"{name(number)}.ready").touch()
-    server.rounds(1, Watch.standby)
+    server.rounds(1, ArchiveCompleter.run_as_standby)
     assert (server.archived, server.marked("ready")) == (list(range(1, 9)), [9])
 
 

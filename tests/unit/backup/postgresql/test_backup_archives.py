@@ -17,7 +17,7 @@ RANGE = '{"Timeline": 2, "Start-LSN": "0/4000028", "End-LSN": "0/4000100"}'
 
 
 def configured(section):
-    return sources.configured(pg_options.merge(section, {}))
+    return sources.first_configured(pg_options.merge(section, {}))
 
 
 def silent(command):
@@ -88,7 +88,7 @@ def part(place, start, since="", cluster=77, size=10):
 def test_an_incremental_backup_is_combined_with_those_that_it_builds_on(tmp_path):
     combine = tmp_path / "bin/pg_combinebackup"
     combine.parent.mkdir()
-    source = sources.configured(
+    source = sources.first_configured(
         pg_options.merge({"backup_directory": str(tmp_path)}, {}), lambda name: f"{tmp_path}/bin/{name}"
     )
     part(tmp_path / "other", "0/2000028", cluster=78)

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from pgctl.backup import repository
-from pgctl.backup.contents import Archive, Stored
+from pgctl.backup.contents import Archive, StoredBackup
 from pgctl.backup.postgresql import forwarding
 from pgctl.backup.postgresql.archives import sources
 from pgctl.backup.rules.catalog import Backup
@@ -81,7 +81,7 @@ def test_segments_that_are_completed_and_recycled_between_two_rounds_are_forward
 def test_history_files_go_first_and_wal_from_before_the_oldest_backup_stays_behind():
     stored = WalFiles.of([f"{name(4)}-{'0' * 40}.zst", f"{name(5)}.partial-{'0' * 40}.zst"])
     offered = [name(6, 2), name(2), name(5), "00000002.history", name(4), name(3)]
-    assert forwarding.in_order((WalFiles.of(offered) - stored).since(name(3))) == [
+    assert forwarding.in_wal_order((WalFiles.of(offered) - stored).since(name(3))) == [
         "00000002.history",
         name(3),
         name(5),
@@ -91,9 +91,9 @@ def test_history_files_go_first_and_wal_from_before_the_oldest_backup_stays_behi
 
 def test_where_the_wal_of_a_repository_begins():
     empty = Archive("15-1", "1", (), SIZE)
-    backup = Stored(Backup("F", 0, 1, 4 * SIZE + 9, start_lsn=3 * SIZE + 9), Run("full"), {})
+    backup = StoredBackup(Backup("F", 0, 1, 4 * SIZE + 9, start_lsn=3 * SIZE + 9), Run("full"), {})
     local = WalFiles.of([name(8), name(9), "00000002.history"])
-    assert forwarding.oldest_needed(empty._replace(stored=(backup,)), WalFiles.of([name(1)]), local) == name(3)
+    assert forwarding.oldest_needed(empty._replace(stored_backups=(backup,)), WalFiles.of([name(1)]), local) == name(3)
     assert forwarding.oldest_needed(empty, WalFiles.of([name(6), name(7)]), local) == name(6), (
         "its first backup may be running"
     )
@@ -116,7 +116,7 @@ def test_the_first_repository_that_can_serve_is_used_and_a_failure_names_both():
             raise failures[archive]
         return archive
 
-    assert sources.first_that_serves(instance, ["near", "good", "far"], attempt) == "good"
+    assert sources.try_in_order(instance, ["near", "good", "far"], attempt) == "good"
     with pytest.raises(ServerError, match="near: no answer; far: damaged") as raised:
-        sources.first_that_serves(instance, ["near", "far"], attempt)
+        sources.try_in_order(instance, ["near", "far"], attempt)
     assert not isinstance(raised.value, NotBegun), "the second attempt has changed something"

@@ -10,7 +10,7 @@ from pgctl.backup.postgresql import recover, recover_beside
 from pgctl.backup.postgresql.archives import programs
 from pgctl.backup.postgresql.archives.directory import Directory
 from pgctl.backup.postgresql.base_backup import Restore
-from pgctl.backup.postgresql.wal_check import Checked
+from pgctl.backup.postgresql.wal_check import CheckedWal
 from pgctl.backup.repository import Repository
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
@@ -29,10 +29,10 @@ TO = datetime(2026, 12, 18, 14, 5, tzinfo=UTC)
 
 def test_nothing_is_restored_where_the_running_server_has_its_tablespaces(tmp_path):
     (tmp_path / "pg_tblspc").mkdir()
-    recover_beside.check(tmp_path)
+    recover_beside.require_no_tablespaces(tmp_path)
     (tmp_path / "pg_tblspc/16385").symlink_to(tmp_path)
     with pytest.raises(NotBegun, match="has tablespaces"):
-        recover_beside.check(tmp_path)
+        recover_beside.require_no_tablespaces(tmp_path)
 
 
 def test_the_mark_of_an_earlier_moment(tmp_path):
@@ -53,7 +53,7 @@ def test_todays_data_come_back_where_a_crash_kept_the_restored_ones_from_their_p
         (directory / "global").mkdir(parents=True)
         (directory / "global/pg_control").write_text(text, encoding="utf-8")
         (directory / "PG_VERSION").write_text("15", encoding="utf-8")
-    recover_beside.settle(instance)
+    recover_beside.clean_up_after_crash(instance)
     assert restored.is_dir(), "it goes with the next attempt"
     recover_beside.mark_replaced(data)
     set_aside.rename(data, "it is to be that of yesterday", instance.clock.wall())
@@ -63,10 +63,10 @@ def test_todays_data_come_back_where_a_crash_kept_the_restored_ones_from_their_p
         staged = restored.rename(data / ".pgctl-clone-recovered")
         if moved == 2:
             (staged / "PG_VERSION").rename(data / "PG_VERSION")
-    recover_beside.settle(instance)
+    recover_beside.clean_up_after_crash(instance)
     assert (data / "global/pg_control").read_text("utf-8") == "today" and set_aside.kept(data) == []
     set_aside.rename(data, "it diverged", instance.clock.wall())
-    recover_beside.settle(instance)
+    recover_beside.clean_up_after_crash(instance)
     assert len(set_aside.kept(data)) == 1, "what was set aside for another reason stays there"
 
 
@@ -99,7 +99,7 @@ def restored(place: Path, command: str, size: int, space: Path | None = None) ->
     options = pg_options.merge({"recovery_conf": {"restore_command": "cp"}}, {})
     archive = Archive(place)
     type(archive).command = command
-    wanted = Restore(archive, Backup("monday", 0.0, 1, Lsn(1), size), TO, TimelineHistory(1), Checked(None, 1, 1), "cp")
+    wanted = Restore(archive, Backup("monday", 0.0, 1, Lsn(1), size), TO, TimelineHistory(1), CheckedWal(None, 1, 1), "cp")
     try:
         recover.restore(replace(instance, options=options), wanted, "it is to be older", FOR_PRESENT_DATA)
     except ServerError as error:
@@ -151,10 +151,10 @@ def test_a_restore_that_was_killed_leaves_nothing(tmp_path: Path) -> None:
     instance = Instance(PostgresSection(data_dir=str(tmp_path)), "prod", "a", SystemClock(), {})
     for name in ("global", ".pgctl-clone-abc/base"):
         (tmp_path / name).mkdir(parents=True)
-    recover_beside.settle(instance)
+    recover_beside.clean_up_after_crash(instance)
     assert (tmp_path / ".pgctl-clone-abc").exists(), "the data directory is not whole, and is copied again"
     (tmp_path / "global/pg_control").touch()
-    recover_beside.settle(instance)
+    recover_beside.clean_up_after_crash(instance)
     assert [path.name for path in tmp_path.iterdir()] == ["global"]
 
 
@@ -178,11 +178,11 @@ def test_the_reason_of_a_failed_restore_is_told_without_the_keys(tmp_path):
         PostgresSection(data_dir=f"{tmp_path}/data", pgpass=f"{tmp_path}/pgpass"), "p", "a", SystemClock(), {}
     )
     instance.data_dir.mkdir()
-    backup, scrubbed = Backup("monday", 0.0, 1, Lsn(1), 1), Repository("/r", "hush", {}).scrubbed
+    backup, redact = Backup("monday", 0.0, 1, Lsn(1), 1), Repository("/r", "hush", {}).redact
     with pytest.raises(ServerError, match="<redacted> forked"):
         recover.restore(
             instance,
-            Restore(source, backup, TO, TimelineHistory(1), Checked(None, 1, 1), "cp", scrubbed),
+            Restore(source, backup, TO, TimelineHistory(1), CheckedWal(None, 1, 1), "cp", redact),
             "",
             FOR_PRESENT_DATA,
         )

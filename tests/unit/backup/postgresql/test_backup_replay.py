@@ -3,7 +3,7 @@
 import math
 
 from pgctl.backup import contents
-from pgctl.backup.contents import Archive, Stored
+from pgctl.backup.contents import Archive, StoredBackup
 from pgctl.backup.continuity import SEGMENT_SIZE, Wal
 from pgctl.backup.postgresql import replay
 from pgctl.backup.rules.catalog import Backup
@@ -32,14 +32,14 @@ class AfterSwitchover:
         self.seconds += seconds
 
     def read_current(self):
-        return Archive("15-1", "77", (Stored(BACKUP, Run(FULL), {}),))
+        return Archive("15-1", "77", (StoredBackup(BACKUP, Run(FULL), {}),))
 
     def numbers(self):
         return (3, 4, 5) if self.seconds >= self.arrives_after else (3, 5)
 
     def read_contents(self, archive, line, known):
         ask = FakeArchive(dict.fromkeys(["00000002.history", *map(Wal(line).name, self.numbers())], 0))
-        return contents.judge(contents.read_inventory(ask, archive, known), archive, line)
+        return contents.read_restorable(contents.read_inventory(ask, archive, known), archive, line)
 
 
 def test_a_whole_archive_is_tested_at_once():

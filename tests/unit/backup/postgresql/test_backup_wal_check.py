@@ -8,7 +8,7 @@ import pytest
 from pgctl.backup.continuity import Wal
 from pgctl.backup.postgresql import wal_check
 from pgctl.backup.postgresql.archives import wal as archived_wal
-from pgctl.backup.postgresql.wal_check import Checked
+from pgctl.backup.postgresql.wal_check import CheckedWal
 from pgctl.backup.rules.catalog import Backup
 from pgctl.config.sections import PostgresSection
 from pgctl.model.wal import lsns
@@ -50,11 +50,11 @@ def check(tmp_path):
 
 
 def test_it_stops_at_the_last_commit_on_the_timeline_of_its_file(check, tmp_path):
-    assert check(3) == Checked(None, 1, 2), "that commit is within the backup"
-    assert check(7) == Checked(7 * SIZE + 100, 1, 6)
-    assert check(8) == Checked(8 * SIZE + 100, 2, 7)
+    assert check(3) == CheckedWal(None, 1, 2), "that commit is within the backup"
+    assert check(7) == CheckedWal(7 * SIZE + 100, 1, 6)
+    assert check(8) == CheckedWal(8 * SIZE + 100, 2, 7)
     assert not (tmp_path / WAL.name(13)).exists(), "the leader is left alone"
-    assert check(12) == Checked(12 * SIZE + 100, 2, 11)
+    assert check(12) == CheckedWal(12 * SIZE + 100, 2, 11)
 
 
 def test_wal_that_ends_before_the_target_is_no_success(check):
