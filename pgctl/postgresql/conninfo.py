@@ -12,22 +12,23 @@ from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import version
 from pgctl.postgresql.instance import Instance
 
-_ORDER = (
+_KEYWORD_ORDER = (
     "dbname", "user", "passfile", "password", "host", "port", "sslmode", "sslcompression", "sslcert", "sslkey",
     "sslpassword", "sslrootcert", "sslcrl", "sslcrldir", "application_name", "krbsrvname", "gssencmode",
     "channel_binding", "target_session_attrs", "sslnegotiation",
 )  # fmt: skip
 """Patroni writes keywords in the same order, so equal settings give equal strings."""
-_NEEDS = {"sslcrldir": version.SSLCRLDIR, "sslnegotiation": version.SSLNEGOTIATION}
-_SECRETS = frozenset({"password", "sslpassword"})
+_FIRST_MAJOR_OF_OPTION = {"sslcrldir": version.SSLCRLDIR, "sslnegotiation": version.SSLNEGOTIATION}
+_SECRET_OPTIONS = frozenset({"password", "sslpassword"})
 _NEXT_HOST_AFTER = 5
 """Seconds after which the next host of a list is tried. For a host without power the kernel would wait two minutes."""
 
 
 def text(keywords: Mapping[str, object]) -> str:
-    """A keyword string in the fixed order, unknown keywords last; empty values are left out."""
-    rank = {name: place for place, name in enumerate(_ORDER)}
-    names = sorted((name for name, value in keywords.items() if value not in (None, "")), key=lambda n: rank.get(n, 99))
+    """Returns a connection string with the keywords in a fixed order, unknown ones last. Empty values are left out."""
+    rank = {name: index for index, name in enumerate(_KEYWORD_ORDER)}
+    names = [name for name, value in keywords.items() if value not in (None, "")]
+    names.sort(key=lambda name: rank.get(name, len(rank)))
     return " ".join(f"{name}={quoted(str(keywords[name]))}" for name in names)
 
 
@@ -40,12 +41,12 @@ def quoted(value: str) -> str:
 
 
 def known_options(credentials: Credentials, major: int) -> dict[str, str]:
-    """The role's libpq options, without those that `major` does not know."""
-    return {name: value for name, value in credentials.options.items() if name not in _NEEDS or major >= _NEEDS[name]}
+    """Returns the role's libpq options, without those that `major` does not know."""
+    return {name: value for name, value in credentials.options.items() if name not in _FIRST_MAJOR_OF_OPTION or major >= _FIRST_MAJOR_OF_OPTION[name]}
 
 
 def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
-    """The value of primary_conninfo for this upstream. The password is in the instance's password file."""
+    """Returns the value of primary_conninfo for this upstream. The password is in the instance's password file."""
     role = instance.section.replication
     keywords: dict[str, object] = {"sslmode": "prefer", "gssencmode": "prefer", "channel_binding": "prefer"}
     if major >= version.SSLNEGOTIATION:
@@ -60,13 +61,16 @@ def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
         "application_name": instance.name,
         "krbsrvname": instance.options.krbsrvname,
     }
-    if target_session(upstream):  # a WAL receiver ignores connect_timeout; this one also ends a connection attempt
+    if target_session(upstream):  # a WAL receiver ignores connect_timeout, but this timeout also ends an attempt
         keywords["tcp_user_timeout"] = _NEXT_HOST_AFTER * 1000
     return text(keywords | target_session(upstream))
 
 
 def target_session(upstream: Upstream) -> dict[str, str]:
-    """Chooses the host that accepts writes among several. Source: PostgreSQL 15, 34.1.2, target_session_attrs."""
+    """Returns the keyword that makes libpq choose the primary, if the upstream is a remote cluster with several hosts.
+
+    Source: PostgreSQL 15, 34.1.2, target_session_attrs.
+    """
     return {"target_session_attrs": "read-write"} if upstream.remote and "," in upstream.host else {}
 
 
@@ -74,30 +78,36 @@ _SERVICE = "pgctl"
 
 
 def service_text(role: Credentials) -> str:
-    """A service file with the secret options of the role; empty if it has none."""
-    secrets = [f"{name}={value}\n" for name, value in role.options.items() if name in _SECRETS]
+    """Returns the text of a libpq service file with the role's secret options. It is empty if the role has none."""
+    secrets = [f"{name}={value}\n" for name, value in role.options.items() if name in _SECRET_OPTIONS]
     return "".join([f"[{_SERVICE}]\n", *secrets]) if secrets else ""
 
 
 def upstream_keywords(upstream: Upstream, role: Credentials, krbsrvname: str, major: int) -> dict[str, str]:
-    """Keywords to reach another server, for a command line: secrets are in files (`operations.login`)."""
-    options = {name: value for name, value in known_options(role, major).items() if name not in _SECRETS}
+    """Returns the keywords with which a program, such as pg_basebackup, connects to another server.
+
+    They go on a command line, so they hold no secret. `operations.login` puts the secrets into files.
+    """
+    options = {name: value for name, value in known_options(role, major).items() if name not in _SECRET_OPTIONS}
     keywords: dict[str, object] = {**options, "user": role.username, "host": upstream.host}
-    keywords |= {"service": _SERVICE} if service_text(role) else {}
+    if service_text(role): keywords["service"] = _SERVICE
     keywords |= {"port": upstream.port, "krbsrvname": krbsrvname, **target_session(upstream)}
-    keywords |= {"connect_timeout": _NEXT_HOST_AFTER} if target_session(upstream) else {}
+    if target_session(upstream): keywords["connect_timeout"] = _NEXT_HOST_AFTER
     return {name: str(value) for name, value in keywords.items() if value not in (None, "")}
 
 
 def passfile_text(hosts: Iterable[tuple[str, int]], role: Credentials) -> str:
-    """Lines of a password file, one for each host and port; empty without a password. A socket counts as localhost."""
+    """Returns the text of a password file, with a line for each host and port. It is empty if the role has no password.
+
+    libpq looks up a Unix socket as localhost.
+    """
     if not role.password:
         return ""
     rows = []
-    for host, port in hosts:
-        for one in host.split(","):
-            where = "localhost" if one.startswith("/") else one
-            rows.append(":".join(map(_escaped, (where, str(port), "*", role.username or "*", role.password))))
+    for host_list, port in hosts:
+        for host in host_list.split(","):
+            host_field = "localhost" if host.startswith("/") else host
+            rows.append(":".join(map(_escaped, (host_field, str(port), "*", role.username or "*", role.password))))
     return "".join(f"{row}\n" for row in dict.fromkeys(rows))
 
 

@@ -1,6 +1,7 @@
-"""Looks at the server's files: what would stop a clone or a rewind, how full its volumes are, and whether a page is sound.
+"""Inspects the server's files: what would stop a clone or a rewind, how full the volumes are, and whether a page is damaged.
 
-Changes nothing. The agent runs as the server's user, so it may read and write the same files.
+An *obstacle* is a file on which pg_basebackup or pg_rewind would fail. This module changes nothing. The agent runs as the
+server's user, so it may read and write the same files as the server.
 """
 
 import os
@@ -18,16 +19,22 @@ _NOT_COPIED = frozenset({
     "pg_dynshmem", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans", "pgsql_tmp",
 })  # fmt: skip
 """Directories whose content neither a base backup nor pg_rewind copies. Source: PostgreSQL 15, basebackup.c, filemap.c."""
-_SERVERS_OWN = re.compile(r"t?\d[\d_.]*(?:fsm|vm|init)?|[0-9A-F]{4,24}(?:\.\w+)?")
-"""The names of relations and of WAL. There are too many to look at each, and only the server makes them."""
-_LONGEST_NAME = 99
+_RELATION_OR_WAL_NAME = re.compile(r"t?\d[\d_.]*(?:fsm|vm|init)?|[0-9A-F]{4,24}(?:\.\w+)?")
+"""This matches names such as `16384_fsm` and `000000010000000000000003`.
+
+Such files are too many to check, and only the server creates them.
+"""
+_MAX_PATH_BYTES = 99
 """Bytes of a path in a tar archive, in which the server sends a base backup."""
-_MOST_NAMES, _MOST_DIRECTORIES, _MOST_OBSTACLES = 5000, 200, 5
+_MAX_ENTRIES_PER_DIRECTORY = 5000
+_MAX_DIRECTORIES = 200
+_MAX_OBSTACLES = 5
 
 RELATION_PATH = r"(?:base/\d+|global|pg_tblspc/\d+/PG_\d+_\d+/\d+)/\d+(?:_fsm|_vm)?"
+"""This matches a relation's path in the data directory, such as `base/5/16384`."""
 PAGES_PER_FILE = 131072
 _PAGE_SIZE = 8192
-_CHECKSUM_AT = 8
+_CHECKSUM_OFFSET = 8
 _FNV_PRIME = 16777619
 _FNV_OFFSETS = (
     0x5B1F36E9, 0xB8525960, 0x02AB50AA, 0x1DE66D2A, 0x79FF467A, 0x9BB9F8A3, 0x217E7CD2, 0x83E13D2C,
@@ -35,61 +42,64 @@ _FNV_OFFSETS = (
     0xE58F764B, 0x187636BC, 0x5D7B3BB1, 0xE73DE7DE, 0x92BEC979, 0xCCA6C0B2, 0x304A0979, 0x85AA43D4,
     0x783125BB, 0x6CA8EAA2, 0xE407EAC6, 0x4B5CFC3E, 0x9FBF8C76, 0x15CA20BE, 0xF2CA9FD3, 0x959BD756,
 )  # fmt: skip
-"""They are a part of the format on disk. Source: PostgreSQL 15, checksum_impl.h."""
+"""The initial values of the page checksum are a part of the format on disk. Source: PostgreSQL 15, checksum_impl.h."""
 
 
 def obstacles(data_dir: Path) -> tuple[Obstacle, ...]:
     """Returns the first files that the server's user may not read or write, or whose name is too long for a base backup."""
-    return tuple(islice(_obstacles(data_dir), _MOST_OBSTACLES))
+    return tuple(islice(_scan_for_obstacles(data_dir), _MAX_OBSTACLES))
 
 
-def _obstacles(data_dir: Path) -> Iterator[Obstacle]:
+def _scan_for_obstacles(data_dir: Path) -> Iterator[Obstacle]:
     directories = [data_dir]
-    for directory in islice(directories, _MOST_DIRECTORIES):  # the list grows meanwhile
+    for directory in islice(directories, _MAX_DIRECTORIES):  # the list grows meanwhile
         with suppress(OSError), os.scandir(directory) as listing:
-            for entry in islice(listing, _MOST_NAMES):
-                is_followed = entry.name == "pg_wal" or directory.name == "pg_tblspc"
-                if entry.name in _NOT_COPIED or (entry.is_symlink() and not is_followed):
+            for entry in islice(listing, _MAX_ENTRIES_PER_DIRECTORY):
+                is_link_followed = entry.name == "pg_wal" or directory.name == "pg_tblspc"
+                if entry.name in _NOT_COPIED or (entry.is_symlink() and not is_link_followed):
                     continue
                 is_directory = entry.is_dir()
-                if not is_directory and directory != data_dir and _SERVERS_OWN.fullmatch(entry.name):
+                if not is_directory and directory != data_dir and _RELATION_OR_WAL_NAME.fullmatch(entry.name):
                     continue
-                if obstacle := _obstacle(Path(entry.path), data_dir):
+                if obstacle := _check_path(Path(entry.path), data_dir):
                     yield obstacle
                 elif is_directory:
                     directories.append(Path(entry.path))
 
 
-def _obstacle(path: Path, data_dir: Path) -> Obstacle | None:
-    name = path.relative_to(data_dir)
-    shown = os.fsencode(path).decode("utf-8", "replace")
+def _check_path(path: Path, data_dir: Path) -> Obstacle | None:
+    relative_path = path.relative_to(data_dir)
+    printable_path = os.fsencode(path).decode("utf-8", "replace")
     may_read = os.access(path, os.R_OK)
     may_write = os.access(path, os.W_OK)
     if not (path.is_file() or path.is_dir()):  # it has just been removed, or is a socket or a pipe, which are skipped
         return None
-    top = name.parts[0]
-    beside_tablespace = top == "pg_tblspc" and len(name.parts) > 2 and not name.parts[2].startswith("PG_")
-    if not may_read:  # only pg_rewind looks into pg_wal, and beside the server's directory in a tablespace
-        return Obstacle(shown, "the server's user may not read it", stops_clone=top != "pg_wal" and not beside_tablespace)
-    if len(os.fsencode(name)) > _LONGEST_NAME and top not in ("pg_wal", "pg_tblspc"):
-        return Obstacle(shown, f"its path in the data directory is longer than {_LONGEST_NAME} bytes", stops_clone=True)
-    return None if may_write else Obstacle(shown, "the server's user may not write it")
+    top_directory = relative_path.parts[0]
+    is_in_tablespace = top_directory == "pg_tblspc" and len(relative_path.parts) > 2
+    is_outside_version_directory = is_in_tablespace and not relative_path.parts[2].startswith("PG_")
+    if not may_read:
+        is_read_only_by_rewind = top_directory == "pg_wal" or is_outside_version_directory
+        return Obstacle(printable_path, "the server's user may not read it", stops_clone=not is_read_only_by_rewind)
+    if len(os.fsencode(relative_path)) > _MAX_PATH_BYTES and top_directory not in ("pg_wal", "pg_tblspc"):
+        return Obstacle(printable_path, f"its path in the data directory is longer than {_MAX_PATH_BYTES} bytes", stops_clone=True)
+    return None if may_write else Obstacle(printable_path, "the server's user may not write it")
 
 
 def volumes(instance: Instance, log_files: Iterable[Path]) -> tuple[Volume, ...]:
-    """Returns each file system that the server writes to, under the first purpose that it has."""
-    places = (
+    """Returns each file system that the server writes to. One with several purposes is listed once, under the first."""
+    directories = (
         ("data", instance.data_dir),
         ("pg_wal", instance.wal_dir),
         *(("tablespace", link) for link in sorted(instance.data_dir.glob("pg_tblspc/*"))),
         *(("log", file.parent) for file in log_files),
     )
     by_device: dict[int, Volume] = {}
-    for place, path in places:
+    for purpose, path in directories:
         with suppress(OSError):
             sizes = os.statvfs(path)
-            free, total = sizes.f_bavail * sizes.f_frsize, sizes.f_blocks * sizes.f_frsize
-            volume = Volume(place, os.path.realpath(path), free, total, sizes.f_favail, sizes.f_files)
+            free = sizes.f_bavail * sizes.f_frsize
+            total = sizes.f_blocks * sizes.f_frsize
+            volume = Volume(purpose, os.path.realpath(path), free, total, sizes.f_favail, sizes.f_files)
             by_device.setdefault(path.stat().st_dev, volume)
     return tuple(by_device.values())
 
@@ -108,7 +118,7 @@ def is_sound(data_dir: Path, page: Page) -> bool | None:
                 content = os.pread(file.fileno(), _PAGE_SIZE, block * _PAGE_SIZE)
                 if len(content) < _PAGE_SIZE or not any(content):
                     return None
-                if struct.unpack_from("=H", content, _CHECKSUM_AT)[0] == _checksum(content, page.block):
+                if struct.unpack_from("=H", content, _CHECKSUM_OFFSET)[0] == _checksum(content, page.block):
                     return True
     except FileNotFoundError:
         return None
@@ -120,7 +130,7 @@ def is_sound(data_dir: Path, page: Page) -> bool | None:
 def _checksum(content: bytes, block: int) -> int:
     """Computes 32 interleaved FNV-1a sums over the page without its checksum, and two more rounds of zeros."""
     lanes = len(_FNV_OFFSETS)
-    blanked = content[:_CHECKSUM_AT] + bytes(2) + content[_CHECKSUM_AT + 2 :] + bytes(2 * 4 * lanes)
+    blanked = content[:_CHECKSUM_OFFSET] + bytes(2) + content[_CHECKSUM_OFFSET + 2 :] + bytes(2 * 4 * lanes)
     words = memoryview(blanked).cast("I")
     result = block
     for lane, total in enumerate(_FNV_OFFSETS):

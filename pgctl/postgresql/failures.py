@@ -1,4 +1,8 @@
-"""Keeps the failures of all that the agent runs. The agent publishes them in its report, and the verdict makes findings."""
+"""Remembers which of the agent's work has failed. The agent publishes that in its report, and the verdict makes findings.
+
+A failure is identified by its *subject*, which is the kind of work (a script, say), and by the name of the *work* itself
+(`on_start`).
+"""
 
 import math
 from collections.abc import Callable, Sequence
@@ -11,7 +15,7 @@ from pgctl.primitives.errors import PgctlError
 
 PASSING = 60.0
 """Seconds for which repeated work may fail without a finding. A switchover or a failover is over sooner."""
-_LASTING_TIMES = 3
+_MIN_ATTEMPTS = 3
 
 
 class _Entry(NamedTuple):
@@ -22,7 +26,10 @@ class _Entry(NamedTuple):
 
 
 class Failures:
-    """Any thread may call the methods, and none does I/O. `secrets` returns the passwords to hide."""
+    """This holds the current failures. Any thread may call the methods, and none does I/O.
+
+    `secrets` returns the passwords to hide in messages.
+    """
 
     def __init__(self, clock: Clock, secrets: Callable[[], Sequence[str]] = tuple) -> None:
         self._clock = clock
@@ -39,27 +46,28 @@ class Failures:
         stands_for: float = math.inf,
         covered_by: tuple[str, ...] = (),
     ) -> None:
-        """Notes a failure. It stands until `clear`, or until it has not been repeated for `stands_for` seconds.
+        """Records a failure. It is reported until `clear`, or until it has not recurred for `stands_for` seconds.
 
-        One that is `tolerated` is published only after so many seconds, and after three attempts.
+        With `tolerated`, it is published only once the work has been failing for so many seconds, and has failed three
+        times. For `covered_by`, see `ErrorMessage`.
         """
         now = self._clock.now()
         wall = self._clock.wall()
-        known = self._entries.get((subject, work))
-        if known is None or known.ends_at <= now:
-            known = _Entry(ErrorMessage(subject, work=work, first=wall, times=0), now, now, False)
-        times = known.error.times + 1
-        repeated = known.error._replace(
+        entry = self._entries.get((subject, work))
+        if entry is None or entry.ends_at <= now:
+            entry = _Entry(ErrorMessage(subject, work=work, first=wall, times=0), began_at=now, ends_at=now, is_published=False)
+        times = entry.error.times + 1
+        repeated = entry.error._replace(
             message=self.clean(str(error)), hint=self.clean(error.hint), last=wall, times=times, covered_by=covered_by
         )
-        has_lasted = times >= _LASTING_TIMES and now - known.began_at >= tolerated
-        self._entries[subject, work] = _Entry(repeated, known.began_at, now + stands_for, has_lasted or not tolerated)
+        has_lasted = times >= _MIN_ATTEMPTS and now - entry.began_at >= tolerated
+        self._entries[subject, work] = _Entry(repeated, entry.began_at, ends_at=now + stands_for, is_published=has_lasted or not tolerated)
 
     def clear(self, subject: Subject, work: str | None = None) -> None:
-        """Ends the failure of that work, or by default of all work of that kind."""
-        for key in list(self._entries):
-            if key[0] == subject and work in (None, key[1]):
-                self._entries.pop(key, None)
+        """Forgets the failure of that work, or by default all failures with that subject."""
+        for failed_subject, failed_work in list(self._entries):
+            if failed_subject == subject and work in (None, failed_work):
+                self._entries.pop((failed_subject, failed_work), None)
 
     def move(self, subject: Subject, work: str, to: Subject) -> None:
         """Gives the failure of that work another subject, if there is one."""

@@ -1,4 +1,4 @@
-"""Atomic writes, and questions about a data directory.
+"""Writes files atomically, and answers simple questions about a data directory.
 
 A file is replaced by rename after fsync, so that a reader finds the old text or the new one, also after a crash.
 """
@@ -29,14 +29,14 @@ def writing(path: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        named = error.filename if error.filename and path.is_dir() else path
-        full = error.errno == errno.ENOSPC
-        hint = "Free space on this file system." if full else "Check the owner and the permissions of the directory."
-        raise ServerError(f'could not write "{named}"', detail=error.strerror or str(error), hint=hint) from error
+        failed_path = error.filename if error.filename and path.is_dir() else path
+        is_disk_full = error.errno == errno.ENOSPC
+        hint = "Free space on this file system." if is_disk_full else "Check the owner and the permissions of the directory."
+        raise ServerError(f'could not write "{failed_path}"', detail=error.strerror or str(error), hint=hint) from error
 
 
 def read_text(path: Path) -> str | None:
-    """The content, or None when the file is absent. Raises ServerError."""
+    """Returns the content, or None when the file is absent. Raises ServerError."""
     try:
         with open(path, "rb", buffering=0) as file:  # each cycle reads twenty files, and text mode costs twice as much
             text = file.readall().decode("utf-8", "surrogateescape")
@@ -48,7 +48,10 @@ def read_text(path: Path) -> str | None:
 
 
 def read_own(path: Path, newest: int = 1) -> str | None:
-    """As `read_text`, for a file in a format of pgctl's own. Raises ServerError also for a version after `newest`."""
+    """Returns the content of a file in one of pgctl's own formats, or None if the file is absent.
+
+    Raises ServerError if the file cannot be read, or if its format version is later than `newest`.
+    """
     text = read_text(path)
     if text:
         file_versions.check_text(path, text, newest)
@@ -56,7 +59,7 @@ def read_own(path: Path, newest: int = 1) -> str | None:
 
 
 def write_if_changed(path: Path, text: str, mode: int | None = None) -> bool:
-    """Replaces the file when its content or mode differs; True if it did. Raises ServerError."""
+    """Replaces the file if its content or mode differs, and returns whether it did. Raises ServerError."""
     mode = mode or mode_below(path.parent)
     with writing(path):
         if read_text(path) == text and stat.S_IMODE(path.stat().st_mode) == mode:
@@ -68,7 +71,7 @@ def write_if_changed(path: Path, text: str, mode: int | None = None) -> bool:
 def write(path: Path, content: str | bytes, mode: int | None = None) -> None:
     """Replaces the file: temporary file, fsync, rename, fsync of the directory. Raises ServerError.
 
-    `mode`: by default that of `mode_below`.
+    Without a `mode`, the file gets that of `mode_below`.
     """
     with writing(path):
         fd, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
@@ -95,7 +98,7 @@ def sync_directory(path: Path) -> None:
 
 
 def remove_if_there(path: Path) -> bool:
-    """Removes a file; True if it was there. Raises ServerError."""
+    """Removes a file durably, and returns whether it existed. Raises ServerError."""
     with writing(path), suppress(FileNotFoundError):
         path.unlink()
         sync_directory(path.parent)
@@ -105,7 +108,7 @@ def remove_if_there(path: Path) -> bool:
 
 @contextmanager
 def memory_file(text: str) -> Iterator[Path]:
-    """A file of mode 0600 for a program to read, such as a password file. Raises ServerError.
+    """Yields the path of a file of mode 0600 for a program to read, such as a password file. Raises ServerError.
 
     It exists only in memory and inside the block, so a killed agent leaves nothing behind.
     """
@@ -121,7 +124,7 @@ def memory_file(text: str) -> Iterator[Path]:
 
 
 def mode_below(directory: Path) -> int:
-    """The mode for a new file: 0640 if the group may read the directory, else 0600. Source: initdb -g."""
+    """Returns the mode for a new file: 0640 if the group may read the directory, else 0600. Source: initdb -g."""
     with suppress(OSError):
         if directory.stat().st_mode & stat.S_IRGRP:
             return 0o640
@@ -129,7 +132,8 @@ def mode_below(directory: Path) -> int:
 
 
 def is_empty(data_dir: Path) -> bool:
-    """Whether a directory is absent, or has only hidden files, lost+found and a volume for pg_wal. Raises OSError."""
+    """Returns whether a directory is absent, or has only hidden files, lost+found and a volume for pg_wal. Raises OSError.
+    """
     if (data_dir / PG_CONTROL).exists():
         return False
     try:
@@ -142,54 +146,57 @@ def is_empty(data_dir: Path) -> bool:
     )
 
 
-def beside(data_dir: Path, what: str) -> Path:
-    """`<data_dir>.<what>`, on the same file system."""
-    return Path(f"{os.path.realpath(data_dir)}.{what}")
+def beside(data_dir: Path, suffix: str) -> Path:
+    """Returns the path `<data_dir>.<suffix>`, which has the same parent as the real data directory."""
+    return Path(f"{os.path.realpath(data_dir)}.{suffix}")
 
 
 def dated(name: str, now: Wall) -> str:
-    """The suffix for files that are set aside, such as `diverged-20261218T140500`."""
+    """Returns the suffix for files that are set aside, such as `diverged-20261218T140500`."""
     return datetime.fromtimestamp(now, UTC).strftime(f"{name}-%Y%m%dT%H%M%S")
 
 
 def all_beside(data_dir: Path, pattern: str) -> list[Path]:
-    """The directories `<data_dir>.<pattern>`, sorted by name."""
-    place = data_dir.resolve()
-    return sorted(path for path in place.parent.glob(f"{glob.escape(place.name)}.{pattern}") if path.is_dir())
+    """Returns the directories `<data_dir>.<pattern>`, sorted by name."""
+    real_dir = data_dir.resolve()
+    return sorted(path for path in real_dir.parent.glob(f"{glob.escape(real_dir.name)}.{pattern}") if path.is_dir())
 
 
 def unfinished(data_dir: Path) -> Path:
-    """The file that marks a new cluster whose roles are still missing. If the agent dies, the next one creates them."""
+    """Returns the path of the marker of a new cluster whose roles are still missing.
+
+    If the agent dies during the bootstrap, the next agent finds the marker and creates the roles.
+    """
     return data_dir / "bootstrap.unfinished"
 
 
 def major_version(data_dir: Path) -> str | None:
-    """The content of PG_VERSION, or None. Raises ServerError."""
+    """Returns the content of PG_VERSION, or None. Raises ServerError."""
     text = read_text(data_dir / "PG_VERSION")
     return text.strip() if text is not None else None
 
 
 def known_major(data_dir: Path) -> int:
-    """The major version of the data, 0 if unknown. Raises ServerError."""
+    """Returns the major version of the data, 0 if unknown. Raises ServerError."""
     text = major_version(data_dir) or ""
     return int(text) if text.isdigit() else 0
 
 
 def disk_room(data_dir: Path | str) -> DiskSpace | None:
-    """The disk space for the data directory and pg_wal; None without a data directory.
+    """Returns the disk space for the data directory and pg_wal; None without a data directory.
 
     Free space is rounded down to a thousandth of the disk, so that it does not change in every cycle.
     """
     wal = Path(data_dir, "pg_wal")
     try:
-        return DiskSpace(*_free_and_all(data_dir), *_free_and_all(wal if wal.exists() else data_dir))
+        return DiskSpace(*_free_and_total_bytes(data_dir), *_free_and_total_bytes(wal if wal.exists() else data_dir))
     except OSError:
         return None
 
 
-def _free_and_all(place: Path | str) -> tuple[int, int]:
-    """Free and total size in bytes."""
-    total, _, free = shutil.disk_usage(place)
+def _free_and_total_bytes(path: Path | str) -> tuple[int, int]:
+    """Returns the free space of a file system, rounded down to a thousandth of its size, and that size."""
+    total, _, free = shutil.disk_usage(path)
     return free - free % (total // 1000 or 1), total
 
 
@@ -203,10 +210,10 @@ def stamp(paths: Iterable[Path | str]) -> object:
     return stamps
 
 
-def size_of(place: Path) -> int:
-    """Bytes of all files below a directory, without those that vanish meanwhile."""
+def size_of(root: Path) -> int:
+    """Returns the bytes of all files below a directory. Files that vanish meanwhile are skipped."""
     total = 0
-    for directory, _, names in os.walk(place):
+    for directory, _, names in os.walk(root):
         for name in names:
             with suppress(FileNotFoundError):
                 total += os.lstat(os.path.join(directory, name)).st_size

@@ -16,29 +16,29 @@ from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.units import Instant
 
 CloneMethod = Callable[["Instance", Upstream | None], None]
-"""Fills the empty data directory for a standby of that server. Raises ServerError."""
+"""A clone method fills the instance's empty data directory for a standby of that upstream. Raises ServerError."""
 
-_OURS = ("PATRONI_", "PGCTL_")
+_AGENT_VARIABLE_PREFIXES = ("PATRONI_", "PGCTL_")
 
 
 def script_environment(environment: Mapping[str, str]) -> dict[str, str]:
-    """The agent's environment for the operator's scripts: without the agent's own variables and its notify socket."""
-    return {name: value for name, value in environment.items() if not name.startswith(_OURS) and name != "NOTIFY_SOCKET"}
+    """Returns the environment for the operator's scripts: the agent's, without its own variables and its notify socket."""
+    return {name: value for name, value in environment.items() if not name.startswith(_AGENT_VARIABLE_PREFIXES) and name != "NOTIFY_SOCKET"}
 
 
 def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
-    """The environment of the server and PostgreSQL's binaries, also without the variables that Kubernetes sets.
+    """Returns the environment for the server and PostgreSQL's binaries.
 
-    PG_MALLOC_ARENA_MAX becomes MALLOC_ARENA_MAX.
+    It is that of the scripts, without the variables that Kubernetes sets. PG_MALLOC_ARENA_MAX becomes MALLOC_ARENA_MAX.
     """
-    kept = {name: value for name, value in script_environment(environment).items() if not name.startswith("KUBERNETES_")}
-    arenas = kept.pop("PG_MALLOC_ARENA_MAX", "")
-    return kept | {"MALLOC_ARENA_MAX": arenas} if arenas else kept
+    variables = {name: value for name, value in script_environment(environment).items() if not name.startswith("KUBERNETES_")}
+    arena_max = variables.pop("PG_MALLOC_ARENA_MAX", "")
+    return variables | {"MALLOC_ARENA_MAX": arena_max} if arena_max else variables
 
 
 @dataclass(frozen=True)
 class Instance:
-    """One server on this host. `name` is the member's; `environment` is the agent's own, as it was at start.
+    """This describes one server on this host. `name` is the member's, and `environment` is the agent's as it was at start.
 
     `find_programs` returns the directory of the binaries for the data's version; the default is the section's `bin_dir`.
     """
@@ -55,7 +55,7 @@ class Instance:
     cancelled: Cancelled = run.never
     """`progress` receives the progress of the running operation, and `cancelled` can end it."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
-    """Those that features bring."""
+    """These are the clone methods that features add, by name."""
     failures: Failures = field(default_factory=lambda: Failures(SystemClock()), compare=False)
 
     @property
@@ -63,10 +63,9 @@ class Instance:
         """Returns the passwords of the agent's roles. One that is also the name of a role is no secret to hide in a text."""
         section = self.section
         roles = (section.superuser, section.replication, section.rewind, section.pooler)
-        names = {role.username for role in roles}
-        return tuple(
-            each for role in roles for each in (role.password, role.previous_password) if each and each not in names
-        )
+        role_names = {role.username for role in roles}
+        passwords = [password for role in roles for password in (role.password, role.previous_password)]
+        return tuple(password for password in passwords if password and password not in role_names)
 
     @cached_property
     def data_dir(self) -> Path:
@@ -86,41 +85,41 @@ class Instance:
 
     @cached_property
     def start_log(self) -> Path:
-        """The server's log until its logging collector takes over, or if there is none."""
+        """Returns the server's log until its logging collector takes over, or if there is none."""
         return self.data_dir / "log" / "server.log"
 
     @property
     def socket_directories(self) -> tuple[Path, ...]:
-        """The directories in unix_socket_directories; empty if the server uses its default."""
-        named = map(str.strip, str(self.options.parameters.get("unix_socket_directories", "")).split(","))
-        return tuple(self.data_dir / one for one in named if one and not one.startswith("@"))
+        """Returns the directories in unix_socket_directories; empty if the server uses its default."""
+        directories = map(str.strip, str(self.options.parameters.get("unix_socket_directories", "")).split(","))
+        return tuple(self.data_dir / directory for directory in directories if directory and not directory.startswith("@"))
 
     @property
     def pgpass(self) -> Path:
-        """The password file named in primary_conninfo."""
+        """Returns the password file named in primary_conninfo."""
         return Path(self.section.pgpass) if self.section.pgpass else Path.home() / "pgpass"
 
     @property
     def bin_dir(self) -> str:
-        """The directory of PostgreSQL's binaries; empty if they are in the search path."""
+        """Returns the directory of PostgreSQL's binaries; empty if they are in the search path."""
         return self.section.bin_dir if self.find_programs is None else self.find_programs(self)
 
     def program(self, name: str) -> str:
-        """The path of a PostgreSQL program, or its bare name to be looked up in PATH."""
-        called = self.section.bin_names.get(name, name)
+        """Returns the path of a PostgreSQL program, or its bare name to be looked up in PATH."""
+        file_name = self.section.bin_names.get(name, name)
         directory = self.bin_dir
-        return str(Path(directory) / called) if directory else called
+        return str(Path(directory) / file_name) if directory else file_name
 
     def with_programs(self, bin_dir: str) -> "Instance":
-        """The same instance with the binaries of this directory, also if its data have another version."""
+        """Returns the same instance with the binaries of this directory, also if its data have another version."""
         return replace(self, section=replace(self.section, bin_dir=bin_dir), find_programs=None)
 
     def at(self, data_dir: Path | str) -> "Instance":
-        """The same instance with another data directory, and its configuration in there."""
+        """Returns the same instance with another data directory, which also holds its configuration files."""
         return replace(self, section=replace(self.section, data_dir=str(data_dir), config_dir=""))
 
     def after(self, seconds: float) -> Instant:
-        """The instant `seconds` from now."""
+        """Returns the instant `seconds` from now."""
         return Instant(self.clock.now() + seconds)
 
     def run_script(

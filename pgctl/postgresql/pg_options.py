@@ -27,7 +27,7 @@ username wal-method wal-segsize waldir
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The settings that this package reads, under their names in the section."""
+    """These are the merged settings of the `postgresql` section. Most fields have the name of their key."""
 
     parameters: Mapping[str, object] = field(default_factory=nothing)
     role_parameters: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
@@ -55,76 +55,80 @@ class Options:
 
 
 def merge(local: Mapping[str, object], dynamic: Mapping[str, object]) -> Options:
-    """The section in effect: the host's own over the cluster's."""
+    """Returns the options in effect: this host's `local` section over the cluster-wide `dynamic` one."""
     effective = {key: value for key, value in dynamic.items() if key not in IGNORED_IN_DCS}
     for key, value in local.items():
-        known = KEYS.get(key)
-        if known is None or known.scope != "D":
+        is_only_for_dcs = key in KEYS and KEYS[key].scope == "D"
+        if not is_only_for_dcs:
             effective[key] = value
     for key in ("create_replica_methods", "create_replica_method"):
-        if isinstance(methods := effective.get(key), Mapping):
+        if isinstance(methods := effective.get(key), Mapping):  # the methods' own sections may be nested in this key
             effective = {**methods, **effective}
-    effective["parameters"] = _parameters(_mapping(dynamic, "parameters"), _mapping(local, "parameters"))
-    return _typed(effective)
+    effective["parameters"] = _merge_parameters(_subsection(dynamic, "parameters"), _subsection(local, "parameters"))
+    return _to_options(effective)
 
 
 def overrides(local: Mapping[str, object], dynamic: Mapping[str, object]) -> tuple[str, ...]:
-    """The cluster-wide keys and parameters for which the local section has another value."""
-    keys = [
-        key
-        for key, value in local.items()
-        if key != "parameters" and key in KEYS and KEYS[key].scope == "B" and dynamic.get(key, value) not in (value, None)
-    ]
-    for_all = _parameters(_mapping(dynamic, "parameters"), {})
-    own = _parameters({}, _mapping(local, "parameters"))
-    return (*keys, *(f"parameters.{name}" for name, value in own.items() if for_all.get(name, value) != value))
+    """Returns the cluster-wide keys and parameters for which the local section has another value."""
+    overridden = []
+    for key, value in local.items():
+        is_valid_in_both = key in KEYS and KEYS[key].scope == "B"
+        if key != "parameters" and is_valid_in_both and dynamic.get(key) not in (value, None):
+            overridden.append(key)
+    cluster_parameters = _merge_parameters(dynamic=_subsection(dynamic, "parameters"), local={})
+    local_parameters = _merge_parameters(dynamic={}, local=_subsection(local, "parameters"))
+    for name, value in local_parameters.items():
+        if cluster_parameters.get(name, value) != value:
+            overridden.append(f"parameters.{name}")
+    return tuple(overridden)
 
 
-def _parameters(dynamic: Mapping[str, object], local: Mapping[str, object]) -> dict[str, object]:
+def _merge_parameters(dynamic: Mapping[str, object], local: Mapping[str, object]) -> dict[str, object]:
     """Merges parameters by name, ignoring case. The local value wins, except for managed parameters."""
     merged = {name.lower(): value for name, value in dynamic.items()}
     merged |= {name.lower(): value for name, value in local.items() if name.lower() not in managed_parameters.NAMES}
-    return {name: _joined(value) for name, value in merged.items() if value is not None}
+    return {name: _join_plain_list(value) for name, value in merged.items() if value is not None}
 
 
-def _joined(value: object) -> object:
-    """A list of plain values as the text that the server reads. Other lists stay, for `rejections.misread` to report."""
-    if isinstance(value, (list, tuple)) and all(isinstance(each, (str, int, float)) for each in value):
+def _join_plain_list(value: object) -> object:
+    """Joins a list of plain values with commas, as the server reads it. Other lists stay for `rejections.misread` to report.
+    """
+    if isinstance(value, (list, tuple)) and all(isinstance(item, (str, int, float)) for item in value):
         return ",".join(map(str, value))
     return value
 
 
-def _typed(section: Mapping[str, object]) -> Options:
+def _to_options(section: Mapping[str, object]) -> Options:
     return json_codec.read_stored(
         Options,
         section,
-        parameters=_mapping(section, "parameters"),
-        role_parameters={role: _mapping(section, f"parameters_{role}") for role in ROLES},
+        parameters=_subsection(section, "parameters"),
+        role_parameters={role: _subsection(section, f"parameters_{role}") for role in ROLES},
         pg_hba=lines(section.get("pg_hba")),
-        recovery_conf=_mapping(section, "recovery_conf"),
-        pg_ctl_timeout=_seconds(section.get("pg_ctl_timeout")),
+        recovery_conf=_subsection(section, "recovery_conf"),
+        pg_ctl_timeout=_parse_timeout(section.get("pg_ctl_timeout")),
         rewind=section.get("rewind") or (),
         replace_diverged=parse_bool(section.get("remove_data_directory_on_diverged_timelines")) is not False,
         replace_unrewound=parse_bool(section.get("remove_data_directory_on_rewind_failure")) is not False,
-        create_replica_methods=_methods(section),
-        callbacks={name: str(command) for name, command in _mapping(section, "callbacks").items() if command},
+        create_replica_methods=_replica_methods(section),
+        callbacks={name: str(command) for name, command in _subsection(section, "callbacks").items() if command},
         poolers=tuple(filter(None, map(pooler_list.read, lines(section.get("poolers"))))),
         section=section,
     )
 
 
 def for_role(options: Options, key: str, role: str) -> tuple[str, ...]:
-    """The lines of `pg_hba` or `pg_ident` for a role: its own list, if it has one, replaces the plain one."""
+    """Returns the lines of `pg_hba` or `pg_ident` for a server in that role. `pg_hba_<role>`, if set, replaces `pg_hba`."""
     return lines(options.section.get(f"{key}_{role}") or options.section.get(key))
 
 
 def is_on(method: object, flag: str) -> bool:
-    """Whether the section of a replica or bootstrap method has the flag."""
+    """Returns whether that flag, such as `no_leader`, is true in the section of a replica or bootstrap method."""
     return parse_bool(json_values.fields(method).get(flag)) is True
 
 
 def lines(value: object) -> tuple[str, ...]:
-    """The lines of a list, or of a text. Items that are only comments are dropped."""
+    """Returns the lines of a list or of a text. An item that is only a YAML comment is None, and is dropped."""
     if isinstance(value, str):
         return tuple(value.splitlines())
     return tuple(str(line) for line in value if line is not None) if isinstance(value, (list, tuple)) else ()
@@ -136,40 +140,54 @@ def arguments(options: object, refused: frozenset[str]) -> tuple[list[str], list
     Accepts one mapping, or a list of words and mappings. Numbers count as values. An option that is `false` is dropped. So
     is one that lacks a required value, as it would consume the next argument.
     """
-    pairs: list[tuple[str, object]] = []
-    for item in [options] if isinstance(options, Mapping) else list(options) if isinstance(options, (list, tuple)) else []:
-        pairs += [(str(key), value) for key, value in item.items()] if isinstance(item, Mapping) else [(str(item), None)]
     accepted = []
-    left_out = []
-    for name, value in pairs:
+    refused_names = []
+    for name, value in _names_and_values(options):
         name = name.lstrip("-")
+        lacks_required_value = value in (None, "") and name in _NEED_A_VALUE.split()
         if name.partition("=")[0] in refused:
-            left_out.append(name)
-        elif value is False or value in (None, "") and name in _NEED_A_VALUE.split():
+            refused_names.append(name)
+        elif value is False or lacks_required_value:
             continue
         elif value is None or value is True:
             accepted.append(f"--{name}")
         else:
             accepted.append(f"--{name}={_unquoted(str(value))}")
-    return accepted, left_out
+    return accepted, refused_names
+
+
+def _names_and_values(options: object) -> list[tuple[str, object]]:
+    """Returns the options of a mapping, or of a list of words and mappings. A word has the value None."""
+    if isinstance(options, Mapping):
+        options = [options]
+    if not isinstance(options, (list, tuple)):
+        return []
+    pairs: list[tuple[str, object]] = []
+    for item in options:
+        if isinstance(item, Mapping):
+            pairs += [(str(key), value) for key, value in item.items()]
+        else:
+            pairs.append((str(item), None))
+    return pairs
 
 
 def _unquoted(text: str) -> str:
-    return text[1:-1] if len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'" else text
+    is_quoted = len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'"
+    return text[1:-1] if is_quoted else text
 
 
-def _mapping(section: Mapping[str, object], key: str) -> Mapping[str, object]:
+def _subsection(section: Mapping[str, object], key: str) -> Mapping[str, object]:
     value = section.get(key)
     return {str(name): inner for name, inner in value.items()} if isinstance(value, Mapping) else {}
 
 
-def _seconds(value: object) -> Seconds:
+def _parse_timeout(value: object) -> Seconds:
     try:
         return parse_duration(str(value)) or _DEFAULT_TIMEOUT
     except ValueError:
         return _DEFAULT_TIMEOUT
 
 
-def _methods(section: Mapping[str, object]) -> tuple[str, ...]:
+def _replica_methods(section: Mapping[str, object]) -> tuple[str, ...]:
     value = section.get("create_replica_methods") or section.get("create_replica_method")
     return replica_methods(value) or ("basebackup",)

@@ -3,7 +3,7 @@
 The data decide which binaries are used (`of_data`). A server is started, rewound, cloned and read with the binaries of its
 own version, even if `bin_dir` was not changed after an upgrade.
 
-A request cannot name a directory. The binaries are searched beside the configured directory, and where packages install
+A REST request cannot name a directory. The binaries are searched beside the configured directory, and where packages install
 them. They and their directory must belong to root or to the agent's user.
 """
 
@@ -22,64 +22,79 @@ from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 
-_PACKAGES = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin")
+_PACKAGE_DIRECTORIES = ("/usr/lib/postgresql/{}/bin", "/usr/pgsql-{}/bin")
 """Directories of Debian's and Red Hat's packages, also those of the PostgreSQL project."""
-_VERSION = re.compile(r"\(PostgreSQL\) (\d+)(?:\.(\d+))?")
-_OTHERS_WRITE = 0o022
-_LIMIT = 5.0
+_VERSION_OUTPUT = re.compile(r"\(PostgreSQL\) (\d+)(?:\.(\d+))?")
+"""This matches the output of --version, such as `postgres (PostgreSQL) 17.5`."""
+_WRITABLE_BY_OTHERS = 0o022
+_TIMEOUT_S = 5.0
 
 
-_found: dict[tuple[str, tuple[int, int], int], str] = {}
+_bin_dir_cache: dict[tuple[str, tuple[int, int], int], str] = {}
 """The directory of the binaries, by the configured directory, the `stamp` of its postgres, and the major version."""
 
 
 def of_data(instance: Instance) -> str:
-    """For `Instance.find_programs`: the directory of the binaries of the data's version, or the configured one."""
+    """Returns the directory of the binaries for the data's major version, or else the configured directory.
+
+    The agent uses this function as `Instance.find_programs`.
+    """
     with suppress(ServerError):
         if major := files.known_major(instance.data_dir):
-            return _directory_of(instance, major)
+            return _bin_dir_of_major(instance, major)
     return instance.section.bin_dir
 
 
 def with_major(instance: Instance, major: int) -> Instance:
-    """The instance with binaries of this major version, or with the configured ones while there are none."""
-    return instance.with_programs(_directory_of(instance, major))
+    """Returns the instance with binaries of this major version, or with the configured ones while there are none."""
+    return instance.with_programs(_bin_dir_of_major(instance, major))
 
 
-def _directory_of(instance: Instance, major: int) -> str:
-    """Once the binaries are found, they are looked for again only when the configured ones are replaced."""
-    place = instance.section.bin_dir
-    key = (place, stamp(os.path.join(place, instance.section.bin_names.get("postgres", "postgres"))), major)
-    if key not in _found:
-        configured = instance.with_programs(place)
-        until = instance.after(_LIMIT)
-        running = version_of(configured, until) // 10000
-        if running == major:
-            _found[key] = place
-        elif found := find(configured, places(place, running or _major_in(place), major), major, until):
-            _found[key] = found[0].section.bin_dir
+def _bin_dir_of_major(instance: Instance, major: int) -> str:
+    """Returns the directory of the binaries of that major version, or the configured directory if there are none.
+
+    Once the binaries are found, they are searched for again only when the configured ones are replaced.
+    """
+    bin_dir = instance.section.bin_dir
+    postgres_path = os.path.join(bin_dir, instance.section.bin_names.get("postgres", "postgres"))
+    key = (bin_dir, stamp(postgres_path), major)
+    if key not in _bin_dir_cache:
+        configured = instance.with_programs(bin_dir)
+        until = instance.after(_TIMEOUT_S)
+        configured_major = version_of(configured, until) // 10000
+        if configured_major == major:
+            _bin_dir_cache[key] = bin_dir
+            return bin_dir
+        candidates = places(bin_dir, configured_major or _major_in_path(bin_dir), major)
+        if match := find(configured, candidates, major, until):
+            matching_instance, _ = match
+            _bin_dir_cache[key] = matching_instance.section.bin_dir
             log.info(
                 'the binaries of PostgreSQL %d are taken from "%s", as those in %s are of %s',
-                major, _found[key], f'"{place}"' if place else "the search path", running or "no known version",
-            )  # fmt: skip
-    return _found.get(key, place)
+                major,
+                _bin_dir_cache[key],
+                f'"{bin_dir}"' if bin_dir else "the search path",
+                configured_major or "no known version",
+            )
+    return _bin_dir_cache.get(key, bin_dir)
 
 
 def of_server(instance: Instance, major: int) -> Instance:
-    """The instance with binaries for a clone of a server of this major version. Raises NotBegun if there are none."""
-    found = with_major(instance, major)
-    version = version_of(found, instance.after(_LIMIT)) // 10000
-    if version not in (0, major):  # 0: a script that does not say
+    """Returns the instance with binaries for a clone of a server of this major version. Raises NotBegun if there are none.
+    """
+    with_binaries = with_major(instance, major)
+    binaries_major = version_of(with_binaries, instance.after(_TIMEOUT_S)) // 10000
+    if binaries_major not in (0, major):  # it is 0 for a wrapper script that prints no version
         raise NotBegun(
             f"there are no binaries of PostgreSQL {major} on this host, which the server to clone runs",
-            detail=f"those in {found.section.bin_dir or 'the search path'} are of {version}",
+            detail=f"those in {with_binaries.section.bin_dir or 'the search path'} are of {binaries_major}",
             hint=f"Install PostgreSQL {major}; the next try finds it.",
         )
-    return found
+    return with_binaries
 
 
 def stamp(program: str) -> tuple[int, int]:
-    """Changes when the program is replaced; zeros if it is found through PATH."""
+    """Returns a value that changes when the program is replaced. It is zeros if the program is found through PATH."""
     try:
         status = os.stat(program)
     except OSError:
@@ -87,57 +102,64 @@ def stamp(program: str) -> tuple[int, int]:
     return status.st_ino, status.st_mtime_ns
 
 
-def _major_in(place: str) -> int:
-    """The version in the name of a directory whose binaries are gone; 0 without one."""
-    numbers = re.findall(r"(?<!\d)[12]\d(?!\d)", place)
+def _major_in_path(bin_dir: str) -> int:
+    """Returns the last number from 10 to 29 in the path, or 0. That is the version of a directory whose binaries are gone.
+    """
+    numbers = re.findall(r"(?<!\d)[12]\d(?!\d)", bin_dir)
     return int(numbers[-1]) if numbers else 0
 
 
 def directory(instance: Instance) -> str:
-    """The directory of the binaries for this server; empty if there are none."""
-    found = shutil.which(instance.program("postgres"), path=instance.environment.get("PATH"))
-    return str(Path(found).parent) if found else ""
+    """Returns the directory of the binaries for this server; empty if there are none."""
+    postgres_path = shutil.which(instance.program("postgres"), path=instance.environment.get("PATH"))
+    return str(Path(postgres_path).parent) if postgres_path else ""
 
 
-def places(bin_dir: str, running: int, wanted: int) -> tuple[str, ...]:
-    """Where the binaries of the major version `wanted` may be: `/opt/pg15/bin` has /opt/pg17/bin beside it."""
-    number = rf"(?<!\d){running}(?!\d)"
-    # A directory further up may have that number by chance, so the second pattern replaces only the last one.
-    beside = (re.sub(pattern, str(wanted), bin_dir) for pattern in (number, f"{number}(?!.*{number})"))
-    return tuple(dict.fromkeys(filter(None, (*beside, *(place.format(wanted) for place in _PACKAGES)))))
+def places(bin_dir: str, current_major: int, major: int) -> tuple[str, ...]:
+    """Returns the directories that may hold the binaries of the version `major`, given those of `current_major` in
+    `bin_dir`.
+
+    For `/opt/pg15/bin` and the version 17, they are `/opt/pg17/bin` and the directories of packages.
+    """
+    every_occurrence = rf"(?<!\d){current_major}(?!\d)"
+    # A directory further up may have that number by chance.
+    last_occurrence = f"{every_occurrence}(?!.*{every_occurrence})"
+    candidates = [re.sub(pattern, str(major), bin_dir) for pattern in (every_occurrence, last_occurrence)]
+    candidates += [template.format(major) for template in _PACKAGE_DIRECTORIES]
+    return tuple(dict.fromkeys(filter(None, candidates)))
 
 
-def find(instance: Instance, looked_in: Sequence[str], wanted: int, until: Instant) -> tuple[Instance, int] | None:
-    """The instance with the first binaries of that version, and their version as server_version_num."""
-    for place in looked_in:
-        other = instance.with_programs(place)
-        version = version_of(other, until) if _trusted(Path(other.program("postgres"))) else 0
-        if version // 10000 == wanted:
-            return other, version
+def find(instance: Instance, bin_dirs: Sequence[str], major: int, until: Instant) -> tuple[Instance, int] | None:
+    """Returns the instance with the first trusted binaries of that major version, and their server_version_num; or None."""
+    for bin_dir in bin_dirs:
+        candidate = instance.with_programs(bin_dir)
+        version = version_of(candidate, until) if _is_trusted(Path(candidate.program("postgres"))) else 0
+        if version // 10000 == major:
+            return candidate, version
     return None
 
 
 def version_of(instance: Instance, until: Instant, program: str = "postgres") -> int:
-    """170005 for 17.5; 0 when the program does not say."""
+    """Returns the program's version as a server_version_num, such as 170005 for 17.5. Returns 0 if it prints none."""
     try:
-        done = instance.run([program, "--version"], until)
+        result = instance.run([program, "--version"], until)
     except ServerError:
         return 0
-    match = _VERSION.search(" ".join(done.lines))
+    match = _VERSION_OUTPUT.search(" ".join(result.lines))
     return int(match[1]) * 10000 + int(match[2] or 0) if match else 0
 
 
-def _trusted(program: Path) -> bool:
-    """Whether only root and this user can write to it and to its directory."""
+def _is_trusted(program: Path) -> bool:
+    """Returns whether only root and this user can write to the program and to its directory."""
     try:
-        found = (program.stat(), program.parent.stat())
+        statuses = (program.stat(), program.parent.stat())
     except OSError:
         return False
-    return all(each.st_uid in (0, os.geteuid()) and not each.st_mode & _OTHERS_WRITE for each in found)
+    return all(status.st_uid in (0, os.geteuid()) and not status.st_mode & _WRITABLE_BY_OTHERS for status in statuses)
 
 
 def is_running(program: Path, pid: int) -> bool:
-    """Whether the process runs this file, and not one that a package has since replaced.
+    """Returns whether the process runs this file, and not one that a package has since replaced.
 
     Returns True if that is unknown, as for a script, which may start any program.
     """

@@ -33,9 +33,9 @@ Progress = Callable[[str], None]
 Program = subprocess.Popen[bytes]
 
 _KEPT_LINES = 200
-_SLICE = 0.2
+_POLL_INTERVAL_S = 0.2
 """Seconds between two calls of `cancelled`."""
-_GRACE = 3.0
+_SIGNAL_GRACE_S = 3.0
 
 if sys.version_info < (3, 11, 5):
     # These versions hold the interpreter's lock from vfork until the child's exec. A program or a working directory on a
@@ -67,21 +67,21 @@ class Finished:
 
 
 def ignore(*_: object) -> None:
-    """The default for a callback: does nothing."""
+    """Does nothing. This is the default for a callback."""
 
 
 def never() -> bool:
-    """The default for `Cancelled`."""
+    """Returns False. This is the default for `Cancelled`."""
     return False
 
 
 def with_c_locale(environment: Mapping[str, str]) -> dict[str, str]:
-    """`environment` with messages in English."""
+    """Returns the environment with the C locale, in which programs write their messages in English."""
     return {**environment, "LC_ALL": "C", "LANG": "C"}
 
 
 def split(command: str) -> list[str]:
-    """The words of an operator's command, as a shell would split it.
+    """Returns the words of an operator's command, as a shell would split it.
 
     Raises ServerError. The message shows only the first word, as the others may be secret.
     """
@@ -102,36 +102,37 @@ def run(
     cwd: Path | None = None,
     inherited: Sequence[int] = (),
 ) -> Finished:
-    """Runs a program to its end, and passes each line of output to `on_line`. `deadline` None: no limit, only cancellation.
+    """Runs a program to its end, and passes each line of output to `on_line`. Without a `deadline`, only `cancelled` ends
+    it.
 
     Raises ServerError if the program cannot be executed, if `deadline` passes, or if `cancelled` says so; the program and
     its children are then gone, unless they run as another user.
     """
     name = os.path.basename(command[0])
 
-    def rest() -> float:
-        """Seconds until the next check. Raises ServerError if the program has to end."""
+    def next_wait_s() -> float:
+        """Returns the seconds until the next check. Raises ServerError if the program has to end."""
         if cancelled():
             raise ServerError(f"{name} was cancelled")
-        left = _SLICE if deadline is None else deadline - clock.now()
-        if left <= 0:
+        remaining_s = _POLL_INTERVAL_S if deadline is None else deadline - clock.now()
+        if remaining_s <= 0:
             raise ServerError(
                 f"{name} did not end before its deadline", hint="Check the load of this host and of its disks."
             )
-        return min(_SLICE, left)
+        return min(_POLL_INTERVAL_S, remaining_s)
 
     child = start(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment, cwd=cwd, pass_fds=inherited)
     lines: deque[str] = deque(maxlen=_KEPT_LINES)
     assert child.stdout is not None
     try:
-        for line in _lines(child, child.stdout.fileno(), rest):
+        for line in _read_lines(child, child.stdout.fileno(), next_wait_s):
             lines.append(line)
             on_line(line)
         while child.poll() is None:
-            ends_within(child, rest())
+            ends_within(child, next_wait_s())
     finally:
         child.stdout.close()
-        _end(child)
+        _terminate(child)
     return Finished(child.returncode, tuple(lines))
 
 
@@ -147,23 +148,23 @@ def start_tee(descriptor: int) -> Program:
     return start(["tee", f"/dev/fd/{descriptor}"], subprocess.PIPE, stderr=subprocess.DEVNULL, pass_fds=[descriptor])
 
 
-def _lines(child: Program, fd: int, rest: Callable[[], float]) -> Iterator[str]:
-    """The output until the stream ends, or the child does: a grandchild may keep the stream open.
+def _read_lines(child: Program, fd: int, next_wait_s: Callable[[], float]) -> Iterator[str]:
+    """Yields the child's output until the stream ends, or until the child does, as a grandchild may keep the stream open.
 
     A carriage return ends a line too, for that is how progress is printed.
     """
-    data = b" "
-    begun = b""
+    data = b" "  # not empty, so that the loop begins
+    partial_line = b""
     poller = select.poll()
     poller.register(fd, select.POLLIN)
     while data:
-        patience = rest()
-        ended = child.poll() is not None
-        readable = poller.poll(0 if ended else patience * 1000)
-        if readable or ended:
-            data = os.read(fd, 65536) if readable else b""
-            *whole, begun = re.split(rb"[\r\n]+", begun + (data or b"\n"))
-            yield from (line.decode("utf-8", "replace") for line in whole if line)
+        wait_s = next_wait_s()
+        has_ended = child.poll() is not None
+        is_readable = poller.poll(0 if has_ended else wait_s * 1000)
+        if is_readable or has_ended:
+            data = os.read(fd, 65536) if is_readable else b""
+            *whole_lines, partial_line = re.split(rb"[\r\n]+", partial_line + (data or b"\n"))
+            yield from (line.decode("utf-8", "replace") for line in whole_lines if line)
 
 
 def ends_within(child: Program, seconds: float) -> bool:
@@ -173,13 +174,13 @@ def ends_within(child: Program, seconds: float) -> bool:
     return child.returncode is not None
 
 
-def _end(child: Program) -> None:
+def _terminate(child: Program) -> None:
     """Ends the child's whole process group: SIGTERM first, then SIGKILL."""
     if child.poll() is not None:
         return
     try:
         _signal_group(child, signal.SIGTERM)
-        if not ends_within(child, _GRACE):
+        if not ends_within(child, _SIGNAL_GRACE_S):
             _signal_group(child, signal.SIGKILL)
             child.wait()
     except PermissionError:
@@ -192,15 +193,15 @@ def _signal_group(child: Program, number: signal.Signals) -> None:
 
 
 def kill(child: Program) -> bool:
-    """Kills a program with its children; False if that is not allowed, as after sudo to another user."""
+    """Kills a program with its children, and returns whether it has ended. That fails after a sudo to another user."""
     with suppress(PermissionError):
         if child.poll() is None:
             _signal_group(child, signal.SIGKILL)
-        return ends_within(child, _GRACE)
+        return ends_within(child, _SIGNAL_GRACE_S)
     return False
 
 
-_DETACH = '"$@" </dev/null >>"$0" 2>&1 & printf "\\n%s\\n" $!'
+_DETACH_SCRIPT = '"$@" </dev/null >>"$0" 2>&1 & printf "\\n%s\\n" $!'
 """The shell starts the program, prints its pid and exits, so the program becomes a child of init.
 
 The pid gets a line of its own even if the child has just begun to print an error."""
@@ -215,12 +216,13 @@ def detach(
     until: Instant,
     inherited: Sequence[int] = (),
 ) -> int:
-    """Starts a program that outlives the agent, in a session of its own, and appends its output to `output`. Returns its
-    pid. It keeps the `inherited` descriptors. Raises ServerError.
+    """Starts a program that outlives the agent, in a session of its own, and returns its pid. Raises ServerError.
+
+    Its output is appended to the file `output`. It keeps the `inherited` descriptors.
     """
-    words = ["/bin/sh", "-c", _DETACH, str(output), *command]
-    done = run(words, clock=clock, environment=environment, deadline=until, inherited=inherited)
-    printed = next(filter(str.isdigit, done.lines), "")
-    if not printed:
-        raise ServerError(f"could not start {os.path.basename(command[0])}", detail=done.quote)
-    return int(printed)
+    shell_command = ["/bin/sh", "-c", _DETACH_SCRIPT, str(output), *command]
+    result = run(shell_command, clock=clock, environment=environment, deadline=until, inherited=inherited)
+    pid = next(filter(str.isdigit, result.lines), "")
+    if not pid:
+        raise ServerError(f"could not start {os.path.basename(command[0])}", detail=result.quote)
+    return int(pid)

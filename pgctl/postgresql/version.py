@@ -1,4 +1,4 @@
-"""The first major version of PostgreSQL that has each feature.
+"""Names the first major version of PostgreSQL that has each feature.
 
 A feature that the server reports itself, such as a column or a pending restart, needs no entry. A version is a
 server_version_num (150018); a major is its first part (15). Source: release notes of PostgreSQL 13 to 19.

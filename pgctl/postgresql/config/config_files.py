@@ -1,4 +1,7 @@
-"""Writes the files of a data directory for a `ServerConfig`: `text` makes the texts, `files` writes them.
+"""Writes the server's configuration files for a `ServerConfig`. `config_text` makes the texts.
+
+The agent owns postgresql.conf. The operator's *own file*, the postgresql.conf that was there before, is renamed to
+postgresql.base.conf and included at the top, so that the agent's settings override it.
 
 Files that the server reads only on a reload are written first. The signal file is written last, before any start.
 """
@@ -26,10 +29,10 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_ANSWER_WITHIN = 0.5
+_PASSWORD_CHECK_TIMEOUT_S = 0.5
 """Seconds for the upstream to say which of two passwords it takes."""
-_LAST_HBA = "pg_hba.last.conf"
-_UPSTREAM = ("primary_conninfo", "primary_slot_name")
+_LAST_ACCEPTED_HBA = "pg_hba.last.conf"
+_UPSTREAM_PARAMETERS = ("primary_conninfo", "primary_slot_name")
 
 
 def write(
@@ -40,14 +43,14 @@ def write(
     `recovery` is for a data directory restored from a backup: its settings replace those made from `conf`, and signal files
     and postgresql.auto.conf stay as the restore made them.
 
-    `own` replaces the operator's own file, which is otherwise included.
+    `own` is a text to write in place of the line that includes the operator's own file.
     """
     keep_own_file(instance)
     changed = [
-        _pass_file(instance, conf),
-        _lines(instance, conf, "hba"),
-        _lines(instance, conf, "ident"),
-        _main(instance, settings(instance, conf, recovery), own),
+        _write_password_file(instance, conf),
+        _write_auth_file(instance, conf, "hba"),
+        _write_auth_file(instance, conf, "ident"),
+        _write_main_file(instance, settings(instance, conf, recovery), own),
     ]
     resets.set_held_back(instance, held_back=conf.held_back)
     if conf.settings is not None:
@@ -57,30 +60,36 @@ def write(
     if conf.kept_names is not None:
         dcs_copies.write_names(instance.data_dir, instance.scope, conf.kept_names)
     if recovery is None:
-        changed += [_auto_conf(instance, conf), signals(instance, standby=conf.standby)]
+        changed += [_clean_auto_conf(instance, conf), signals(instance, standby=conf.standby)]
     return any(changed)
 
 
 def read_parameters(instance: Instance) -> Mapping[str, object]:
-    """The parameters in the server's files, also those of ALTER SYSTEM. Raises ServerError."""
+    """Returns the parameters in the server's files, also those of ALTER SYSTEM. Raises ServerError."""
     return own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
 
 
 def apart_from_upstream(instance: Instance) -> str:
-    """The files that the agent writes for a start, without the upstream and the synchronous standbys. Raises ServerError."""
-    written = (
+    """Returns the text of the files that the agent writes for a start, without the upstream and the synchronous standbys.
+
+    Raises ServerError.
+    """
+    written_files = (
         paths.main(instance),
         paths.lines(instance, "hba"),
         paths.lines(instance, "ident"),
         instance.data_dir / "postgresql.auto.conf",
     )
-    return config_text.without_settings(
-        "".join(files.read_text(path) or "" for path in written), (*_UPSTREAM, "synchronous_standby_names")
-    )[0]
+    text = "".join(files.read_text(path) or "" for path in written_files)
+    remaining_text, _ = config_text.without_settings(text, (*_UPSTREAM_PARAMETERS, "synchronous_standby_names"))
+    return remaining_text
 
 
 def signals(instance: Instance, *, standby: bool) -> bool:
-    """Creates standby.signal for a standby and removes it otherwise. Always removes recovery.signal."""
+    """Creates standby.signal for a standby, and removes it otherwise. Returns whether a file changed.
+
+    recovery.signal is always removed.
+    """
     signal = instance.data_dir / "standby.signal"
     changed = files.remove_if_there(instance.data_dir / "recovery.signal")
     if standby:
@@ -90,40 +99,46 @@ def signals(instance: Instance, *, standby: bool) -> bool:
 
 
 def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None) -> dict[str, str]:
-    """The settings that follow the operator's own file in postgresql.conf, and so override it."""
+    """Returns the settings that follow the operator's own file in postgresql.conf, and so override it."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
-    wanted = parameters.wanted(instance, conf, major)
-    wanted["hba_file"] = str(paths.lines(instance, "hba"))
-    wanted["ident_file"] = str(paths.lines(instance, "ident"))
-    wanted |= parameters.readable_log(own_file.values(paths.main(instance).parent / paths.included(instance)) | wanted)
+    values = parameters.wanted(instance, conf, major)
+    values["hba_file"] = str(paths.lines(instance, "hba"))
+    values["ident_file"] = str(paths.lines(instance, "ident"))
+    values |= parameters.readable_log(own_file.values(paths.own_file_path(instance)) | values)
     if conf.closed or conf.read_only:
-        wanted |= {"default_transaction_read_only": "on"} | ({"synchronous_commit": "on"} if conf.read_only else {})
+        values["default_transaction_read_only"] = "on"
+    if conf.read_only:
+        values["synchronous_commit"] = "on"
     if conf.discard_log or not conf.archive:
-        wanted |= {"archive_command": "true" if conf.discard_log else ""} | ({"archive_library": ""} if major >= 15 else {})
+        # `true` makes the server drop each segment as archived. With an empty command it keeps them all.
+        values["archive_command"] = "true" if conf.discard_log else ""
+        if major >= 15:
+            values["archive_library"] = ""
     if recovery is None:
         recovery = config_text.recovery_settings(instance, conf, major)
         command = _restore_command(instance, recovery)
         if command and not conf.archive_tells_timelines:
             recovery["restore_command"] = cluster_timelines.guarded(command)
-        recovery |= recovery_target.ALONE if conf.standby and recovery_target.moment(instance.data_dir) else {}
-    return dict(sorted(wanted.items())) | dict(recovery)
+        if conf.standby and recovery_target.moment(instance.data_dir):
+            recovery |= recovery_target.ALONE
+    return dict(sorted(values.items())) | dict(recovery)
 
 
 def restore_command(instance: Instance) -> str:
-    """The configured restore_command; empty if there is none. Raises ServerError."""
+    """Returns the configured restore_command; empty if there is none. Raises ServerError."""
     major = files.known_major(instance.data_dir)
     return _restore_command(instance, config_text.recovery_settings(instance, ServerConfig(), major))
 
 
 def _restore_command(instance: Instance, recovery: Mapping[str, str]) -> str:
-    """The restore_command from `recovery`, or else from the operator's own file."""
-    found = own_file.values(paths.main(instance).parent / paths.included(instance)) | dict(recovery)
-    return found.get("restore_command", "")
+    """Returns the restore_command from `recovery`, or else from the operator's own file."""
+    values = own_file.values(paths.own_file_path(instance)) | dict(recovery)
+    return values.get("restore_command", "")
 
 
-def _main(instance: Instance, wanted: Mapping[str, str], own: str | None) -> bool:
+def _write_main_file(instance: Instance, values: Mapping[str, str], own_text: str | None) -> bool:
     path = paths.main(instance)
-    text = config_text.main_file(paths.included(instance), own, wanted)
+    text = config_text.main_file(paths.included(instance), own_text, values)
     return edits.write(path, text)
 
 
@@ -136,19 +151,23 @@ def keep_own_file(instance: Instance) -> None:
         files.write(base, "" if text.startswith(config_text.HEAD) else text)
 
 
-def _lines(instance: Instance, conf: ServerConfig, kind: str) -> bool:
-    """pg_hba.conf and pg_ident.conf are written only if lines are configured and no file of the operator's is named."""
+def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
+    """Writes pg_hba.conf or pg_ident.conf, for the `kind` "hba" or "ident". Returns whether the server needs a reload.
+
+    The file is written only if lines are configured for it, and hba_file or ident_file does not name a file of the
+    operator's.
+    """
     path = paths.lines(instance, kind)
-    wanted = pg_options.for_role(instance.options, f"pg_{kind}", parameters.role_of(conf))
+    lines = pg_options.for_role(instance.options, f"pg_{kind}", parameters.role_of(conf))
     if paths.is_operators(instance, kind):
         edits.forget(path)
         return False
-    if wanted and kind == "hba" and conf.closed:
+    if lines and kind == "hba" and conf.closed:
         section = instance.section
         roles = (section.superuser.username, section.replication.username, section.rewind.username)
-        wanted = config_text.hba_for_roles(wanted, tuple(dict.fromkeys(filter(None, roles))))
-    if wanted:
-        return edits.write(path, config_text.lines_file(wanted))
+        lines = config_text.hba_for_roles(lines, tuple(dict.fromkeys(filter(None, roles))))
+    if lines:
+        return edits.write(path, config_text.lines_file(lines))
     edits.forget(path)
     if kind == "ident" and not path.exists():
         files.write(path, "")
@@ -160,39 +179,39 @@ def keep_hba(instance: Instance) -> None:
     path = paths.lines(instance, "hba")
     try:
         if (text := files.read_text(path)) is not None and text.startswith(config_text.HEAD):
-            files.write_if_changed(path.with_name(_LAST_HBA), text)
+            files.write_if_changed(path.with_name(_LAST_ACCEPTED_HBA), text)
     except ServerError as error:
         log.warning("could not keep a copy of pg_hba.conf: %s", error)
 
 
 def restore_hba(instance: Instance) -> bool:
-    """Replaces our pg_hba.conf with the last one that the server accepted. Returns False if there is no other."""
+    """Replaces the agent's pg_hba.conf with the last one that the server accepted. Returns False if there is no other."""
     path = paths.lines(instance, "hba")
-    last = files.read_text(path.with_name(_LAST_HBA))
+    last = files.read_text(path.with_name(_LAST_ACCEPTED_HBA))
     text = files.read_text(path) or ""
     if last is None or not text.startswith(config_text.HEAD):
         return False
     return edits.write(path, last)
 
 
-def _auto_conf(instance: Instance, conf: ServerConfig) -> bool:
-    """Removes ALTER SYSTEM's lines for the parameters that the agent manages."""
+def _clean_auto_conf(instance: Instance, conf: ServerConfig) -> bool:
+    """Removes ALTER SYSTEM's lines for the parameters that the agent manages. Returns whether the file changed."""
     path = instance.data_dir / "postgresql.auto.conf"
     managed = parameters.RECOVERY if conf.sync_names is None else {*parameters.RECOVERY, "synchronous_standby_names"}
-    kept, removed = config_text.without_settings(files.read_text(path) or "", managed)
-    if not removed:
+    remaining_text, removed_names = config_text.without_settings(files.read_text(path) or "", managed)
+    if not removed_names:
         return False
-    log.warning("removed from postgresql.auto.conf, because the agent sets them: %s", ", ".join(removed))
-    return files.write_if_changed(path, kept)
+    log.warning("removed from postgresql.auto.conf, because the agent sets them: %s", ", ".join(removed_names))
+    return files.write_if_changed(path, remaining_text)
 
 
-def _pass_file(instance: Instance, conf: ServerConfig) -> bool:
+def _write_password_file(instance: Instance, conf: ServerConfig) -> bool:
     """Writes the walreceiver's password file. Returns False, as a change needs no reload: each connection reads the file."""
     if conf.upstream is None or not conf.standby:
         return False
     role = instance.section.replication
     with suppress(ServerError):
-        until = instance.after(_ANSWER_WITHIN)
+        until = instance.after(_PASSWORD_CHECK_TIMEOUT_S)
         role = connection.accepted(instance, conf.upstream, role, until)
     text = conninfo.passfile_text([(conf.upstream.host, conf.upstream.port)], role)
     if text:

@@ -1,7 +1,8 @@
-"""What a member keeps of the DCS in its data directory, in case the DCS is emptied or put back to an earlier state.
+"""Keeps copies of some DCS state in the data directory, in case the DCS is emptied or restored to an earlier state.
 
-These are facts about the data's cluster, so they stay true in a clone or a backup. A failure is only logged: without a file
-the DCS is trusted. A file of a later release is left alone. The settings have a file of Patroni's format: `settings_copy`.
+The copies are the last promotion, and the names of the synchronous standbys and of the slots. They are facts about the
+data's cluster, so they stay true in a clone or a backup. A failure is only logged: without a file the DCS is trusted. A file
+that a later release of pgctl wrote is left alone. The cluster's settings are kept by `settings_copy`, in Patroni's format.
 """
 
 import logging
@@ -18,29 +19,29 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_PROMOTION = "pgctl.promotion.json"
-_NAMES = "pgctl.names.json"
+_PROMOTION_FILE = "pgctl.promotion.json"
+_NAMES_FILE = "pgctl.names.json"
 
 
 def read_promotion(data_dir: Path) -> History:
-    """The last line of `/history`; not `known` without a usable file."""
-    return cluster_documents.read_promotion(_read(data_dir / _PROMOTION))
+    """Returns the copy of the last line of `/history`. Without a usable file, the result is not `known`."""
+    return cluster_documents.read_promotion(_read(data_dir / _PROMOTION_FILE))
 
 
 def write_promotion(data_dir: Path, history: History) -> None:
-    _write(data_dir / _PROMOTION, cluster_documents.write_promotion(history))
+    _write(data_dir / _PROMOTION_FILE, cluster_documents.write_promotion(history))
 
 
 def read_names(data_dir: Path, scope: str) -> KeptNames:
-    """Empty without a usable file, and in data that was copied from another cluster."""
-    found = _read(data_dir / _NAMES)
-    if found.get("scope") != scope:
+    """Returns the copied names. There are none without a usable file, or if the data come from another cluster."""
+    document = _read(data_dir / _NAMES_FILE)
+    if document.get("scope") != scope:
         return KeptNames()
-    return KeptNames(json_values.texts(found.get("synchronous")), json_values.texts(found.get("slots")))
+    return KeptNames(json_values.texts(document.get("synchronous")), json_values.texts(document.get("slots")))
 
 
 def write_names(data_dir: Path, scope: str, names: KeptNames) -> None:
-    _write(data_dir / _NAMES, {"scope": scope, **names._asdict()} if any(names) else {})
+    _write(data_dir / _NAMES_FILE, {"scope": scope, **names._asdict()} if any(names) else {})
 
 
 def _read(path: Path) -> Mapping[str, object]:
@@ -55,7 +56,7 @@ def _read(path: Path) -> Mapping[str, object]:
 def _write(path: Path, document: Mapping[str, object]) -> None:
     """Replaces the file if it differs, and removes it for an empty document."""
     try:
-        files.read_own(path)  # which refuses a later format
+        files.read_own(path)  # it raises for a later format, which must not be overwritten
         if document:
             files.write_if_changed(path, file_versions.dumps(document))
         else:

@@ -1,4 +1,4 @@
-"""Finds changes by hand in the files that the agent writes, which its next write would undo.
+"""Finds manual edits in the configuration files that the agent writes. Its next write would undo them.
 
 The texts are remembered in memory only, because a new agent writes all files in its first cycle.
 """
@@ -17,17 +17,20 @@ from pgctl.postgresql.instance import Instance
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
-_MOST_SHOWN = 3
-_MOST_LINES = 50
-"""For a longer file no command is made that repeats all of it."""
+_MAX_SHOWN_LINES = 3
+_MAX_LINES_TO_KEEP = 50
+"""The command that keeps an edit of pg_hba.conf repeats the whole file, so none is offered for a longer file."""
 
-_written: dict[Path, deque[str]] = {}
-"""The last two texts of each file. The one before is there for a reader that comes between `remember` and the write."""
+_written_texts: dict[Path, deque[str]] = {}
+"""This has the text that the agent last wrote to each file.
+
+During a `write` it has the previous text too, because a concurrent `find` may still read that.
+"""
 
 
 def write(path: Path, text: str) -> bool:
     """Does what `files.write_if_changed` does, and remembers the text as the agent's own. Raises ServerError."""
-    texts = _written.setdefault(path, deque(maxlen=2))
+    texts = _written_texts.setdefault(path, deque(maxlen=2))
     if not texts or texts[-1] != text:
         texts.append(text)
     changed = files.write_if_changed(path, text)
@@ -38,13 +41,13 @@ def write(path: Path, text: str) -> bool:
 
 def forget(path: Path) -> None:
     """Notes that the agent does not write this file any more."""
-    _written.pop(path, None)
+    _written_texts.pop(path, None)
 
 
 def stamp() -> tuple[tuple[int, int], ...]:
     """Returns a value that changes with any of the files, and is cheap enough for every poll."""
     stamps = []
-    for path in tuple(_written):
+    for path in tuple(_written_texts):
         with suppress(OSError):
             status = path.stat()
             stamps.append((status.st_mtime_ns, status.st_size))
@@ -53,39 +56,53 @@ def stamp() -> tuple[tuple[int, int], ...]:
 
 def find(instance: Instance, role: str) -> Iterator[Edit]:
     """Yields an edit for each file whose settings are not those that the agent has written. Comments do not count."""
-    by_key = {f"pg_{kind}": paths.lines(instance, kind) for kind in ("hba", "ident")} | {"parameters": paths.main(instance)}
-    for key, path in by_key.items():
+    path_by_key = {
+        "pg_hba": paths.lines(instance, "hba"),
+        "pg_ident": paths.lines(instance, "ident"),
+        "parameters": paths.main(instance),
+    }
+    for key, path in path_by_key.items():
         with suppress(ServerError):
-            before = tuple(_written.get(path, ()))
-            lines = _lines(files.read_text(path) or "")
-            ours = [_lines(text) for text in (*before, *tuple(_written.get(path, ())))]
-            if ours and lines not in ours:
-                is_own_list = key != "parameters" and instance.options.section.get(f"{key}_{role}")
-                yield _edit(instance, path, f"{key}_{role}" if is_own_list else key, lines, ours[-1])
+            # Another thread may write the file meanwhile, so the agent's texts are taken before and after the read.
+            texts_before = tuple(_written_texts.get(path, ()))
+            lines = _significant_lines(files.read_text(path) or "")
+            texts_after = tuple(_written_texts.get(path, ()))
+            written_versions = [_significant_lines(text) for text in (*texts_before, *texts_after)]
+            if written_versions and lines not in written_versions:
+                role_has_own_key = key != "parameters" and instance.options.section.get(f"{key}_{role}")
+                effective_key = f"{key}_{role}" if role_has_own_key else key
+                yield _describe_edit(instance, path, effective_key, lines, written_versions[-1])
 
 
-def _lines(text: str) -> list[str]:
+def _significant_lines(text: str) -> list[str]:
     return [line for line in map(str.strip, text.splitlines()) if line and not line.startswith("#")]
 
 
-def _edit(instance: Instance, path: Path, key: str, lines: list[str], written: list[str]) -> Edit:
-    added = [line for line in lines if line not in written]
-    removed = [line for line in written if line not in lines]
+def _describe_edit(instance: Instance, path: Path, key: str, lines: list[str], written_lines: list[str]) -> Edit:
+    """Returns how the file's `lines` differ from those that the agent wrote, and the values of `key` that would keep the
+    edit.
+
+    There are no such values if they would show a secret, or if an added line of postgresql.conf is no plain setting.
+    """
+    added = [line for line in lines if line not in written_lines]
+    removed = [line for line in written_lines if line not in lines]
     if key == "parameters":
         settings = [own_file.read_line(line, path, 0) for line in added]
-        values = [f"{each.name}={each.value}" for each in settings]
-        are_settings = all(each.name and each.name not in rejections.INCLUDES for each in settings)
-        can_keep = are_settings and all(_shown(value) == value for value in values)
-        own_parameters = json_values.fields(instance.section.local.get("parameters"))
-        is_local = any(each.name in own_parameters for each in settings)
+        values = [f"{setting.name}={setting.value}" for setting in settings]
+        are_settings = all(setting.name and setting.name not in rejections.INCLUDES for setting in settings)
+        can_keep = are_settings and all(_hide_secrets(value) == value for value in values)
+        local_parameters = json_values.fields(instance.section.local.get("parameters"))
+        is_local = any(setting.name in local_parameters for setting in settings)
     else:
         values = lines
-        can_keep = len(lines) <= _MOST_LINES and all(quoting.without_secrets(line) == line for line in lines)
+        can_keep = len(lines) <= _MAX_LINES_TO_KEEP and all(quoting.without_secrets(line) == line for line in lines)
         is_local = key in instance.section.local
-    shown_added, shown_removed = (tuple(map(_shown, each[:_MOST_SHOWN])) for each in (added, removed))
-    return Edit(str(path), shown_added, shown_removed, key, tuple(values) if can_keep else (), is_local)
+    shown_added = tuple(map(_hide_secrets, added[:_MAX_SHOWN_LINES]))
+    shown_removed = tuple(map(_hide_secrets, removed[:_MAX_SHOWN_LINES]))
+    values_to_keep = tuple(values) if can_keep else ()
+    return Edit(str(path), shown_added, shown_removed, key, values_to_keep, is_local)
 
 
-def _shown(line: str) -> str:
+def _hide_secrets(line: str) -> str:
     name = re.split(r"[\s=]", line)[0]
     return f"{name} = {quoting.HIDDEN}" if quoting.may_hold_secret(name) else quoting.clean(line)

@@ -1,21 +1,21 @@
-"""Whether the lines of pg_hba.conf keep a login out. Pure. Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
+"""Tells whether the lines of a pg_hba.conf refuse a login. Pure. Source: PostgreSQL 18, 20.1 The pg_hba.conf File.
 
-Host names, groups, patterns and included files cannot be judged here. They count as admitting, so that nothing is refused
-that might work.
+Host names, groups, patterns and included files cannot be judged here, so a field matches (True), does not match (False), or
+may match (None). In doubt the login counts as admitted, so that pgctl rejects no configuration that might work.
 """
 
 import ipaddress
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from pgctl.model.values import pg_syntax
 
-_TYPES = {None: ("local",), False: ("host", "hostnossl", "hostnogssenc"), True: ("host", "hostssl", "hostnogssenc")}
+_LINE_TYPES_BY_TLS = {None: ("local",), False: ("host", "hostnossl", "hostnogssenc"), True: ("host", "hostssl", "hostnogssenc")}
 
 
 class ConnectionAttempt(NamedTuple):
-    """`database` is None for physical replication. `address` is the client's, and may be a host name."""
+    """A client logs in like this. `database` is None for physical replication. `address` may be a host name."""
 
     role: str
     database: str | None
@@ -25,59 +25,87 @@ class ConnectionAttempt(NamedTuple):
     certificate: bool = False
 
 
+_GROUP_FILE_OR_PATTERN = re.compile(r'[+@]|"?/')
+"""This matches the start of `+group`, `@file` and `/regular expression`."""
+
+
 def keeps_out(lines: Iterable[str], login: ConnectionAttempt) -> bool:
-    """Whether the login is certain to be refused."""
+    """Returns whether the login is certain to be refused."""
     for line in lines:
         fields = pg_syntax.hba_fields(line)
         if fields and fields[0].startswith("include"):
             return False
-        if len(fields) < 4 or fields[0] not in _TYPES[login.tls]:
+        if len(fields) < 4 or fields[0] not in _LINE_TYPES_BY_TLS[login.tls]:
             continue
-        place = 0 if login.tls is None else 2 if _network(fields[3]) and "/" not in fields[3] else 1
-        method = fields[3 + place :]
-        fits = (
-            _has_database(fields[1], login),
-            _has(fields[2], login.role, {"all": True}),
-            not place or _has_address("/".join(fields[3 : 3 + place]), login.address),
+        address, method = _split_address(fields[3:], is_local=login.tls is None)
+        matches = (
+            _matches_database(fields[1], login),
+            _matches_name(fields[2], login.role, {"all": True}),
+            address is None or _matches_address(address, login.address),
         )
-        if False in fits:
+        if False in matches:
             continue
         wants_certificate = any(word == "cert" or word.startswith("clientcert=") for word in method)
         refuses = method[:1] == ["reject"] or (wants_certificate and not login.certificate)
-        if not refuses or None not in fits:
-            return refuses
+        if not refuses:
+            return False
+        is_certain_match = None not in matches
+        if is_certain_match:
+            return True
     return True
 
 
-def _has_database(field: str, login: ConnectionAttempt) -> bool | None:
+def _split_address(fields: Sequence[str], *, is_local: bool) -> tuple[str | None, list[str]]:
+    """Splits the fields after the user into the address, which a `local` line lacks, and the method with its options."""
+    if is_local:
+        return None, list(fields)
+    has_separate_netmask = _parse_network(fields[0]) is not None and "/" not in fields[0]
+    address_fields = 2 if has_separate_netmask else 1
+    return "/".join(fields[:address_fields]), list(fields[address_fields:])
+
+
+def _matches_database(field: str, login: ConnectionAttempt) -> bool | None:
     if login.database is None:
-        return "replication" in pg_syntax.hba_names(field) or (None if "@" in field else False)
-    words = {
+        if "replication" in pg_syntax.hba_names(field):
+            return True
+        return None if "@" in field else False
+    keywords = {
         "all": True,
         "replication": False,
         "sameuser": login.database == login.role,
         "samerole": None,
         "samegroup": None,
     }
-    return _has(field, login.database, words)
+    return _matches_name(field, login.database, keywords)
 
 
-def _has(field: str, name: str, keywords: dict[str, bool | None]) -> bool | None:
-    """Whether the list has the name; None if that is unknown."""
-    found = [
-        None if re.match(r'[+@]|"?/', each) else keywords.get(each, each.strip('"') == name)
-        for each in pg_syntax.hba_names(field)
-    ]
-    return True in found or (None if None in found else False)
+def _matches_name(field: str, name: str, keywords: dict[str, bool | None]) -> bool | None:
+    """Returns whether the comma-separated `field` matches the name, or None if that is unknown.
+
+    `keywords` has the result for each word with a special meaning, such as `all`.
+    """
+    matches: list[bool | None] = []
+    for item in pg_syntax.hba_names(field):
+        if _GROUP_FILE_OR_PATTERN.match(item):
+            matches.append(None)
+        else:
+            matches.append(keywords.get(item, item.strip('"') == name))
+    if True in matches:
+        return True
+    return None if None in matches else False
 
 
-def _has_address(field: str, address: str) -> bool | None:
-    network = _network(field)
-    own = _network(address)
-    return field == "all" or (None if network is None or own is None else own.network_address in network)
+def _matches_address(field: str, address: str) -> bool | None:
+    network = _parse_network(field)
+    client = _parse_network(address)
+    if field == "all":
+        return True
+    if network is None or client is None:
+        return None
+    return client.network_address in network
 
 
-def _network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
+def _parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network | None:
     try:
         return ipaddress.ip_network(text, strict=False)
     except ValueError:

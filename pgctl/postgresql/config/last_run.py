@@ -1,7 +1,8 @@
-"""What a server last ran with, of the parameters that need a restart, and which change it has failed to start with.
+"""Records the values with which the server last ran, for the parameters that need a restart, and a change that has failed.
 
-A server that does not start after such a change gets its former values on the command line. That overrides every file, also
-ALTER SYSTEM's, and changes none: the change stays pending, and can be taken back where it was made.
+If a server does not start after a change of such a parameter, it gets its former values on the command line
+(`process.fallback`). The command line overrides every file, also ALTER SYSTEM's, and changes none. So the change stays
+pending, and can be reverted where it was made.
 
 Clones and rewinds copy the record. Its values are then those of the source, which are still the best known.
 """
@@ -23,92 +24,107 @@ from pgctl.primitives.errors import ServerError
 log = logging.getLogger(__name__)
 
 NAME = "pgctl.parameters.json"
-_NEVER = frozenset({
+_NEVER_REVERTED = frozenset({
     "hba_file", "ident_file", "config_file", "data_directory", "external_pid_file", "listen_addresses", "port",
     "cluster_name", "hot_standby", "wal_level", "wal_log_hints", "archive_mode", *parameters.RECOVERY,
 })  # fmt: skip
-"""What access, replication and recovery depend on: the other members count on the configured values."""
+"""Access, replication and recovery depend on these parameters, so the other members count on the configured values."""
 
 Texts = Mapping[str, str | None]
-"""Parameters as they are configured; None for one that no file sets."""
+"""This maps parameters to their text in the configuration files, or to None if no file sets them."""
 
 
 class LastRun(NamedTuple):
-    """`values` are in each parameter's base unit, and `written` is how they were configured."""
+    """This is the record, as it is stored. The methods compare it with `current`, the present result of `configured`."""
 
     values: Mapping[str, str]
+    """The server last ran with these values, each in its parameter's base unit."""
     written: Texts
+    """This is how those values were spelled in the configuration files."""
     failed: Texts
-    """The change in place of which the server was started last with `values`, and `reason` why."""
+    """The server did not start with these changed parameters, and was started with their `values` instead."""
     reason: str = ""
+    """This says why that start failed."""
 
-    def changes(self, now: Texts) -> dict[str, str | None]:
-        return {name: now.get(name) for name in self.values if now.get(name) != self.written.get(name)}
+    def changes(self, current: Texts) -> dict[str, str | None]:
+        """Returns the parameters whose text has changed since the last run, with their current text."""
+        return {name: current.get(name) for name in self.values if current.get(name) != self.written.get(name)}
 
-    def still_fails(self, now: Texts) -> bool:
-        """Whether the change that failed is still configured."""
-        return bool(self.failed) and all(now.get(name) == text for name, text in self.failed.items())
+    def still_fails(self, current: Texts) -> bool:
+        """Returns whether the change that failed is still configured."""
+        return bool(self.failed) and all(current.get(name) == text for name, text in self.failed.items())
 
-    def failure(self, now: Texts) -> FailedStart | None:
-        if not self.still_fails(now):
+    def failure(self, current: Texts) -> FailedStart | None:
+        """Returns the failed change without secrets, for the member's report. Returns None once it has been reverted."""
+        if not self.still_fails(current):
             return None
         changes = [PendingParameter(name, self.written.get(name) or "", new or "") for name, new in self.failed.items()]
-        secrets = (each.new for each in changes if quoting.may_hold_secret(each.name))
-        return FailedStart(tuple(each.without_secrets() for each in changes), quoting.without_secrets(self.reason, secrets))
+        secrets = (change.new for change in changes if quoting.may_hold_secret(change.name))
+        shown_changes = tuple(change.without_secrets() for change in changes)
+        return FailedStart(shown_changes, quoting.without_secrets(self.reason, secrets))
 
-    def pending(self, now: Texts) -> tuple[PendingParameter, ...]:
-        """The overridden parameters that were removed from the files. PostgreSQL reports only the others."""
-        removed = (name for name, text in self.changes(now).items() if text is None and name in self.failed)
+    def pending(self, current: Texts) -> tuple[PendingParameter, ...]:
+        """Returns the failed changes that remove a parameter from the files. PostgreSQL reports only the others as pending."""
+        removed = (name for name, text in self.changes(current).items() if text is None and name in self.failed)
         return tuple(PendingParameter(name, self.written.get(name) or "", "?").without_secrets() for name in removed)
 
-    def after_start(self, rows: Iterable[Sequence[str | None]], now: Texts) -> "LastRun":
-        """The record of a running server. A row has name, value, source, and a mark if the files have another value."""
+    def after_start(self, rows: Iterable[Sequence[str | None]], current: Texts) -> "LastRun":
+        """Returns the record of a running server, from its rows for `queries.AT_START`.
+
+        The failure stays in the record only while the server runs with a former value from its command line.
+        """
         values = {}
         written = {}
-        overridden = False
-        for name, value, source, differs in ([cell or "" for cell in row] for row in rows if row[0] not in _NEVER):
+        has_fallen_back = False
+        for row in rows:
+            if row[0] in _NEVER_REVERTED:
+                continue
+            name, value, source, differs_from_files = (cell or "" for cell in row)
             values[name] = value
             if name in self.failed and source == "command line" and value == self.values.get(name):
-                written[name], overridden = self.written.get(name), True
+                written[name] = self.written.get(name)
+                has_fallen_back = True
             else:
-                written[name] = value if differs else now.get(name)
-        return LastRun(values, written, self.failed, self.reason) if overridden else LastRun(values, written, {})
+                written[name] = value if differs_from_files else current.get(name)
+        if has_fallen_back:
+            return LastRun(values, written, self.failed, self.reason)
+        return LastRun(values, written, failed={})
 
 
 def configured(instance: Instance) -> dict[str, str]:
-    """The parameters in the server's files. ALTER SYSTEM does not count for the managed ones."""
-    altered = own_file.values(instance.data_dir / "postgresql.auto.conf")
-    counts = {name: value for name, value in altered.items() if name not in managed_parameters.NAMES}
-    return own_file.values(paths.main(instance)) | counts
+    """Returns the parameters in the server's files. ALTER SYSTEM does not count for the managed ones."""
+    auto_conf = own_file.values(instance.data_dir / "postgresql.auto.conf")
+    effective_auto_conf = {name: value for name, value in auto_conf.items() if name not in managed_parameters.NAMES}
+    return own_file.values(paths.main(instance)) | effective_auto_conf
 
 
 def read(instance: Instance) -> LastRun:
-    """Empty without a usable file of this major version. Another member's failure is left out."""
+    """Returns the record. It is empty without a usable file of this major version. Another member's failure is left out."""
     try:
-        found = json_values.fields(json_values.load(files.read_own(_path(instance)) or "{}"))
-        usable = bool(found) and found.get("major") == files.major_version(instance.data_dir)
+        document = json_values.fields(json_values.load(files.read_own(_path(instance)) or "{}"))
+        is_usable = bool(document) and document.get("major") == files.major_version(instance.data_dir)
     except ServerError as error:
         log.debug("%s", error)
-        found, usable = {}, False
-    if not usable:
         return LastRun({}, {}, {})
-    values = {name: text for name, text in _texts(found.get("values")).items() if text is not None and name not in _NEVER}
-    failed = _texts(found.get("failed")) if found.get("member") == instance.name else {}
-    known = {name: text for name, text in failed.items() if name in values}
-    return LastRun(values, _texts(found.get("written")), known, json_values.text(found.get("reason")) or "")
+    if not is_usable:
+        return LastRun({}, {}, {})
+    values = {name: text for name, text in _parse_texts(document.get("values")).items() if text is not None and name not in _NEVER_REVERTED}
+    failed = _parse_texts(document.get("failed")) if document.get("member") == instance.name else {}
+    revertible = {name: text for name, text in failed.items() if name in values}
+    return LastRun(values, _parse_texts(document.get("written")), revertible, json_values.text(document.get("reason")) or "")
 
 
 def write(instance: Instance, record: LastRun) -> None:
     """Replaces the file if it differs. A failure is only logged."""
     try:
-        files.read_own(_path(instance))  # which refuses a later format
+        files.read_own(_path(instance))  # it raises for a later format, which must not be overwritten
         document = {"member": instance.name, "major": files.major_version(instance.data_dir), **record._asdict()}
         files.write_if_changed(_path(instance), file_versions.dumps(document))
     except ServerError as error:
         log.warning("could not record the parameters that the server runs with: %s", error)
 
 
-def _texts(value: object) -> dict[str, str | None]:
+def _parse_texts(value: object) -> dict[str, str | None]:
     return {name: text if isinstance(text, str) else None for name, text in json_values.fields(value).items()}
 
 

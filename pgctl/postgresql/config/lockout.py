@@ -1,6 +1,6 @@
-"""Finds access rules that would keep this member's agent or its replication out. Pure.
+"""Finds pg_hba lines that would lock out this member's agent, its replication or pg_rewind. Pure.
 
-Open sessions stay, so such rules do no harm until the next restart or failover.
+Open sessions stay, so such lines do no harm until the next restart or failover.
 """
 
 from collections.abc import Iterator
@@ -14,42 +14,56 @@ from pgctl.postgresql.config import hba
 from pgctl.postgresql.pg_options import Options
 from pgctl.primitives.units import parse_bool
 
-_TLS = {"disable": (False,), "require": (True,), "verify-ca": (True,), "verify-full": (True,)}
-"""What libpq tries with an sslmode. With the others it tries both."""
+_TLS_BY_SSLMODE = {"disable": (False,), "require": (True,), "verify-ca": (True,), "verify-full": (True,)}
+"""This says whether libpq uses TLS with each sslmode. With any other sslmode it tries both."""
 
 
-def locked_out(section: PostgresSection, now: Options, new: Options) -> tuple[RejectedParameter, ...]:
-    """The logins that the rules of `new` refuse, unless those in effect do so too: then the login comes another way."""
-    found = []
+def locked_out(section: PostgresSection, current: Options, new: Options) -> tuple[RejectedParameter, ...]:
+    """Returns a rejection for each of this member's logins that the pg_hba lines of `new` would refuse.
+
+    A login is left out if the `current` lines seem to refuse it too, because it then gets in by a way that is not seen here.
+    """
+    rejected = []
     for role in ROLES:
-        before, after = (pg_options.for_role(each, "pg_hba", role) for each in (now, new))
+        current_lines = pg_options.for_role(current, "pg_hba", role)
+        new_lines = pg_options.for_role(new, "pg_hba", role)
+        if not new_lines:
+            continue
         key = f"pg_hba_{role}" if new.section.get(f"pg_hba_{role}") else "pg_hba"
-        for what, ways in _logins(section, now) if after else ():
-            was_out, is_out = (all(hba.keeps_out(lines, way) for way in ways) for lines in (before, after))
-            if is_out and not (before and was_out):
-                found.append(RejectedParameter(key, "...", f"its lines lock out {what}"))
-    return tuple(dict.fromkeys(found))
+        for description, attempts in _logins(section, current):
+            is_refused_now = bool(current_lines) and all(hba.keeps_out(current_lines, attempt) for attempt in attempts)
+            would_be_refused = all(hba.keeps_out(new_lines, attempt) for attempt in attempts)
+            if would_be_refused and not is_refused_now:
+                rejected.append(RejectedParameter(key, "...", f"its lines lock out {description}"))
+    return tuple(dict.fromkeys(rejected))
 
 
 def _logins(section: PostgresSection, options: Options) -> Iterator[tuple[str, list[hba.ConnectionAttempt]]]:
-    """Each login in words, with the ways in which libpq tries it."""
-    own = (addresses.split(section.connect_address, 0) or ("", 0))[0]
-    here = None if options.use_unix_socket else addresses.from_here(section.listen_hosts)
+    """Yields a description of each login that the member needs, with the attempts that libpq would make for it."""
+    advertised_host, _ = addresses.split(section.connect_address, 0) or ("", 0)
+    local_host = None if options.use_unix_socket else addresses.from_here(section.listen_hosts)
     logins: list[tuple[str, Credentials, str | None, str | None]] = [
-        ("the agent", section.superuser, section.database, here),
-        ("replication", section.replication, None, own),
+        ("the agent", section.superuser, section.database, local_host),
+        ("replication", section.replication, None, advertised_host),
     ]
     if options.use_pg_rewind:
-        logins.append(("pg_rewind", section.rewind, section.database, own))
+        logins.append(("pg_rewind", section.rewind, section.database, advertised_host))
     offers_tls = parse_bool(options.parameters.get("ssl")) is not False
-    for what, role, database, host in logins:
+    for client, role, database, host in logins:
         login = hba.ConnectionAttempt(role.username, database, certificate="sslcert" in role.options)
-        modes = [tls for tls in _TLS.get(role.options.get("sslmode", ""), (True, False)) if offers_tls or not tls]
-        ways = [login._replace(address=source, tls=tls) for source in _sources(host or "") for tls in modes]
+        tls_choices = [tls for tls in _TLS_BY_SSLMODE.get(role.options.get("sslmode", ""), (True, False)) if offers_tls or not tls]
+        if host is None:
+            attempts = [login]
+        else:
+            attempts = [login._replace(address=source, tls=tls) for source in _source_addresses(host) for tls in tls_choices]
         if role.username:
-            yield f"{what} (role {role.username}, from {host or 'the Unix socket'})", [login] if host is None else ways
+            yield f"{client} (role {role.username}, from {host or 'the Unix socket'})", attempts
 
 
-def _sources(host: str) -> tuple[str, ...]:
-    """The addresses from which a connection of this host may come."""
-    return ("127.0.0.1", "::1") if host == "localhost" else (host, "127.0.0.1") if host.startswith("127.") else (host,)
+def _source_addresses(host: str) -> tuple[str, ...]:
+    """Returns the addresses from which a connection of this host may come."""
+    if host == "localhost":
+        return ("127.0.0.1", "::1")
+    if host.startswith("127."):
+        return (host, "127.0.0.1")
+    return (host,)

@@ -16,7 +16,9 @@ from pgctl.postgresql.config import config_text, rejections
 from pgctl.primitives.errors import ServerError, explained
 
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_][\w$.]*)(?:\s*=\s*|\s+)('(?:[^'\\]|\\.|'')*'|[^\s'#]+)\s*(?:#.*)?\Z")
+"""This matches a line such as `work_mem = '4MB'  # comment`. The equals sign and the quotes are optional."""
 _ERROR_LOCATION = re.compile(r'in file ".*" line (\d+)')
+_ESCAPE_SEQUENCE = re.compile(r"\\([0-7]{1,3})|[\\'](.)")
 _MAX_INCLUDE_DEPTH = 10
 _ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
@@ -32,11 +34,14 @@ class Line(NamedTuple):
     fault: str = ""
 
     def rejected(self, reason: str, used: str = "", *, unknown: bool = False) -> RejectedParameter:
-        """Returns the line as a rejected parameter. A line that cannot be parsed is named by its first word."""
-        name, _, rest = self.text.strip().partition(" ")
-        place = f', in "{self.path}" line {self.number}' if self.number else ""
-        value = self.value if self.name else rest.strip()
-        return RejectedParameter(self.name or name, value, f"{reason}{place}", used, unknown)
+        """Returns the line as a rejected parameter, with `used` as the value that replaces it.
+
+        A line that cannot be parsed is named by its first word.
+        """
+        first_word, _, other_words = self.text.strip().partition(" ")
+        location = f', in "{self.path}" line {self.number}' if self.number else ""
+        value = self.value if self.name else other_words.strip()
+        return RejectedParameter(self.name or first_word, value, f"{reason}{location}", used, unknown)
 
 
 def lines(path: Path, depth: int = 0) -> Iterator[Line]:
@@ -44,20 +49,20 @@ def lines(path: Path, depth: int = 0) -> Iterator[Line]:
     text = files.read_text(path)
     if text is None:
         raise ServerError(f'there is no file "{path}"')
-    for number, written in enumerate(text.split("\n"), 1):
-        line = read_line(written, path, number)
+    for number, line_text in enumerate(text.split("\n"), 1):
+        line = read_line(line_text, path, number)
         if line.name in rejections.INCLUDES:
             yield from _included_lines(line, depth + 1)
         else:
             yield line
 
 
-def read_line(written: str, path: Path, number: int) -> Line:
+def read_line(line_text: str, path: Path, number: int) -> Line:
     """Parses one line. `name` is empty if it holds no setting."""
-    match = _ASSIGNMENT.match(written)
+    match = _ASSIGNMENT.match(line_text)
     if match is None:
-        return Line(written, path, number)
-    return Line(written, path, number, match[1].lower(), _unquoted(match[2]))
+        return Line(line_text, path, number)
+    return Line(line_text, path, number, match[1].lower(), _unquoted(match[2]))
 
 
 def values(path: Path) -> dict[str, str]:
@@ -68,33 +73,37 @@ def values(path: Path) -> dict[str, str]:
 
 
 def _included_lines(line: Line, depth: int) -> Iterator[Line]:
-    place = line.path.parent / line.value
+    target = line.path.parent / line.value
     try:
         if depth > _MAX_INCLUDE_DEPTH:
             raise ServerError("files include each other too deeply")
-        if line.name == "include_if_exists" and not place.exists():
+        if line.name == "include_if_exists" and not target.exists():
             return
-        for path in _conf_files_in(place) if line.name == "include_dir" else [place]:
+        included_files = _conf_files_in(target) if line.name == "include_dir" else [target]
+        for path in included_files:
             yield from lines(path, depth)
     except ServerError as error:
         yield line._replace(fault=str(error))
 
 
-def _conf_files_in(place: Path) -> list[Path]:
-    with explained(f'could not read "{place}"'):
-        names = sorted(os.listdir(place), key=os.fsencode)
-    return [place / name for name in names if name.endswith(".conf") and not name.startswith(".")]
+def _conf_files_in(directory: Path) -> list[Path]:
+    with explained(f'could not read "{directory}"'):
+        names = sorted(os.listdir(directory), key=os.fsencode)
+    return [directory / name for name in names if name.endswith(".conf") and not name.startswith(".")]
 
 
 def _unquoted(value: str) -> str:
     if not value.startswith("'"):
         return value
-    return re.sub(r"\\([0-7]{1,3})|[\\'](.)", _unescaped, value[1:-1])
+    return _ESCAPE_SEQUENCE.sub(_unescaped, value[1:-1])
 
 
 def _unescaped(match: re.Match[str]) -> str:
     """Returns the character for an octal number, a backslash sequence or a doubled quote."""
-    return os.fsdecode(bytes([int(match[1], 8) % 256])) if match[1] else _ESCAPED.get(match[2], match[2])
+    octal, character = match.groups()
+    if octal:
+        return os.fsdecode(bytes([int(octal, 8) % 256]))
+    return _ESCAPED.get(character, character)
 
 
 def replacement(rejected: RejectedParameter) -> str:
@@ -102,23 +111,26 @@ def replacement(rejected: RejectedParameter) -> str:
     return config_text.assignments({rejected.name: rejected.used}).strip() if rejected.used else ""
 
 
-def text(of: Sequence[Line], instead: Mapping[int, str]) -> str:
-    """Returns the lines joined into one file. `instead` has replacements for some of them, by their index."""
-    return "".join(f"{instead.get(index, line.text)}\n" for index, line in enumerate(of))
+def text(file_lines: Sequence[Line], replacements: Mapping[int, str]) -> str:
+    """Returns the lines joined into one file. `replacements` has replacements for some of them, by their index."""
+    return "".join(f"{replacements.get(index, line.text)}\n" for index, line in enumerate(file_lines))
 
 
-def faults(output: Sequence[str], of: Sequence[Line], left: Sequence[int]) -> dict[int, RejectedParameter]:
-    """Matches the server's messages to the lines of `text`, by index. `left` lists the lines that are still in it."""
-    found = {}
+def faults(output: Sequence[str], file_lines: Sequence[Line], remaining_indexes: Sequence[int]) -> dict[int, RejectedParameter]:
+    """Returns the lines that the server's `output` complains about, by their index in `file_lines`.
+
+    The server has read the result of `text`, which still has the lines at `remaining_indexes`.
+    """
+    rejected = {}
     for message in output:
-        if (place := _ERROR_LOCATION.search(message)) and (index := int(place[1]) - 1) in left:
-            unknown = rejections.UNRECOGNIZED in message
-            found[index] = of[index].rejected(rejections.UNKNOWN if unknown else "syntax error", unknown=unknown)
-    if found:
-        return found
+        if (location := _ERROR_LOCATION.search(message)) and (index := int(location[1]) - 1) in remaining_indexes:
+            is_unknown = rejections.UNRECOGNIZED in message
+            rejected[index] = file_lines[index].rejected(rejections.UNKNOWN if is_unknown else "syntax error", unknown=is_unknown)
+    if rejected:
+        return rejected
     # Other messages name only a parameter. Of several lines that set it, the last one is in effect.
-    effective_lines = {of[index].name: index for index in left if of[index].name}
-    for each in rejections.read(output, {name: of[index].value for name, index in effective_lines.items()}):
-        index = effective_lines[each.name]
-        found[index] = of[index].rejected(each.reason, each.used, unknown=each.unknown)
-    return found
+    effective_lines = {file_lines[index].name: index for index in remaining_indexes if file_lines[index].name}
+    for parameter in rejections.read(output, {name: file_lines[index].value for name, index in effective_lines.items()}):
+        index = effective_lines[parameter.name]
+        rejected[index] = file_lines[index].rejected(parameter.reason, parameter.used, unknown=parameter.unknown)
+    return rejected

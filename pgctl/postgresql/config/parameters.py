@@ -1,4 +1,4 @@
-"""Server parameters: all that postgresql.conf and the command line hold for a `ServerConfig`. Pure.
+"""Computes the server parameters that postgresql.conf and the command line hold for a `ServerConfig`. Pure.
 
 Managed parameters (`model.managed_parameters`) go on the postmaster's command line too, so that ALTER SYSTEM cannot change
 them on one member alone.
@@ -26,12 +26,16 @@ _DEFAULTS = {"wal_retrieve_retry_interval": "1s"}
 A standby waits for wal_retrieve_retry_interval after a failed attempt to stream, as when its slot is busy or its new primary
 is not ready. The default of five seconds would delay synchronous commits by as much.
 """
-_ELSEWHERE = frozenset({"wal_keep_segments", "hba_file", "ident_file", "config_file", "data_directory"})
+_HANDLED_SEPARATELY = frozenset({"wal_keep_segments", "hba_file", "ident_file", "config_file", "data_directory"})
+"""These are not copied from the settings: the agent chooses the paths, and converts wal_keep_segments."""
 NOT_FOR_STANDBYS = frozenset({"primary_conninfo", "primary_slot_name", "trigger_file", "standby_mode"})
+"""These recovery settings are ignored if they are configured: the agent chooses the upstream, and the others are obsolete.
+"""
 
 
 def managed(instance: Instance, major: int) -> dict[str, str]:
-    """The managed parameters for the server's command line. An invalid value is replaced by the version's default."""
+    """Returns the managed parameters for the server's command line. An invalid value is replaced by the version's default.
+    """
     configured = instance.options.parameters
     command_line = {
         "listen_addresses": ",".join(instance.section.listen_hosts),
@@ -39,22 +43,22 @@ def managed(instance: Instance, major: int) -> dict[str, str]:
         "cluster_name": instance.scope,
     }
     return command_line | {
-        each.name: each.text(configured.get(each.name), major) for each in managed_parameters.COMMAND_LINE
+        parameter.name: parameter.text(configured.get(parameter.name), major) for parameter in managed_parameters.COMMAND_LINE
     }
 
 
 def role_of(conf: ServerConfig) -> str:
-    """The role whose `parameters_<role>` and `pg_hba_<role>` count."""
+    """Returns the role whose `parameters_<role>` and `pg_hba_<role>` count."""
     if not conf.standby:
         return "primary"
     return "standby_leader" if conf.upstream is not None and conf.upstream.remote else "replica"
 
 
 def wanted(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
-    """All parameters of postgresql.conf, except recovery settings and the paths of hba and ident."""
-    configured = {**instance.options.parameters, **_of_role(instance.options, role_of(conf))}
+    """Returns all parameters for postgresql.conf, except the recovery settings, hba_file and ident_file."""
+    configured = {**instance.options.parameters, **_role_parameters(instance.options, role_of(conf))}
     result = _DEFAULTS | {
-        name: as_text(value) for name, value in configured.items() if name not in RECOVERY and name not in _ELSEWHERE
+        name: as_text(value) for name, value in configured.items() if name not in RECOVERY and name not in _HANDLED_SEPARATELY
     }
     result["wal_keep_size"] = managed_parameters.wal_keep_size(
         instance.options.parameters.get("wal_keep_size"), instance.options.parameters.get("wal_keep_segments")
@@ -79,21 +83,22 @@ def readable_log(configured: Mapping[str, str]) -> dict[str, str]:
     It is not added if the logging collector would then begin new files without end, for they could fill the disk.
     """
     destinations = [word.strip(' "').lower() for word in configured.get("log_destination", "stderr").split(",")]
-    collects = parse_bool(configured.get("logging_collector"))
-    piles_up = "%" in configured.get("log_filename", "%") and not parse_bool(configured.get("log_truncate_on_rotation"))
-    if {"stderr", "csvlog", "jsonlog"} & {*destinations} or (collects and piles_up):
+    has_collector = parse_bool(configured.get("logging_collector"))
+    files_pile_up = "%" in configured.get("log_filename", "%") and not parse_bool(configured.get("log_truncate_on_rotation"))
+    logs_to_file = any(destination in ("stderr", "csvlog", "jsonlog") for destination in destinations)
+    if logs_to_file or (has_collector and files_pile_up):
         return {}
     return {"log_destination": ",".join(filter(None, (*destinations, "stderr")))}
 
 
-def _of_role(options: Options, role: str) -> dict[str, object]:
+def _role_parameters(options: Options, role: str) -> dict[str, object]:
     configured = options.role_parameters.get(role, {})
     by_name = {name.lower(): value for name, value in configured.items() if value is not None}
     return {name: value for name, value in by_name.items() if name not in managed_parameters.NAMES}
 
 
 def as_text(value: object) -> str:
-    """A parameter's value as PostgreSQL spells it."""
+    """Returns a parameter's value as PostgreSQL spells it."""
     if isinstance(value, bool):
         return "on" if value else "off"
     if isinstance(value, (list, tuple)):
@@ -103,10 +108,10 @@ def as_text(value: object) -> str:
 
 def raised_to_control_data(command_line: Mapping[str, str], control: ControlData | None) -> dict[str, str]:
     """Raises each parameter that must not be lower than on the primary to its value in pg_control."""
-    known = dict(control.settings) if control else {}
+    control_values = dict(control.settings) if control else {}
     result = dict(command_line)
     for name in managed_parameters.NOT_BELOW_PRIMARY:
-        floor = known.get(name, "")
-        if name in result and floor.isdigit() and int(floor) > int(result[name]):
-            result[name] = floor
+        minimum = control_values.get(name, "")
+        if name in result and minimum.isdigit() and int(minimum) > int(result[name]):
+            result[name] = minimum
     return result

@@ -6,61 +6,74 @@ the files of the last start, and the operator may have other files beside them. 
 
 import os
 import re
-from pathlib import Path
+from pathlib import Path; from itertools import pairwise
 
 from pgctl.postgresql import listening
 from pgctl.postgresql.config import own_file
 from pgctl.postgresql.instance import Instance
 
-_CONFIG_FILE = re.compile(r"(?:--)?config[-_]file=(.*)")
+_CONFIG_FILE_ARGUMENT = re.compile(r"(?:--)?config[-_]file=(.*)")
 
 
 def main(instance: Instance) -> Path:
-    """postgresql.conf, which --config-file names to the postmaster."""
+    """Returns the path of postgresql.conf, which the postmaster is given as --config-file."""
     name = f"{instance.options.config_base_name}.conf"
     if instance.config_dir != instance.data_dir:
         return instance.config_dir / name
-    used = _used(instance)
-    return used if used is not None and used.name == name else instance.data_dir / name
+    last_used = _main_file_of_last_start(instance)
+    return last_used if last_used is not None and last_used.name == name else instance.data_dir / name
 
 
 def base(instance: Instance) -> Path:
-    """The path to which the operator's own postgresql.conf moves when ours replaces it."""
+    """Returns the path to which the operator's own postgresql.conf moves when the agent's replaces it."""
     return main(instance).with_name(f"{instance.options.config_base_name}.base.conf")
 
 
 def included(instance: Instance) -> str:
-    """What postgresql.conf includes: the base file, unless `custom_conf` names another file than the main one."""
+    """Returns the name that postgresql.conf includes: the base file, unless `custom_conf` names another file than the main
+    one.
+    """
     path = main(instance)
     custom = instance.options.custom_conf
     return custom if custom and path.parent / custom != path else base(instance).name
 
 
+def own_file_path(instance: Instance) -> Path:
+    """Returns the path of the operator's own file, which postgresql.conf includes."""
+    return main(instance).parent / included(instance)
+
+
 def lines(instance: Instance, kind: str) -> Path:
-    """hba_file or ident_file: from the settings, or else from the operator's own postgresql.conf, or else beside ours."""
+    """Returns the path of pg_hba.conf or pg_ident.conf, for the `kind` "hba" or "ident".
+
+    It is hba_file or ident_file in the settings, or else in the operator's own file, or else it lies beside postgresql.conf.
+    """
     directory = main(instance).parent
     if configured := instance.options.parameters.get(f"{kind}_file"):
         return directory / str(configured)
-    named = Path(own_file.values(directory / included(instance)).get(f"{kind}_file", ""))
-    return named if named.is_absolute() and named.is_file() else directory / f"pg_{kind}.conf"
+    from_own_file = Path(own_file.values(directory / included(instance)).get(f"{kind}_file", ""))
+    return from_own_file if from_own_file.is_absolute() and from_own_file.is_file() else directory / f"pg_{kind}.conf"
 
 
 def is_operators(instance: Instance, kind: str) -> bool:
-    """Whether hba_file or ident_file in the settings names the operator's file instead of ours."""
+    """Returns whether hba_file or ident_file in the settings names a file of the operator's, which the agent must not write.
+    """
     configured = instance.options.parameters.get(f"{kind}_file")
     directory = main(instance).parent
-    return bool(configured) and os.path.realpath(directory / str(configured)) != os.path.realpath(
-        directory / f"pg_{kind}.conf"
-    )
+    if not configured:
+        return False
+    return os.path.realpath(directory / str(configured)) != os.path.realpath(directory / f"pg_{kind}.conf")
 
 
-def _used(instance: Instance) -> Path | None:
-    """The main file of this server's last start, by postmaster.opts, if the agent may replace it.
+def _main_file_of_last_start(instance: Instance) -> Path | None:
+    """Returns the main file of this server's last start, by postmaster.opts, if the agent may replace it.
 
     postmaster.opts may have come with a clone of another server's data: it then names that one's directory.
     """
-    words = listening.last_command(instance)
-    directory = next((after for word, after in zip(words, words[1:], strict=False) if word == "-D"), "")
-    found = [Path(match[1]) for word in words if (match := _CONFIG_FILE.fullmatch(word))]
-    own = found and os.path.realpath(directory) == os.path.realpath(instance.data_dir)
-    return found[-1] if own and found[-1].is_file() and os.access(found[-1].parent, os.W_OK) else None
+    arguments = listening.last_command(instance)
+    data_dir = next((value for option, value in pairwise(arguments) if option == "-D"), "")
+    config_files = [Path(match[1]) for argument in arguments if (match := _CONFIG_FILE_ARGUMENT.fullmatch(argument))]
+    if not config_files or os.path.realpath(data_dir) != os.path.realpath(instance.data_dir):
+        return None
+    config_file = config_files[-1]
+    return config_file if config_file.is_file() and os.access(config_file.parent, os.W_OK) else None

@@ -1,4 +1,4 @@
-"""The file `recovery.target`, which marks data that come from a point-in-time recovery.
+"""Reads and writes the file `recovery.target`, which marks data that come from a point-in-time recovery.
 
 While it exists, a standby is configured without any source of WAL. So it stays at the recovery target after every restart of
 the server, the agent or the host. A promotion removes the file.
@@ -25,28 +25,28 @@ ALONE = {
 def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
     """Writes the mark, with the settings by which the server reaches the target. Raises ServerError."""
     text = file_versions.dumps({"to": to.isoformat(), "recovery": dict(recovery)})
-    files.write(_mark(data_dir), text)
+    files.write(_marker_path(data_dir), text)
 
 
 def moment(data_dir: Path) -> str:
-    """The recovery target in ISO 8601; empty if the data are not marked. Raises ServerError."""
+    """Returns the recovery target in ISO 8601; empty if the data are not marked. Raises ServerError."""
     return json_values.text(_read(data_dir).get("to")) or ""
 
 
 def recovery(data_dir: Path) -> dict[str, str]:
-    """The settings by which the server reaches the target. Raises ServerError."""
-    found = json_values.fields(_read(data_dir).get("recovery"))
-    return {name: str(value) for name, value in found.items()}
+    """Returns the settings by which the server reaches the target. Raises ServerError."""
+    settings = json_values.fields(_read(data_dir).get("recovery"))
+    return {name: str(value) for name, value in settings.items()}
 
 
 def forget(data_dir: Path) -> bool:
-    """Removes the mark; True if there was one. Raises ServerError."""
-    return files.remove_if_there(_mark(data_dir))
+    """Removes the mark, and returns whether there was one. Raises ServerError."""
+    return files.remove_if_there(_marker_path(data_dir))
 
 
-def _mark(data_dir: Path) -> Path:
+def _marker_path(data_dir: Path) -> Path:
     return data_dir / "recovery.target"
 
 
 def _read(data_dir: Path) -> Mapping[str, object]:
-    return json_values.fields(json_values.load(files.read_own(_mark(data_dir)) or "{}"))
+    return json_values.fields(json_values.load(files.read_own(_marker_path(data_dir)) or "{}"))

@@ -1,7 +1,10 @@
-"""Parses PostgreSQL's messages about a configuration. Pure; `process.parameter_check` runs the program.
+"""Finds and corrects the parameters that PostgreSQL would reject, mostly by parsing its messages. Pure.
 
-Asking PostgreSQL saves a table of parameters, and is right for every version, unit, enumeration and list. Source: PostgreSQL
-15, guc-file.l (ProcessConfigFileInternal), guc.c (parse_and_validate_value).
+`process.parameter_check` runs the program. Asking PostgreSQL saves a table of parameters, and is right for every version,
+unit, enumeration and list. Source: PostgreSQL 15, guc-file.l (ProcessConfigFileInternal), guc.c (parse_and_validate_value).
+
+A *section* is one mapping of parameters: `parameters`, `recovery_conf`, or those of a role. A rejected parameter's `used` is
+the value that replaces it; without one it is left out.
 """
 
 import re
@@ -14,9 +17,10 @@ from pgctl.postgresql.config import parameters
 from pgctl.postgresql.pg_options import Options
 from pgctl.primitives import spelling
 
-_MESSAGE = re.compile(r"\b(LOG|WARNING|ERROR|DETAIL|HINT|FATAL):\s+(.*)")
-_RANGE = re.compile(r"(\S+)(?: \S+)? is outside the valid range .*\((\S+)(?: \S+)? \.\. (\S+)(?: \S+)?\)\Z")
-_NAME = re.compile(r"[A-Za-z_][\w$]*(?:\.[A-Za-z_][\w$]*)*\Z", re.ASCII)
+_LOG_MESSAGE = re.compile(r"\b(LOG|WARNING|ERROR|DETAIL|HINT|FATAL):\s+(.*)")
+_OUT_OF_RANGE = re.compile(r"(\S+)(?: \S+)? is outside the valid range .*\((\S+)(?: \S+)? \.\. (\S+)(?: \S+)?\)\Z")
+"""This matches `5 kB is outside the valid range for parameter "work_mem" (64 kB .. 2147483647 kB)`."""
+_VALID_NAME = re.compile(r"[A-Za-z_][\w$]*(?:\.[A-Za-z_][\w$]*)*\Z", re.ASCII)
 _NOT_WRITTEN = parameters.NOT_FOR_STANDBYS | {
     "hba_file", "ident_file", "config_file", "data_directory", "wal_keep_segments", "promote_trigger_file",
     "listen_addresses", "port", "cluster_name",
@@ -26,32 +30,37 @@ INCLUDES = frozenset({"include", "include_if_exists", "include_dir"})
 UNRECOGNIZED = "unrecognized configuration parameter"
 """PostgreSQL's words for a name that it does not know. `UNKNOWN` is what people read instead."""
 UNKNOWN = "no parameter of this PostgreSQL version"
-_LIKENESS = 0.8
-"""High enough that a name of another version does not count as misspelt."""
+_MIN_SIMILARITY = 0.8
+"""A suggested name must be this similar, so that a name of another version does not count as misspelt."""
 
 
 def misread(section: Mapping[str, object], *, managed: bool) -> tuple[RejectedParameter, ...]:
-    """Errors found without PostgreSQL: nested values, invalid names, and managed parameters below a cluster's minimum."""
-    apart = [
-        RejectedParameter(name, _flow(value), "YAML took it apart: write the value in quotes")
+    """Returns the errors that are found without PostgreSQL: nested values and invalid names.
+
+    With `managed`, it adds the managed parameters whose value a cluster does not accept, such as one below the minimum.
+    """
+    nested = [
+        RejectedParameter(name, _as_yaml_text(value), "YAML took it apart: write the value in quotes")
         for name, value in section.items()
-        if isinstance(value, Mapping) or (isinstance(value, (list, tuple)) and not all(map(_plain, value)))
+        if isinstance(value, Mapping) or (isinstance(value, (list, tuple)) and not all(map(_is_scalar, value)))
     ]
-    nameless = [
-        RejectedParameter(name, _flow(value), "no name that PostgreSQL can read")
+    badly_named = [
+        RejectedParameter(name, _as_yaml_text(value), "no name that PostgreSQL can read")
         for name, value in section.items()
-        if not _NAME.match(name)
+        if not _VALID_NAME.match(name)
     ]
-    low = [
-        RejectedParameter(each.name, parameters.as_text(value), f"must be {each.accepts}", each.default)
-        for each in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE)
-        if managed and _plain(value := section.get(each.name)) and each.accept(value) is None
-    ]
-    return (*apart, *nameless, *low)
+    unacceptable = []
+    if managed:
+        for parameter in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
+            value = section.get(parameter.name)
+            if _is_scalar(value) and parameter.accept(value) is None:
+                reason = f"must be {parameter.accepts}"
+                unacceptable.append(RejectedParameter(parameter.name, parameters.as_text(value), reason, parameter.default))
+    return (*nested, *badly_named, *unacceptable)
 
 
 def includes(options: Options) -> tuple[RejectedParameter, ...]:
-    """Include directives among the parameters. They name files of one host, so they cannot be in the cluster's settings."""
+    """Rejects the include directives among the parameters. They name files of one host, so they cannot be cluster-wide."""
     reason = "it is no parameter, but reads a file of one host: write it into postgresql.base.conf there"
     written = {name: value for section in sections(options).values() for name, value in section.items()}
     return tuple(
@@ -62,12 +71,12 @@ def includes(options: Options) -> tuple[RejectedParameter, ...]:
 
 
 def sections(options: Options) -> dict[str, Mapping[str, object]]:
-    """The sets of parameters, kept apart because a parameter may have a different value in each."""
+    """Returns the sections by name. They are not merged, because a parameter may have a different value in each."""
     return {"parameters": options.parameters, "recovery_conf": options.recovery_conf, **options.role_parameters}
 
 
 def texts(section: Mapping[str, object], without: Collection[str]) -> dict[str, str]:
-    """The parameters of a section as they would be written."""
+    """Returns the parameters of a section that the agent would write, as texts, except for the names in `without`."""
     return {
         name: parameters.as_text(value)
         for name, value in section.items()
@@ -78,62 +87,66 @@ def texts(section: Mapping[str, object], without: Collection[str]) -> dict[str, 
 
 
 def read(output: Iterable[str], asked: Mapping[str, str]) -> tuple[RejectedParameter, ...]:
-    """The server's messages about the parameters in question, each once."""
-    names = {name.lower(): name for name in asked}
+    """Returns the parameters among `asked` that the server's `output` rejects, each once, with its DETAIL and HINT."""
+    name_by_lowercase = {name.lower(): name for name in asked}
     rejected: dict[str, RejectedParameter] = {}
-    current = ""
-    for match in filter(None, map(_MESSAGE.search, output)):
-        kind, text = match.groups()
-        if kind in ("DETAIL", "HINT"):
-            if current:
-                reason = f"{rejected[current].reason}; {text[:1].lower()}{text[1:].rstrip('.')}"
-                rejected[current] = rejected[current]._replace(reason=reason)
+    current_name = ""
+    for match in filter(None, map(_LOG_MESSAGE.search, output)):
+        severity, text = match.groups()
+        if severity in ("DETAIL", "HINT"):
+            if current_name:
+                reason = f"{rejected[current_name].reason}; {text[:1].lower()}{text[1:].rstrip('.')}"
+                rejected[current_name] = rejected[current_name]._replace(reason=reason)
             continue
-        current = next((names[word.lower()] for word in re.findall(r'"([^"]*)"', text) if word.lower() in names), "")
-        if current in rejected:
-            current = ""
-        if current:
-            unknown = text.startswith(UNRECOGNIZED)
-            reason = UNKNOWN if unknown else _reason(text, current)
-            rejected[current] = RejectedParameter(current, asked[current], reason, _bound(text), unknown)
+        quoted_words = map(str.lower, re.findall(r'"([^"]*)"', text))
+        current_name = next((name_by_lowercase[word] for word in quoted_words if word in name_by_lowercase), "")
+        if current_name in rejected:
+            current_name = ""
+        if current_name:
+            is_unknown = text.startswith(UNRECOGNIZED)
+            reason = UNKNOWN if is_unknown else _reason(text, current_name)
+            rejected[current_name] = RejectedParameter(current_name, asked[current_name], reason, _nearest_limit(text), is_unknown)
     return tuple(rejected.values())
 
 
 def _reason(text: str, name: str) -> str:
-    """The message without the parameter's name, which the caller shows already."""
+    """Returns the message without the parameter's name, which the caller shows already."""
     if text.startswith("invalid value for parameter"):
         return "not a valid value"
     return re.sub(rf'(?: for)? ?parameter "{re.escape(name)}" ?', " ", text, flags=re.IGNORECASE).strip()
 
 
-def _bound(text: str) -> str:
-    """The limit of the valid range that is nearest to the value, in the parameter's base unit; empty for other messages."""
-    found = _RANGE.search(text)
-    if found is None:
+def _nearest_limit(text: str) -> str:
+    """Returns the limit of the valid range that is nearest to the value, in the parameter's base unit; empty for other
+    messages.
+    """
+    match = _OUT_OF_RANGE.search(text)
+    if match is None:
         return ""
-    value, low, high = found.groups()
+    value, low, high = match.groups()
     try:
         return low if float(value) < float(low) else high
     except ValueError:
         return ""
 
 
-def with_suggestions(rejected: Iterable[RejectedParameter], known: Collection[str]) -> tuple[RejectedParameter, ...]:
-    """The rejected parameters, with the nearest known name for each unknown one."""
+def with_suggestions(rejected: Iterable[RejectedParameter], known_names: Collection[str]) -> tuple[RejectedParameter, ...]:
+    """Returns the rejected parameters, with the nearest known name for each unknown one."""
     return tuple(
-        each._replace(reason=each.reason + spelling.in_brackets(each.name, known, _LIKENESS)) if each.unknown else each
-        for each in rejected
+        parameter._replace(reason=parameter.reason + spelling.in_brackets(parameter.name, known_names, _MIN_SIMILARITY)) if parameter.unknown else parameter
+        for parameter in rejected
     )
 
 
 def corrected(section: Mapping[str, object], rejected: Iterable[RejectedParameter]) -> dict[str, object]:
-    """The section with each rejected value replaced, or dropped if it has no replacement."""
-    instead = {each.name: each.used for each in rejected}
-    return {name: value for name, value in {**section, **instead}.items() if instead.get(name) != ""}
+    """Returns the section with each rejected value replaced, or dropped if it has no replacement."""
+    replacements = {parameter.name: parameter.used for parameter in rejected}
+    return {name: value for name, value in {**section, **replacements}.items() if replacements.get(name) != ""}
 
 
 def apply(options: Options, rejected: Mapping[str, tuple[RejectedParameter, ...]]) -> Options:
-    """`options` with each of its `sections` corrected."""
+    """Returns the options with each section corrected. `rejected` has the rejected parameters by the name of their section.
+    """
     changed = {name: corrected(section, rejected.get(name, ())) for name, section in sections(options).items()}
     return replace(
         options,
@@ -143,12 +156,12 @@ def apply(options: Options, rejected: Mapping[str, tuple[RejectedParameter, ...]
     )
 
 
-def _plain(value: object) -> bool:
+def _is_scalar(value: object) -> bool:
     return value is not None and not isinstance(value, (Mapping, list, tuple))
 
 
-def _flow(value: object) -> str:
-    """A value that YAML parsed as a mapping or a list, roughly as it was written."""
+def _as_yaml_text(value: object) -> str:
+    """Returns a value that YAML parsed as a mapping or a list, roughly as it was written."""
     if isinstance(value, Mapping):
         return ", ".join(f"{name}: {'' if inner is None else inner}".strip() for name, inner in value.items())
-    return ", ".join(map(_flow, value)) if isinstance(value, (list, tuple)) else str(value)
+    return ", ".join(map(_as_yaml_text, value)) if isinstance(value, (list, tuple)) else str(value)

@@ -14,55 +14,59 @@ from pgctl.model.settings import managed_parameters
 from pgctl.postgresql import files, version
 from pgctl.postgresql.pg_options import Options
 
-_DATABASE = 16 + 64
+_DATABASE_OID_OFFSET = 16 + 64
 """The offset of the database's OID in a slot's state file, after the header and the name. It is 0 for a physical slot."""
 PRELOADED = ("shared_preload_libraries", "session_preload_libraries")
 
 
 def unmet_by_slots(data_dir: Path, options: Options) -> tuple[RejectedParameter, ...]:
-    """Parameters that are too low for the existing slots, with the values that those need."""
-    slots = _slots(data_dir)
-    logical = next((name for name, is_logical in slots if is_logical), "")
-    values = {each.name: each.text(options.parameters.get(each.name)) for each in managed_parameters.COMMAND_LINE}
-    found = []
-    if logical and values["wal_level"] != "logical" and files.known_major(data_dir) < version.DECODING_ON_DEMAND:
-        why = f"the logical slot {logical} needs more; drop it first"
-        found.append(RejectedParameter("wal_level", values["wal_level"], why, "logical"))
+    """Returns the parameters that are too low for the existing slots, with the values that the slots need."""
+    slots = _read_slots(data_dir)
+    logical_slot = next((name for name, is_logical in slots if is_logical), "")
+    values = {parameter.name: parameter.text(options.parameters.get(parameter.name)) for parameter in managed_parameters.COMMAND_LINE}
+    rejected = []
+    if logical_slot and values["wal_level"] != "logical" and files.known_major(data_dir) < version.DECODING_ON_DEMAND:
+        reason = f"the logical slot {logical_slot} needs more; drop it first"
+        rejected.append(RejectedParameter("wal_level", values["wal_level"], reason, "logical"))
     if len(slots) > int(values["max_replication_slots"]):
-        why = f"there are {len(slots)} slots; drop some first"
-        found.append(RejectedParameter("max_replication_slots", values["max_replication_slots"], why, str(len(slots))))
-    return tuple(found)
+        reason = f"there are {len(slots)} slots; drop some first"
+        rejected.append(RejectedParameter("max_replication_slots", values["max_replication_slots"], reason, str(len(slots))))
+    return tuple(rejected)
 
 
-def _slots(data_dir: Path) -> list[tuple[str, bool]]:
-    """The name of each slot with a readable state file, and whether the slot is logical."""
-    found = []
+def _read_slots(data_dir: Path) -> list[tuple[str, bool]]:
+    """Returns the name of each slot with a readable state file, and whether the slot is logical."""
+    slots = []
     for path in sorted(data_dir.glob("pg_replslot/*/state")):
         try:
             with path.open("rb") as file:
-                head = file.read(_DATABASE + 4)
+                head = file.read(_DATABASE_OID_OFFSET + 4)
         except OSError:
             continue
-        if len(head) == _DATABASE + 4 and path.parent.suffix != ".tmp":
-            found.append((path.parent.name, struct.unpack_from("=I", head, _DATABASE)[0] != 0))
-    return found
+        if len(head) == _DATABASE_OID_OFFSET + 4 and path.parent.suffix != ".tmp":
+            (database_oid,) = struct.unpack_from("=I", head, _DATABASE_OID_OFFSET)
+            slots.append((path.parent.name, database_oid != 0))
+    return slots
 
 
-def missing_libraries(options: Options, search: Iterable[str], library_dir: str) -> tuple[RejectedParameter, ...]:
-    """The preload parameters with a missing library; `used` lists the others. `search` is dynamic_library_path."""
-    found = []
+def missing_libraries(options: Options, search_path: Iterable[str], library_dir: str) -> tuple[RejectedParameter, ...]:
+    """Returns the preload parameters that name a missing library. The `used` value of each lists its other libraries.
+
+    `search_path` has the directories of dynamic_library_path, and `library_dir` is what `$libdir` stands for.
+    """
+    rejected = []
     for parameter in PRELOADED:
         value = str(options.parameters.get(parameter) or "")
         names = [name.strip().strip('"') for name in value.split(",") if name.strip()]
-        absent = [name for name in names if not is_installed(name, search, library_dir)]
-        if absent:
-            why = f"{' and '.join(absent)} {'is' if len(absent) == 1 else 'are'} not installed on this host"
-            found.append(RejectedParameter(parameter, value, why, ",".join(name for name in names if name not in absent)))
-    return tuple(found)
+        missing = [name for name in names if not is_installed(name, search_path, library_dir)]
+        if missing:
+            reason = f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed on this host"
+            rejected.append(RejectedParameter(parameter, value, reason, ",".join(name for name in names if name not in missing)))
+    return tuple(rejected)
 
 
-def is_installed(name: str, search: Iterable[str], library_dir: str) -> bool:
-    """Returns whether the server would find this library. `search` is dynamic_library_path."""
-    directories = [""] if "/" in name else [f"{directory}/" for directory in search]
+def is_installed(name: str, search_path: Iterable[str], library_dir: str) -> bool:
+    """Returns whether the server would find this library. `search_path` is dynamic_library_path."""
+    directories = [""] if "/" in name else [f"{directory}/" for directory in search_path]
     paths = [f"{directory}{name}".replace("$libdir", library_dir) for directory in directories]
     return any(Path(path + suffix).is_file() for path in paths for suffix in ("", ".so"))

@@ -1,4 +1,4 @@
-"""A copy of the cluster's settings (`/config`) in the data directory, in case the DCS loses them.
+"""Keeps a copy of the cluster's settings (`/config`) in the data directory, in case the DCS loses them.
 
 Patroni keeps the same file, so either program can take over from the other. Cloned or restored data contain the file of
 their source, which may be another cluster, so it is removed from them.
@@ -16,14 +16,15 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_NAME = "patroni.dynamic.json"
-_TIME = "patroni.dynamic.since"
+_SETTINGS_FILE = "patroni.dynamic.json"
+_TIMESTAMP_FILE = "patroni.dynamic.since"
+"""This file holds the time at which the agent wrote the settings, and a checksum of what it wrote."""
 
 
 def read(data_dir: Path) -> Mapping[str, object] | None:
-    """The settings; None without a usable file."""
+    """Returns the settings; None without a usable file."""
     try:
-        text = files.read_text(data_dir / _NAME)
+        text = files.read_text(data_dir / _SETTINGS_FILE)
     except ServerError as error:
         log.debug("%s", error)
         return None
@@ -31,12 +32,13 @@ def read(data_dir: Path) -> Mapping[str, object] | None:
 
 
 def written_at(data_dir: Path) -> float | None:
-    """When the copy last changed, in seconds since 1970; None if unknown, or if another program wrote it.
+    """Returns when the copy last changed, in seconds since 1970; None if unknown, or if another program wrote it.
 
     The time is kept in a separate file, because restoring a backup by hand changes the time of all files.
     """
     try:
-        text, record = files.read_text(data_dir / _NAME), files.read_own(data_dir / _TIME)
+        text = files.read_text(data_dir / _SETTINGS_FILE)
+        record = files.read_own(data_dir / _TIMESTAMP_FILE)
     except ServerError:
         return None
     since, _, digest = (record or "").strip().partition(" ")
@@ -51,9 +53,9 @@ def write(data_dir: Path, settings: Mapping[str, object]) -> None:
     settings = settings_document.usable(settings, read(data_dir) or {})
     text = cluster_documents.write_config(settings)
     try:
-        if files.write_if_changed(data_dir / _NAME, text) or written_at(data_dir) is None:
-            since = int((data_dir / _NAME).stat().st_mtime)
-            files.write(data_dir / _TIME, f"{since} {_digest(text)}\n")
+        if files.write_if_changed(data_dir / _SETTINGS_FILE, text) or written_at(data_dir) is None:
+            since = int((data_dir / _SETTINGS_FILE).stat().st_mtime)
+            files.write(data_dir / _TIMESTAMP_FILE, f"{since} {_digest(text)}\n")
     except (ServerError, OSError) as error:
         log.warning("the cluster's settings could not be kept beside the data: %s", error)
 
@@ -63,6 +65,6 @@ def _digest(text: str) -> str:
 
 
 def remove(data_dir: Path) -> None:
-    """Raises ServerError."""
-    files.remove_if_there(data_dir / _TIME)
-    files.remove_if_there(data_dir / _NAME)
+    """Removes the copy and its timestamp. Raises ServerError."""
+    files.remove_if_there(data_dir / _TIMESTAMP_FILE)
+    files.remove_if_there(data_dir / _SETTINGS_FILE)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from pgctl.primitives.units import parse_bool, parse_bytes, parse_seconds
 
-_LISTS = ("shared_preload_libraries", "unix_socket_directories")
+_LIST_PARAMETERS = ("shared_preload_libraries", "unix_socket_directories")
 
 
 class Definition(NamedTuple):
@@ -23,10 +23,10 @@ def is_same(parameter: Definition, one: str, other: str) -> bool:
     if parameter.kind in ("bool", "enum"):
         is_same_boolean = parse_bool(one) is not None and parse_bool(one) == parse_bool(other)
         return is_same_boolean or one.lower() == other.lower()
-    if parameter.name in _LISTS:
-        return _items(one) == _items(other)
-    first = _number(parameter, one)
-    second = _number(parameter, other)
+    if parameter.name in _LIST_PARAMETERS:
+        return _list_items(one) == _list_items(other)
+    first = _parse_number(parameter, one)
+    second = _parse_number(parameter, other)
     if first is None or second is None:
         return one == other
     return round(first) == round(second) if parameter.kind == "integer" else first == second
@@ -34,13 +34,13 @@ def is_same(parameter: Definition, one: str, other: str) -> bool:
 
 def rounded(parameter: Definition, text: str) -> str | None:
     """Returns the value that PostgreSQL makes of the text, if its rounding changes it by more than a tenth."""
-    exact = _number(parameter, text)
+    exact = _parse_number(parameter, text)
     if parameter.kind != "integer" or exact is None or abs(round(exact) - exact) <= abs(exact) / 10:
         return None
     return f"{round(exact)} (in units of {parameter.unit})" if parameter.unit else str(round(exact))
 
 
-def _number(parameter: Definition, text: str) -> float | None:
+def _parse_number(parameter: Definition, text: str) -> float | None:
     """Returns the value in the parameter's own unit, or None if it is no number."""
     if parameter.kind not in ("integer", "real"):
         return None
@@ -54,5 +54,5 @@ def _number(parameter: Definition, text: str) -> float | None:
         return None
 
 
-def _items(text: str) -> list[str]:
+def _list_items(text: str) -> list[str]:
     return [item.strip().strip('"') for item in text.split(",")]

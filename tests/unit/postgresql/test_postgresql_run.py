@@ -71,7 +71,7 @@ def test_cancellation_ends_it_too() -> None:
 
 
 def test_a_child_that_ignores_the_request_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(run, "_GRACE", 0.2)
+    monkeypatch.setattr(run, "_SIGNAL_GRACE_S", 0.2)
     with pytest.raises(ServerError, match="before its deadline"):
         sh("trap '' TERM; while :; do sleep 0.1; done", deadline=soon(0.2))
 
