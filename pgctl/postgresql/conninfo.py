@@ -42,7 +42,11 @@ def quoted(value: str) -> str:
 
 def known_options(credentials: Credentials, major: int) -> dict[str, str]:
     """Returns the role's libpq options, without those that `major` does not know."""
-    return {name: value for name, value in credentials.options.items() if name not in _FIRST_MAJOR_OF_OPTION or major >= _FIRST_MAJOR_OF_OPTION[name]}
+    return {
+        name: value
+        for name, value in credentials.options.items()
+        if name not in _FIRST_MAJOR_OF_OPTION or major >= _FIRST_MAJOR_OF_OPTION[name]
+    }
 
 
 def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
@@ -90,9 +94,11 @@ def upstream_keywords(upstream: Upstream, role: Credentials, krbsrvname: str, ma
     """
     options = {name: value for name, value in known_options(role, major).items() if name not in _SECRET_OPTIONS}
     keywords: dict[str, object] = {**options, "user": role.username, "host": upstream.host}
-    if service_text(role): keywords["service"] = _SERVICE
+    if service_text(role):
+        keywords["service"] = _SERVICE
     keywords |= {"port": upstream.port, "krbsrvname": krbsrvname, **target_session(upstream)}
-    if target_session(upstream): keywords["connect_timeout"] = _NEXT_HOST_AFTER
+    if target_session(upstream):
+        keywords["connect_timeout"] = _NEXT_HOST_AFTER
     return {name: str(value) for name, value in keywords.items() if value not in (None, "")}
 
 

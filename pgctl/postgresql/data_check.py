@@ -81,7 +81,9 @@ def _check_path(path: Path, data_dir: Path) -> Obstacle | None:
         is_read_only_by_rewind = top_directory == "pg_wal" or is_outside_version_directory
         return Obstacle(printable_path, "the server's user may not read it", stops_clone=not is_read_only_by_rewind)
     if len(os.fsencode(relative_path)) > _MAX_PATH_BYTES and top_directory not in ("pg_wal", "pg_tblspc"):
-        return Obstacle(printable_path, f"its path in the data directory is longer than {_MAX_PATH_BYTES} bytes", stops_clone=True)
+        return Obstacle(
+            printable_path, f"its path in the data directory is longer than {_MAX_PATH_BYTES} bytes", stops_clone=True
+        )
     return None if may_write else Obstacle(printable_path, "the server's user may not write it")
 
 

@@ -55,13 +55,17 @@ class Failures:
         wall = self._clock.wall()
         entry = self._entries.get((subject, work))
         if entry is None or entry.ends_at <= now:
-            entry = _Entry(ErrorMessage(subject, work=work, first=wall, times=0), began_at=now, ends_at=now, is_published=False)
+            entry = _Entry(
+                ErrorMessage(subject, work=work, first=wall, times=0), began_at=now, ends_at=now, is_published=False
+            )
         times = entry.error.times + 1
         repeated = entry.error._replace(
             message=self.clean(str(error)), hint=self.clean(error.hint), last=wall, times=times, covered_by=covered_by
         )
         has_lasted = times >= _MIN_ATTEMPTS and now - entry.began_at >= tolerated
-        self._entries[subject, work] = _Entry(repeated, entry.began_at, ends_at=now + stands_for, is_published=has_lasted or not tolerated)
+        self._entries[subject, work] = _Entry(
+            repeated, entry.began_at, ends_at=now + stands_for, is_published=has_lasted or not tolerated
+        )
 
     def clear(self, subject: Subject, work: str | None = None) -> None:
         """Forgets the failure of that work, or by default all failures with that subject."""

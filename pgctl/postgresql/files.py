@@ -132,7 +132,9 @@ def mode_below(directory: Path) -> int:
 
 
 def is_empty(data_dir: Path) -> bool:
-    """Returns whether a directory is absent, or has only hidden files, lost+found and a volume for pg_wal. Raises OSError.
+    """Returns whether a directory is absent, or has only hidden files, lost+found and a volume for pg_wal.
+
+    Raises OSError.
     """
     if (data_dir / PG_CONTROL).exists():
         return False

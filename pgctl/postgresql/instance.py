@@ -23,7 +23,11 @@ _AGENT_VARIABLE_PREFIXES = ("PATRONI_", "PGCTL_")
 
 def script_environment(environment: Mapping[str, str]) -> dict[str, str]:
     """Returns the environment for the operator's scripts: the agent's, without its own variables and its notify socket."""
-    return {name: value for name, value in environment.items() if not name.startswith(_AGENT_VARIABLE_PREFIXES) and name != "NOTIFY_SOCKET"}
+    return {
+        name: value
+        for name, value in environment.items()
+        if not name.startswith(_AGENT_VARIABLE_PREFIXES) and name != "NOTIFY_SOCKET"
+    }
 
 
 def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
@@ -31,7 +35,9 @@ def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
 
     It is that of the scripts, without the variables that Kubernetes sets. PG_MALLOC_ARENA_MAX becomes MALLOC_ARENA_MAX.
     """
-    variables = {name: value for name, value in script_environment(environment).items() if not name.startswith("KUBERNETES_")}
+    variables = {
+        name: value for name, value in script_environment(environment).items() if not name.startswith("KUBERNETES_")
+    }
     arena_max = variables.pop("PG_MALLOC_ARENA_MAX", "")
     return variables | {"MALLOC_ARENA_MAX": arena_max} if arena_max else variables
 

@@ -91,7 +91,9 @@ def _merge_parameters(dynamic: Mapping[str, object], local: Mapping[str, object]
 
 
 def _join_plain_list(value: object) -> object:
-    """Joins a list of plain values with commas, as the server reads it. Other lists stay for `rejections.misread` to report.
+    """Joins a list of plain values with commas, as the server reads it.
+
+    Other lists stay for `rejections.misread` to report.
     """
     if isinstance(value, (list, tuple)) and all(isinstance(item, (str, int, float)) for item in value):
         return ",".join(map(str, value))

@@ -80,7 +80,9 @@ def _bin_dir_of_major(instance: Instance, major: int) -> str:
 
 
 def of_server(instance: Instance, major: int) -> Instance:
-    """Returns the instance with binaries for a clone of a server of this major version. Raises NotBegun if there are none.
+    """Returns the instance with binaries for a clone of a server of this major version.
+
+    Raises NotBegun if there are none.
     """
     with_binaries = with_major(instance, major)
     binaries_major = version_of(with_binaries, instance.after(_TIMEOUT_S)) // 10000
@@ -103,7 +105,9 @@ def stamp(program: str) -> tuple[int, int]:
 
 
 def _major_in_path(bin_dir: str) -> int:
-    """Returns the last number from 10 to 29 in the path, or 0. That is the version of a directory whose binaries are gone.
+    """Returns the last number from 10 to 29 in the path, or 0.
+
+    That is the version of a directory whose binaries are gone.
     """
     numbers = re.findall(r"(?<!\d)[12]\d(?!\d)", bin_dir)
     return int(numbers[-1]) if numbers else 0

@@ -70,7 +70,7 @@ def test_a_reset_is_seen_without_the_primarys_agent_and_never_counts_as_missing_
     reset(alpha)
     Path(alpha.section.data_dir, resets.NOTE).unlink(missing_ok=True)
     assert parting(beta, alpha) is Parting.WAL_RESET
-    monkeypatch.setattr(missing_wal, "_waits", lambda *_: True)
+    monkeypatch.setattr(missing_wal, "_is_startup_sleeping", lambda *_: True)
     assert missing(beta, alpha) == ""
     alpha.sql("REVOKE EXECUTE ON FUNCTION pg_read_binary_file(text, bigint, bigint, boolean) FROM rewinder")
     with pytest.raises(ServerError, match="permission denied"):

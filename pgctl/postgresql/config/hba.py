@@ -11,7 +11,11 @@ from typing import NamedTuple
 
 from pgctl.model.values import pg_syntax
 
-_LINE_TYPES_BY_TLS = {None: ("local",), False: ("host", "hostnossl", "hostnogssenc"), True: ("host", "hostssl", "hostnogssenc")}
+_LINE_TYPES_BY_TLS = {
+    None: ("local",),
+    False: ("host", "hostnossl", "hostnogssenc"),
+    True: ("host", "hostssl", "hostnogssenc"),
+}
 
 
 class ConnectionAttempt(NamedTuple):

@@ -64,7 +64,10 @@ class LastRun(NamedTuple):
         return FailedStart(shown_changes, quoting.without_secrets(self.reason, secrets))
 
     def pending(self, current: Texts) -> tuple[PendingParameter, ...]:
-        """Returns the failed changes that remove a parameter from the files. PostgreSQL reports only the others as pending."""
+        """Returns the failed changes that remove a parameter from the files.
+
+        PostgreSQL reports only the others as pending.
+        """
         removed = (name for name, text in self.changes(current).items() if text is None and name in self.failed)
         return tuple(PendingParameter(name, self.written.get(name) or "", "?").without_secrets() for name in removed)
 
@@ -108,7 +111,11 @@ def read(instance: Instance) -> LastRun:
         return LastRun({}, {}, {})
     if not is_usable:
         return LastRun({}, {}, {})
-    values = {name: text for name, text in _parse_texts(document.get("values")).items() if text is not None and name not in _NEVER_REVERTED}
+    values = {
+        name: text
+        for name, text in _parse_texts(document.get("values")).items()
+        if text is not None and name not in _NEVER_REVERTED
+    }
     failed = _parse_texts(document.get("failed")) if document.get("member") == instance.name else {}
     revertible = {name: text for name, text in failed.items() if name in values}
     return LastRun(values, _parse_texts(document.get("written")), revertible, json_values.text(document.get("reason")) or "")

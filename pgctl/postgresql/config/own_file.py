@@ -116,7 +116,9 @@ def text(file_lines: Sequence[Line], replacements: Mapping[int, str]) -> str:
     return "".join(f"{replacements.get(index, line.text)}\n" for index, line in enumerate(file_lines))
 
 
-def faults(output: Sequence[str], file_lines: Sequence[Line], remaining_indexes: Sequence[int]) -> dict[int, RejectedParameter]:
+def faults(
+    output: Sequence[str], file_lines: Sequence[Line], remaining_indexes: Sequence[int]
+) -> dict[int, RejectedParameter]:
     """Returns the lines that the server's `output` complains about, by their index in `file_lines`.
 
     The server has read the result of `text`, which still has the lines at `remaining_indexes`.
@@ -125,7 +127,9 @@ def faults(output: Sequence[str], file_lines: Sequence[Line], remaining_indexes:
     for message in output:
         if (location := _ERROR_LOCATION.search(message)) and (index := int(location[1]) - 1) in remaining_indexes:
             is_unknown = rejections.UNRECOGNIZED in message
-            rejected[index] = file_lines[index].rejected(rejections.UNKNOWN if is_unknown else "syntax error", unknown=is_unknown)
+            rejected[index] = file_lines[index].rejected(
+                rejections.UNKNOWN if is_unknown else "syntax error", unknown=is_unknown
+            )
     if rejected:
         return rejected
     # Other messages name only a parameter. Of several lines that set it, the last one is in effect.

@@ -34,7 +34,9 @@ NOT_FOR_STANDBYS = frozenset({"primary_conninfo", "primary_slot_name", "trigger_
 
 
 def managed(instance: Instance, major: int) -> dict[str, str]:
-    """Returns the managed parameters for the server's command line. An invalid value is replaced by the version's default.
+    """Returns the managed parameters for the server's command line.
+
+    An invalid value is replaced by the version's default.
     """
     configured = instance.options.parameters
     command_line = {
@@ -43,7 +45,8 @@ def managed(instance: Instance, major: int) -> dict[str, str]:
         "cluster_name": instance.scope,
     }
     return command_line | {
-        parameter.name: parameter.text(configured.get(parameter.name), major) for parameter in managed_parameters.COMMAND_LINE
+        parameter.name: parameter.text(configured.get(parameter.name), major)
+        for parameter in managed_parameters.COMMAND_LINE
     }
 
 
@@ -58,7 +61,9 @@ def wanted(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]
     """Returns all parameters for postgresql.conf, except the recovery settings, hba_file and ident_file."""
     configured = {**instance.options.parameters, **_role_parameters(instance.options, role_of(conf))}
     result = _DEFAULTS | {
-        name: as_text(value) for name, value in configured.items() if name not in RECOVERY and name not in _HANDLED_SEPARATELY
+        name: as_text(value)
+        for name, value in configured.items()
+        if name not in RECOVERY and name not in _HANDLED_SEPARATELY
     }
     result["wal_keep_size"] = managed_parameters.wal_keep_size(
         instance.options.parameters.get("wal_keep_size"), instance.options.parameters.get("wal_keep_segments")

@@ -6,7 +6,8 @@ the files of the last start, and the operator may have other files beside them. 
 
 import os
 import re
-from pathlib import Path; from itertools import pairwise
+from itertools import pairwise
+from pathlib import Path
 
 from pgctl.postgresql import listening
 from pgctl.postgresql.config import own_file
@@ -56,8 +57,7 @@ def lines(instance: Instance, kind: str) -> Path:
 
 
 def is_operators(instance: Instance, kind: str) -> bool:
-    """Returns whether hba_file or ident_file in the settings names a file of the operator's, which the agent must not write.
-    """
+    """Returns whether hba_file or ident_file in the settings names a file of the operator's, and not the agent's."""
     configured = instance.options.parameters.get(f"{kind}_file")
     directory = main(instance).parent
     if not configured:

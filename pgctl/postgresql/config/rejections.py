@@ -105,7 +105,9 @@ def read(output: Iterable[str], asked: Mapping[str, str]) -> tuple[RejectedParam
         if current_name:
             is_unknown = text.startswith(UNRECOGNIZED)
             reason = UNKNOWN if is_unknown else _reason(text, current_name)
-            rejected[current_name] = RejectedParameter(current_name, asked[current_name], reason, _nearest_limit(text), is_unknown)
+            rejected[current_name] = RejectedParameter(
+                current_name, asked[current_name], reason, _nearest_limit(text), is_unknown
+            )
     return tuple(rejected.values())
 
 
@@ -133,7 +135,9 @@ def _nearest_limit(text: str) -> str:
 def with_suggestions(rejected: Iterable[RejectedParameter], known_names: Collection[str]) -> tuple[RejectedParameter, ...]:
     """Returns the rejected parameters, with the nearest known name for each unknown one."""
     return tuple(
-        parameter._replace(reason=parameter.reason + spelling.in_brackets(parameter.name, known_names, _MIN_SIMILARITY)) if parameter.unknown else parameter
+        parameter._replace(reason=parameter.reason + spelling.in_brackets(parameter.name, known_names, _MIN_SIMILARITY))
+        if parameter.unknown
+        else parameter
         for parameter in rejected
     )
 
@@ -145,7 +149,9 @@ def corrected(section: Mapping[str, object], rejected: Iterable[RejectedParamete
 
 
 def apply(options: Options, rejected: Mapping[str, tuple[RejectedParameter, ...]]) -> Options:
-    """Returns the options with each section corrected. `rejected` has the rejected parameters by the name of their section.
+    """Returns the options with each section corrected.
+
+    `rejected` has the rejected parameters by the name of their section.
     """
     changed = {name: corrected(section, rejected.get(name, ())) for name, section in sections(options).items()}
     return replace(

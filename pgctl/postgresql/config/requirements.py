@@ -23,7 +23,10 @@ def unmet_by_slots(data_dir: Path, options: Options) -> tuple[RejectedParameter,
     """Returns the parameters that are too low for the existing slots, with the values that the slots need."""
     slots = _read_slots(data_dir)
     logical_slot = next((name for name, is_logical in slots if is_logical), "")
-    values = {parameter.name: parameter.text(options.parameters.get(parameter.name)) for parameter in managed_parameters.COMMAND_LINE}
+    values = {
+        parameter.name: parameter.text(options.parameters.get(parameter.name))
+        for parameter in managed_parameters.COMMAND_LINE
+    }
     rejected = []
     if logical_slot and values["wal_level"] != "logical" and files.known_major(data_dir) < version.DECODING_ON_DEMAND:
         reason = f"the logical slot {logical_slot} needs more; drop it first"
@@ -61,7 +64,9 @@ def missing_libraries(options: Options, search_path: Iterable[str], library_dir:
         missing = [name for name in names if not is_installed(name, search_path, library_dir)]
         if missing:
             reason = f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed on this host"
-            rejected.append(RejectedParameter(parameter, value, reason, ",".join(name for name in names if name not in missing)))
+            rejected.append(
+                RejectedParameter(parameter, value, reason, ",".join(name for name in names if name not in missing))
+            )
     return tuple(rejected)
 
 

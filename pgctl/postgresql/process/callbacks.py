@@ -1,4 +1,4 @@
-"""The operator's scripts. Callbacks run in the background; the agent waits for pre_promote and before_stop.
+"""Runs the operator's scripts. Callbacks run in the background; the agent waits for pre_promote and before_stop.
 
 A command is split like a shell would split it, but runs without a shell. A new callback kills the running one and its
 children; only on_reload leaves other callbacks alone.
@@ -23,40 +23,44 @@ from pgctl.primitives.units import Instant, Seconds, show_duration
 
 log = logging.getLogger(__name__)
 
-_LONGEST = 60.0
+_TIMEOUT_S = 60.0
 """The seconds that pre_promote or before_stop may take. A callback that takes longer is reported, and left running."""
-_COPIED_WITHIN = 0.1
+_TEE_TIMEOUT_S = 0.1
 _QUOTED_BYTES = 16 * 1024
 
 
 class _Callback:
-    """A running callback. `tee` passes its output on to the agent's, and keeps a copy in memory.
+    """This is a running callback. `tee` passes its output on to the agent's, and keeps a copy in a memory file.
 
     The agent itself must not read that pipe, because a callback and its children may outlive it.
     """
 
-    def __init__(self, action: str, words: Sequence[str], environment: Mapping[str, str], overdue_at: Instant) -> None:
+    def __init__(self, action: str, command: Sequence[str], environment: Mapping[str, str], overdue_at: Instant) -> None:
         """Starts the callback, even if its output cannot be copied. Raises ServerError."""
         self.action = action
         self.overdue_at: Instant | None = overdue_at
         self._tee: run.Program | None = None
-        self._copy: int | None = None
+        self._output_fd: int | None = None
         with suppress(OSError, ServerError):
-            self._copy = linux.memfd_create(action)
-            self._tee = run.start_tee(self._copy)
+            self._output_fd = linux.memfd_create(action)
+            self._tee = run.start_tee(self._output_fd)
         try:
-            with (self._tee and self._tee.stdin) or nullcontext() as pipe:
-                self.program = run.start(words, env=environment, stdout=pipe, stderr=pipe)
+            tee_input = self._tee.stdin if self._tee is not None else None
+            with tee_input or nullcontext() as pipe:
+                self.program = run.start(command, env=environment, stdout=pipe, stderr=pipe)
         except ServerError:
             self.take_output()
             raise
 
     def take_output(self) -> tuple[str, ...]:
-        """Returns the last lines, and ends the copy, which a child that stays would otherwise fill without limit."""
+        """Returns the last lines of output, and ends the copying.
+
+        A child that stays would otherwise fill the memory file.
+        """
         if self._tee is not None:
-            run.ends_within(self._tee, _COPIED_WITHIN)
-        descriptor = self._copy
-        self._copy = None
+            run.ends_within(self._tee, _TEE_TIMEOUT_S)
+        descriptor = self._output_fd
+        self._output_fd = None
         if descriptor is None:
             return ()
         with open(descriptor, "rb") as copy:
@@ -72,9 +76,10 @@ class Callbacks:
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
         self._running: dict[str, _Callback] = {}
+        """This has the running on_reload under the key "reload", and any other callback under "other"."""
         self._role = ""
-        self._versions: dict[str, object] = {}
-        """The command and the file of each script that has failed."""
+        self._failed_scripts: dict[str, object] = {}
+        """This has the `_script_stamp` of each action whose script has failed."""
 
     def run(self, options: Options, action: str, role: str) -> None:
         """Starts `command action role scope`, if one is configured for `action`."""
@@ -83,16 +88,16 @@ class Callbacks:
         command = _command(options, action)
         if not command:
             return
-        place = "reload" if action == "on_reload" else "other"
-        old = self._running.pop(place, None)
-        if old is not None:
-            ended = "it was killed" if run.kill(old.program) else "it could not be killed, and keeps running"
-            log.warning("callback %s was still running when callback %s began: %s", old.action, action, ended)
-            old.take_output()
+        lane = "reload" if action == "on_reload" else "other"
+        previous = self._running.pop(lane, None)
+        if previous is not None:
+            outcome = "it was killed" if run.kill(previous.program) else "it could not be killed, and keeps running"
+            log.warning("callback %s was still running when callback %s began: %s", previous.action, action, outcome)
+            previous.take_output()
         try:
-            words = [*run.split(command), action, role, self._instance.scope]
+            arguments = [*run.split(command), action, role, self._instance.scope]
             environment = script_environment(self._instance.environment)
-            self._running[place] = _Callback(action, words, environment, self._instance.after(_LONGEST))
+            self._running[lane] = _Callback(action, arguments, environment, self._instance.after(_TIMEOUT_S))
         except ServerError as error:
             self._note_failure(options, action, "failed", str(error))
 
@@ -102,7 +107,7 @@ class Callbacks:
             self.run(options, "on_reload", self._role)
 
     def ended(self, longest: Seconds) -> bool:
-        """Returns whether the callback that runs ends within `longest`. on_reload does not count."""
+        """Waits up to `longest` for the running callback, and returns whether it has ended. on_reload does not count."""
         callback = self._running.get("other")
         return callback is None or run.ends_within(callback.program, longest)
 
@@ -115,16 +120,16 @@ class Callbacks:
 
     def reap(self, options: Options) -> None:
         """Collects the callbacks that have ended, and forgets the failures of scripts that have been changed since."""
-        for place, callback in list(self._running.items()):
+        for lane, callback in list(self._running.items()):
             status = callback.program.poll()
-            if status is not None and self._running.pop(place, None) is callback:
+            if status is not None and self._running.pop(lane, None) is callback:
                 self._note_end(options, callback.action, Finished(status, callback.take_output()))
             elif callback.overdue_at is not None and self._instance.clock.now() >= callback.overdue_at:
                 callback.overdue_at = None
-                outcome = f"did not end within {show_duration(_LONGEST)}"
+                outcome = f"did not end within {show_duration(_TIMEOUT_S)}"
                 self._note_failure(options, callback.action, outcome, quoting.of_program(callback.take_output()))
-        for action, version in list(self._versions.items()):
-            if version != _version(options, action):
+        for action, stamp in list(self._failed_scripts.items()):
+            if stamp != _script_stamp(options, action):
                 self._forget_failure(action)
 
     def run_and_wait(self, options: Options, action: str, deadline: Instant | None) -> ServerError | None:
@@ -132,31 +137,31 @@ class Callbacks:
         command = _command(options, action)
         if not command:
             return None
-        longest = self._instance.after(_LONGEST)
-        until = longest if deadline is None else Instant(min(deadline, longest))
+        latest = self._instance.after(_TIMEOUT_S)
+        until = latest if deadline is None else Instant(min(deadline, latest))
         try:
-            done = self._instance.run_script(run.split(command), until, on_line=partial(log.info, "%s: %s", action))
+            result = self._instance.run_script(run.split(command), until, on_line=partial(log.info, "%s: %s", action))
         except ServerError as error:
             return self._note_failure(options, action, "failed", str(error))
-        return self._note_end(options, action, done)
+        return self._note_end(options, action, result)
 
-    def _note_end(self, options: Options, action: str, done: Finished) -> ServerError | None:
-        if not done.ok:
-            return self._note_failure(options, action, f"failed with status {done.status}", done.quote)
+    def _note_end(self, options: Options, action: str, result: Finished) -> ServerError | None:
+        if not result.ok:
+            return self._note_failure(options, action, f"failed with status {result.status}", result.quote)
         self._forget_failure(action)
         return None
 
-    def _note_failure(self, options: Options, action: str, outcome: str, words: str) -> ServerError:
+    def _note_failure(self, options: Options, action: str, outcome: str, detail: str) -> ServerError:
         setting = f"callbacks.{action}" if action.startswith("on_") else action
         hint = f"Fix the script, or remove postgresql.{setting}."
-        error = ServerError(f"the {action} script {outcome}", detail=words, hint=hint)
+        error = ServerError(f"the {action} script {outcome}", detail=detail, hint=hint)
         log.error("%s", error)
-        self._versions[action] = _version(options, action)
+        self._failed_scripts[action] = _script_stamp(options, action)
         self._instance.failures.note(Subject.SCRIPT, action, error)
         return error
 
     def _forget_failure(self, action: str) -> None:
-        self._versions.pop(action, None)
+        self._failed_scripts.pop(action, None)
         self._instance.failures.clear(Subject.SCRIPT, action)
 
 
@@ -164,7 +169,9 @@ def _command(options: Options, action: str) -> str:
     return {**options.callbacks, "pre_promote": options.pre_promote, "before_stop": options.before_stop}.get(action) or ""
 
 
-def _version(options: Options, action: str) -> object:
+def _script_stamp(options: Options, action: str) -> object:
     """Returns a value that changes with the script's command and with its program."""
     command = _command(options, action)
-    return command, files.stamp(filter(None, map(shutil.which, command.split()[:1])))
+    words = command.split()
+    program = shutil.which(words[0]) if words else None
+    return command, files.stamp([program] if program else [])

@@ -26,10 +26,10 @@ _HBA_LINES = "SELECT line_number, type IS NOT NULL, error FROM pg_hba_file_rules
 """A line stops a start if it could not be parsed, and then it has no type. The column `error` does not tell: it also has
 warnings, as for `hostssl` without SSL, and it lacks some errors.
 """
-_FILES = """
+_CONFIG_FILES = """
 SELECT sourcefile FROM pg_file_settings WHERE sourcefile IS NOT NULL
 UNION SELECT current_setting('hba_file') UNION SELECT 'postgresql.auto.conf'"""
-_TLS = """
+_TLS_PARAMETERS = """
 WITH written AS MATERIALIZED (SELECT * FROM pg_file_settings)
 SELECT name, coalesce((SELECT w.setting FROM written w WHERE lower(w.name) = s.name ORDER BY seqno DESC LIMIT 1), boot_val)
 FROM pg_settings s WHERE starts_with(name, 'ssl') AND context = 'sighup'"""
@@ -42,11 +42,13 @@ _FAILURE = "the server could not start again"
 
 
 class Inputs(NamedTuple):
-    """The running server says this about its next start. All is empty if it does not answer."""
+    """The running server reports this about what its next start would read. All is empty if it does not answer."""
 
     files: tuple[Path, ...]
+    """These are the configuration files, and the files and directories for TLS."""
     hba_errors: tuple[str, ...]
     tls: Mapping[str, str]
+    """These are the `ssl*` parameters, with absolute paths."""
 
 
 def check(instance: Instance, conf: ServerConfig, deadline: Instant) -> None:
@@ -62,16 +64,18 @@ def read_inputs(instance: Instance, deadline: Instant) -> Inputs:
     """Asks the server which files its next start would read, and what is wrong with pg_hba.conf."""
     try:
         with connection.local(instance, "rehearsal", deadline) as conn:
-            names = [name for (name,) in conn.rows(_FILES, None, deadline)]
-            tls = {name: value or "" for name, value in conn.rows(_TLS, None, deadline)}
+            config_files = [name for (name,) in conn.rows(_CONFIG_FILES, None, deadline)]
+            tls = {name: value or "" for name, value in conn.rows(_TLS_PARAMETERS, None, deadline)}
             hba_errors = _hba_errors(conn, deadline)
     except ServerError as error:
         log.debug("could not check pg_hba.conf and the certificate: %s", error)
         return Inputs((), (), {})
-    paths = {
+    tls_paths = {
         name: str(instance.data_dir / value) for name, value in tls.items() if value and name.endswith(("_file", "_dir"))
     }
-    return Inputs(tuple(instance.data_dir / name for name in (*names, *paths.values())), hba_errors, tls | paths)
+    return Inputs(
+        tuple(instance.data_dir / name for name in (*config_files, *tls_paths.values())), hba_errors, tls | tls_paths
+    )
 
 
 def _hba_errors(conn: Connection, deadline: Instant) -> tuple[str, ...]:
@@ -90,20 +94,24 @@ def _hba_errors(conn: Connection, deadline: Instant) -> tuple[str, ...]:
 
 def start_error(instance: Instance, conf: ServerConfig, inputs: Inputs, deadline: Instant) -> ServerError | None:
     """Returns the error with which a start would fail. Raises ServerError if the check cannot be run."""
-    done = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
-    if not done.ok:
-        said: str | None = "\n".join(done.lines)
+    result = instance.run([*start.command(instance, conf), "-C", "data_directory"], deadline)
+    if not result.ok:
+        server_log: str | None = "\n".join(result.lines)
     elif inputs.hba_errors:
-        said = "".join(f"LOG:  {error}\n" for error in inputs.hba_errors) + "FATAL:  could not load pg_hba.conf"
+        server_log = "".join(f"LOG:  {error}\n" for error in inputs.hba_errors) + "FATAL:  could not load pg_hba.conf"
     else:
-        said = _tls_error(instance, inputs.tls, deadline)
-    if not said:
+        server_log = _tls_error(instance, inputs.tls, deadline)
+    if not server_log:
         return None
-    return start_errors.explain(said, port=instance.section.port, data_dir=instance.section.data_dir, failure=_FAILURE)
+    return start_errors.explain(server_log, port=instance.section.port, data_dir=instance.section.data_dir, failure=_FAILURE)
 
 
 def _tls_error(instance: Instance, tls: Mapping[str, str], deadline: Instant) -> str | None:
-    """Returns the log of a postmaster that fails only with TLS. A passphrase command may ask a person, so it is not run."""
+    """Returns the log of a postmaster that fails only because of its TLS settings, or None.
+
+    It starts a postmaster without a socket in a temporary directory, which loads the certificate and exits. A passphrase
+    command may ask a person, so nothing is checked if one is set.
+    """
     if not parse_bool(tls.get("ssl")) or tls.get("ssl_passphrase_command"):
         return None
     permissions.restrict(instance)  # as each start does
@@ -118,7 +126,8 @@ def _tls_error(instance: Instance, tls: Mapping[str, str], deadline: Instant) ->
             options = (f"--{name}={value}" for name, value in {**parameters, **_WITHOUT_SOCKET}.items())
             return "\n".join(instance.run(["postgres", "-D", directory, *options], deadline).lines)
 
-        said = log_of_start(tls)
-        if _HAS_NO_SOCKET not in said and _HAS_NO_SOCKET in log_of_start({}):
-            return said
+        log_with_tls = log_of_start(tls)
+        fails_with_tls = _HAS_NO_SOCKET not in log_with_tls
+        if fails_with_tls and _HAS_NO_SOCKET in log_of_start({}):
+            return log_with_tls
     return None

@@ -1,4 +1,7 @@
-"""Starts a server so that a changed parameter cannot keep it down: see `config.last_run`."""
+"""Starts the server, and falls back to the values of its last run if a changed parameter keeps it from starting.
+
+`config.last_run` keeps those values, and the change that has failed.
+"""
 
 import logging
 import signal
@@ -21,47 +24,61 @@ def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant
     A change that has failed is tried again only with `insist`.
     """
     last = last_run.read(instance)
-    now = last_run.configured(instance)
-    if last.still_fails(now) and not insist:
+    current = last_run.configured(instance)
+    if last.still_fails(current) and not insist:
         log.warning("the server starts with the values that it last ran with for %s", ", ".join(last.failed))
-        return _start(instance, conf, deadline, _arguments(instance, last, last.failed, standby=conf.standby))
+        return _start(instance, conf, deadline, _former_value_arguments(instance, last, last.failed, standby=conf.standby))
     try:
         _start(instance, conf, deadline, [])
     except ServerError as error:
-        changes = last.changes(now)
-        if not changes or _proves_nothing(instance, error) or isinstance(error, start_errors.HbaError):
+        changes = last.changes(current)
+        if not changes or _is_inconclusive(instance, error) or isinstance(error, start_errors.HbaError):
             raise
         log.error("%s; it is tried with the values that it last ran with for %s", error, ", ".join(changes))
         reason = error.detail or error.message
-        _fall_back(instance, conf, deadline, last._replace(failed=changes, reason=reason), last)
+        _start_with_former_values(instance, conf, deadline, last._replace(failed=changes, reason=reason), last)
     else:
         if last.failed:
             last_run.write(instance, last._replace(failed={}, reason=""))
 
 
-def _fall_back(instance: Instance, conf: ServerConfig, deadline: Instant, failed: LastRun, before: LastRun) -> None:
-    """Records the failure first, so that nobody sees the server running and the change untried."""
-    last_run.write(instance, failed)
+def _start_with_former_values(
+    instance: Instance, conf: ServerConfig, deadline: Instant, with_failure: LastRun, previous_record: LastRun
+) -> None:
+    """Records the failure and starts with the former values. If that fails too, it restores the record. Raises ServerError.
+
+    The failure is recorded first, so that nobody sees a running server with a change that seems untried.
+    """
+    last_run.write(instance, with_failure)
     try:
-        _start(instance, conf, deadline, _arguments(instance, failed, failed.failed, standby=conf.standby))
+        _start(
+            instance,
+            conf,
+            deadline,
+            _former_value_arguments(instance, with_failure, with_failure.failed, standby=conf.standby),
+        )
     except ServerError as error:
         if not isinstance(error, StillStarting):
-            last_run.write(instance, before)  # the change is not what keeps it down
+            last_run.write(instance, previous_record)  # the change is not what keeps it down
         raise
 
 
-def _proves_nothing(instance: Instance, error: ServerError) -> bool:
+def _is_inconclusive(instance: Instance, error: ServerError) -> bool:
+    """Returns whether a start has ended for a reason that says nothing about its parameters."""
     return isinstance(error, StillStarting | StillEnding) or instance.cancelled()
 
 
 def former_values(instance: Instance) -> list[str]:
-    """The arguments that undo all changes since the last run, for a single-user server."""
+    """Returns the arguments that undo all changes since the last run, for a single-user server."""
     last = last_run.read(instance)
-    return _arguments(instance, last, last.changes(last_run.configured(instance)), standby=False)
+    return _former_value_arguments(instance, last, last.changes(last_run.configured(instance)), standby=False)
 
 
-def _arguments(instance: Instance, last: LastRun, names: Iterable[str], *, standby: bool) -> list[str]:
-    """The arguments that give these parameters their last values. A standby's limits stay as high as its primary's."""
+def _former_value_arguments(instance: Instance, last: LastRun, names: Iterable[str], *, standby: bool) -> list[str]:
+    """Returns the arguments that give these parameters their last values.
+
+    A standby's limits stay as high as its primary's.
+    """
     values = {name: last.values[name] for name in names}
     if standby:
         values = parameters.raised_to_control_data(values, controldata.read(instance))
@@ -69,11 +86,14 @@ def _arguments(instance: Instance, last: LastRun, names: Iterable[str], *, stand
 
 
 def _start(instance: Instance, conf: ServerConfig, deadline: Instant, extra: list[str]) -> None:
-    """Reloads a server whose command line differs from its files: only then does PostgreSQL report a pending restart."""
+    """Starts the server with the `extra` arguments, and reloads it if its command line differs from its files.
+
+    PostgreSQL reports the pending restart only after that reload.
+    """
     configured = start.managed_parameters(instance, ServerConfig(standby=False))
-    differs = bool(extra) or start.managed_parameters(instance, conf) != configured
+    differs_from_files = bool(extra) or start.managed_parameters(instance, conf) != configured
     try:
         start.start(instance, conf, deadline, extra=extra)
     finally:
-        if differs:
+        if differs_from_files:
             postmasters.send(postmasters.find(instance), signal.SIGHUP)

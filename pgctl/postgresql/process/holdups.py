@@ -34,10 +34,12 @@ from pgctl.postgresql.process import controldata, postmasters
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant, Seconds
 
-_WHO = "concat_ws(', ', 'pid ' || a.pid, 'user ' || a.usename, 'application ' || nullif(a.application_name, ''))"
+_CLIENT_DESCRIPTION = (
+    "concat_ws(', ', 'pid ' || a.pid, 'user ' || a.usename, 'application ' || nullif(a.application_name, ''))"
+)
 """Names a client without its statement, which may hold secrets."""
-_SESSIONS = f"""
-SELECT a.pid, 'a query (' || {_WHO} || ')' AS who
+_REPLAY_BLOCKERS = f"""
+SELECT a.pid, 'a query (' || {_CLIENT_DESCRIPTION} || ')' AS who
 FROM pg_stat_activity a, pg_stat_activity replay
 WHERE replay.backend_type = 'startup' AND a.backend_type = 'client backend'
   AND a.pid <> pg_backend_pid() AND a.application_name <> 'pgctl heartbeat'
@@ -47,161 +49,192 @@ WHERE replay.backend_type = 'startup' AND a.backend_type = 'client backend'
            WHEN replay.wait_event = 'RecoveryConflictSnapshot' THEN a.backend_xmin IS NOT NULL
            WHEN replay.wait_event = ANY(%s) THEN a.xact_start IS NOT NULL END
 ORDER BY a.xact_start"""
-_CONFLICTS = ["RecoveryConflictSnapshot", "RecoveryConflictTablespace", "BufferPin", "BufferCleanup"]
+_CONFLICT_EVENTS = ["RecoveryConflictSnapshot", "RecoveryConflictTablespace", "BufferPin", "BufferCleanup"]
 """Wait events of the startup process in a recovery conflict, beside those of the type Lock."""
-_AWAITS_WAL = ("RecoveryWalStream", "RecoveryRetrieveRetryInterval")
-_RECEIVERS = f"""
+_AWAITING_WAL_EVENTS = ("RecoveryWalStream", "RecoveryRetrieveRetryInterval")
+_SLOW_WALSENDERS = f"""
 SELECT a.pid, a.application_name, a.datid IS NOT NULL,
        CASE WHEN a.datid IS NULL THEN 'a standby' ELSE concat_ws(' of the slot ', 'the logical consumer', s.slot_name) END
-       || ' (' || {_WHO} || ')'
+       || ' (' || {_CLIENT_DESCRIPTION} || ')'
 FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) LEFT JOIN pg_replication_slots s ON s.active_pid = a.pid
 WHERE a.datid IS NOT NULL OR r.sent_lsn - coalesce(r.write_lsn, '0/0') > 65536"""
 """Logical walsenders, and physical ones with enough WAL on its way to fill a socket."""
-_TRANSACTIONS = f"""
-SELECT a.pid, a.xact_start::text, 'a transaction (' || {_WHO} || ')' FROM pg_stat_activity a
+_OPEN_TRANSACTIONS = f"""
+SELECT a.pid, a.xact_start::text, 'a transaction (' || {_CLIENT_DESCRIPTION} || ')' FROM pg_stat_activity a
 WHERE a.backend_type = 'client backend' AND a.xact_start IS NOT NULL AND a.wait_event IS DISTINCT FROM 'SyncRep'
   AND a.pid <> pg_backend_pid() AND a.application_name <> 'pgctl heartbeat'
 ORDER BY a.xact_start"""
-"""Not a commit that waits for a standby: ending it would show its rows to others, although they are not replicated."""
-_TERMINATE = f"SELECT pg_terminate_backend(pid) FROM ({_TRANSACTIONS}) t (pid, began) WHERE pid = %s AND began = %s"
-_ANSWER_WITHIN, _POLL = 5.0, Seconds(0.02)
-_BEFORE_CHECKPOINT = ("in production", "in archive recovery")
-_AGAIN = 0.25
-"""Seconds between two signals. A walsender with a full socket needs a second one, as it tries to send its last words."""
-_LAST_SEGMENT, _ARCHIVE_WITHIN = 1.0, 3.0
-"""Seconds after the shutdown checkpoint: the archiver begins no further segment, and its command is ended."""
+"""A commit that waits for a standby is left out: ending it would show its rows to others before they are replicated."""
+_TERMINATE = f"SELECT pg_terminate_backend(pid) FROM ({_OPEN_TRANSACTIONS}) t (pid, began) WHERE pid = %s AND began = %s"
+_QUERY_TIMEOUT_S = 5.0
+_POLL_INTERVAL = Seconds(0.02)
+_STATES_BEFORE_CHECKPOINT = ("in production", "in archive recovery")
+_SIGNAL_INTERVAL_S = 0.25
+"""A walsender with a full socket needs a second signal, because it hangs again when it sends its FATAL message."""
+_STOP_ARCHIVER_AFTER_S = 1.0
+"""So long after the shutdown checkpoint, the archiver is told to begin no further segment."""
+_END_ARCHIVE_COMMAND_AFTER_S = 3.0
+"""So long after the shutdown checkpoint, an archive_command that still runs is ended."""
+_WALSENDER_TITLE = re.compile(r": walsender (.*?\S+[)\]]|.*)")
+"""This takes the user and the client's address from `postgres: walsender replicator 10.0.0.2(41234) streaming 0/3000060`."""
 
 
 def with_replay(state: ServerState, row: Mapping[str, Any], conn: Connection, deadline: Instant) -> ServerState:
-    """The state with what its replay waits for; `row` is the probe's. Raises ServerError."""
+    """Returns the state, completed with what replay waits for: sessions, more WAL, or recovery_min_apply_delay.
+
+    `row` is the result of `queries.read_state`. Raises ServerError.
+    """
     if row["replay_wait"] is None:
         return state
-    kind, event = row["replay_wait"]
-    if kind == "Lock" or event in _CONFLICTS:
-        return replace(state, replay_blockers=tuple(who for _, who in conn.rows(_SESSIONS, [_CONFLICTS], deadline)))
-    if event in _AWAITS_WAL:
+    wait_event_type, wait_event = row["replay_wait"]
+    if wait_event_type == "Lock" or wait_event in _CONFLICT_EVENTS:
+        return replace(
+            state, replay_blockers=tuple(client for _, client in conn.rows(_REPLAY_BLOCKERS, [_CONFLICT_EVENTS], deadline))
+        )
+    if wait_event in _AWAITING_WAL_EVENTS:
         return replace(state, awaits_wal=True)
     return state if state.replay_paused else replace(state, delayed_by=float(row["apply_delay"]))
 
 
 def end_replay_blockers(conn: Connection, deadline: Instant) -> tuple[str, ...]:
     """Ends the sessions that replay waits for now, and names them. Raises ServerError."""
-    rows = conn.rows(f"SELECT who, pg_terminate_backend(pid) FROM ({_SESSIONS}) found", [_CONFLICTS], deadline)
-    return tuple(who for who, ended in rows if ended)
+    rows = conn.rows(f"SELECT who, pg_terminate_backend(pid) FROM ({_REPLAY_BLOCKERS}) found", [_CONFLICT_EVENTS], deadline)
+    return tuple(client for client, was_terminated in rows if was_terminated)
 
 
 class Ended(NamedTuple):
-    """The transactions that were terminated, and those of them that are still there."""
+    """This describes the transactions that were `terminated`, and those of them that are `stuck`: they did not end."""
 
     terminated: tuple[str, ...] = ()
     stuck: tuple[str, ...] = ()
 
 
 def end_transactions(instance: Instance, conn: Connection, patience: float) -> Ended:
-    """Waits for the transactions that are open now, and then terminates them. New ones continue. Raises ServerError."""
+    """Waits up to `patience` seconds for the transactions that are open now, and then terminates them.
 
-    def read() -> dict[tuple[int, str], str]:
-        return {(pid, began): who for pid, began, who in conn.rows(_TRANSACTIONS, None, instance.after(_ANSWER_WITHIN))}
-
-    def outlasting(watched: dict[tuple[int, str], str], seconds: float) -> dict[tuple[int, str], str]:
-        until = instance.after(seconds)
-        while watched and instance.clock.now() < until and not instance.cancelled():
-            instance.clock.sleep(_POLL)
-            watched = {key: who for key, who in read().items() if key in watched}
-        return watched
-
-    long = outlasting(read(), patience)
+    Transactions that begin meanwhile continue. Raises ServerError.
+    """
+    overdue = _wait_for_transactions(instance, conn, _read_transactions(instance, conn), patience)
     if instance.cancelled():
         return Ended()
-    for key in long:
-        conn.rows(_TERMINATE, key, instance.after(_ANSWER_WITHIN))
-    return Ended(tuple(long.values()), tuple(outlasting(long, SESSIONS_END_WITHIN).values()))
+    for pid_and_start in overdue:
+        conn.rows(_TERMINATE, pid_and_start, instance.after(_QUERY_TIMEOUT_S))
+    stuck = _wait_for_transactions(instance, conn, overdue, SESSIONS_END_WITHIN)
+    return Ended(terminated=tuple(overdue.values()), stuck=tuple(stuck.values()))
+
+
+_Transactions = dict[tuple[int, str], str]
+"""This maps the pid and the start time of each transaction to its description."""
+
+
+def _read_transactions(instance: Instance, conn: Connection) -> _Transactions:
+    rows = conn.rows(_OPEN_TRANSACTIONS, None, instance.after(_QUERY_TIMEOUT_S))
+    return {(pid, began): description for pid, began, description in rows}
+
+
+def _wait_for_transactions(instance: Instance, conn: Connection, watched: _Transactions, seconds: float) -> _Transactions:
+    """Waits up to `seconds` for these transactions to end, and returns those that are still open."""
+    until = instance.after(seconds)
+    while watched and instance.clock.now() < until and not instance.cancelled():
+        instance.clock.sleep(_POLL_INTERVAL)
+        watched = {key: description for key, description in _read_transactions(instance, conn).items() if key in watched}
+    return watched
 
 
 class Receiver(NamedTuple):
-    """A client of a walsender, and the seconds for which it may hold up a shutdown."""
+    """This describes the client of a walsender (`who`), which may hold up a shutdown for `patience` seconds."""
 
     who: str
     patience: float
 
 
 def slow_receivers(conn: Connection, candidate: str, deadline: Instant, *, patient: bool = False) -> dict[int, Receiver]:
-    """The walsenders that could hold up a shutdown, by pid. Raises ServerError.
+    """Returns the clients of the walsenders that could hold up a shutdown, by the walsender's pid. Raises ServerError.
 
-    The standby `candidate` gets longer, and with `patient` as long as it takes.
+    The standby `candidate`, which is to be promoted, may take longer than the others. With `patient` it has no limit.
     """
-    longer = math.inf if patient else CANDIDATE_WITHIN
-    return {
-        pid: Receiver(who, longer if candidate and not logical and sync.is_shown_as(candidate, name) else CONFIRM_WITHIN)
-        for pid, name, logical, who in conn.rows(_RECEIVERS, None, deadline)
-    }
+    candidate_patience = math.inf if patient else CANDIDATE_WITHIN
+    receivers = {}
+    for pid, application_name, is_logical, description in conn.rows(_SLOW_WALSENDERS, None, deadline):
+        is_candidate = bool(candidate) and not is_logical and sync.is_shown_as(candidate, application_name)
+        receivers[pid] = Receiver(description, candidate_patience if is_candidate else CONFIRM_WITHIN)
+    return receivers
 
 
 class ShutdownWatch:
-    """Ends each of these walsenders if the shutdown checkpoint has not begun in its time, counted from the first call."""
+    """This terminates the walsenders that keep the shutdown checkpoint from beginning.
+
+    Each is given its receiver's `patience`, counted from the first call.
+    """
 
     def __init__(self, instance: Instance, receivers: Mapping[int, Receiver]) -> None:
         self._instance = instance
         self._receivers = receivers
-        self._begun: Instant | None = None
-        self._due = Instant(0)
+        self._first_call_at: Instant | None = None
+        self._next_check_at = Instant(0)
 
     def __call__(self) -> tuple[str, ...]:
-        """Names those that it has signalled now. To be called again and again while the server stops."""
+        """Signals the overdue walsenders, and returns their descriptions. Call it repeatedly while the server stops."""
         instance = self._instance
         now = self._instance.clock.now()
-        self._begun = self._begun or now
-        late = {pid: each.who for pid, each in self._receivers.items() if now >= self._begun + each.patience}
-        if not late or now < self._due:
+        self._first_call_at = self._first_call_at or now
+        overdue = {
+            pid: receiver.who for pid, receiver in self._receivers.items() if now >= self._first_call_at + receiver.patience
+        }
+        if not overdue or now < self._next_check_at:
             return ()
-        self._due = instance.after(_AGAIN)
+        self._next_check_at = instance.after(_SIGNAL_INTERVAL_S)
         postmaster = postmasters.find(instance)
         control = controldata.read_if_possible(instance)
-        waits = control is not None and control.state in _BEFORE_CHECKPOINT
-        left = postmasters.children(postmaster.pid) if postmaster is not None and waits else []
-        self._receivers = {pid: each for pid, each in self._receivers.items() if pid in left}
-        for pid in self._receivers.keys() & late:
+        checkpoint_waits = control is not None and control.state in _STATES_BEFORE_CHECKPOINT
+        living_pids = postmasters.children(postmaster.pid) if postmaster is not None and checkpoint_waits else []
+        self._receivers = {pid: receiver for pid, receiver in self._receivers.items() if pid in living_pids}
+        for pid in self._receivers.keys() & overdue:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-        return tuple(who for pid, who in late.items() if pid in left)
+        return tuple(description for pid, description in overdue.items() if pid in living_pids)
 
 
 class LastWalWatch:
-    """Ends a server that is to start again, once it has written its shutdown checkpoint and only passes WAL on.
+    """This shortens the stop of a server that is to start again, after it has written its shutdown checkpoint.
 
-    Its walsenders get `patience` seconds for that, counted from the first call, and at least CONFIRM_WITHIN.
+    Only the archiver and the walsenders still work then, to pass on the last WAL. The walsenders get `patience` seconds for
+    that, counted from the first call.
     """
 
     def __init__(self, instance: Instance, patience: float) -> None:
         self._instance = instance
         self._patience = patience
-        self._due = Instant(0)
-        self._begun: Instant | None = None
-        self._safe_at: Instant | None = None
+        self._next_check_at = Instant(0)
+        self._first_call_at: Instant | None = None
+        self._checkpoint_seen_at: Instant | None = None
 
     def __call__(self) -> tuple[str, ...]:
-        """Names those that it has signalled now. To be called again and again while the server stops."""
+        """Ends the overdue archiver and walsenders, and returns their descriptions.
+
+        Call it repeatedly while the server stops.
+        """
         instance = self._instance
         now = self._instance.clock.now()
-        self._begun = self._begun or now
-        if now < self._due:
+        self._first_call_at = self._first_call_at or now
+        if now < self._next_check_at:
             return ()
-        self._due = instance.after(_AGAIN)
+        self._next_check_at = instance.after(_SIGNAL_INTERVAL_S)
         control = controldata.read_if_possible(instance)
         if control is None or not control.cleanly_stopped:
             return ()
-        self._safe_at = self._safe_at or now
+        self._checkpoint_seen_at = self._checkpoint_seen_at or now
         postmaster = postmasters.find(instance)
-        titles = postmasters.titles(postmaster) if now >= self._safe_at + _LAST_SEGMENT else {}
+        titles = postmasters.titles(postmaster) if now >= self._checkpoint_seen_at + _STOP_ARCHIVER_AFTER_S else {}
         archivers = [pid for pid, title in titles.items() if ": archiver" in title]
         for pid in archivers:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
         ended = ["the archiver"] if archivers else []
-        senders = [found[1] for title in titles.values() if (found := re.search(r": walsender (.*?\S+[)\]]|.*)", title))]
-        archives = archivers and now < self._safe_at + _ARCHIVE_WITHIN
-        sends = senders and now < self._begun + self._patience
-        if (archivers or senders) and not archives and not sends:
-            postmasters.send(postmaster, signal.SIGQUIT)  # which it passes on to the archiver's command
-            ended += [f"a receiver of WAL ({who})" for who in senders]
+        clients = [match[1] for match in map(_WALSENDER_TITLE.search, titles.values()) if match]
+        archiver_has_time = bool(archivers) and now < self._checkpoint_seen_at + _END_ARCHIVE_COMMAND_AFTER_S
+        walsenders_have_time = bool(clients) and now < self._first_call_at + self._patience
+        if (archivers or clients) and not archiver_has_time and not walsenders_have_time:
+            postmasters.send(postmaster, signal.SIGQUIT)  # it passes this on to the archiver's command
+            ended += [f"a receiver of WAL ({client})" for client in clients]
         return tuple(ended)

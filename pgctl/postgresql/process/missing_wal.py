@@ -7,6 +7,8 @@ may be in any language. Source: PostgreSQL 15, 28.2.3 (RecoveryRetrieveRetryInte
 A standby that has not reached consistency accepts no session. The title of its startup process names the segment that it
 requested from the archive, until a source delivers it. While it tries a source, there is a WAL receiver, or a
 restore_command as its child. Source: XLogFileRead.
+
+A segment's *suffix* is its file name without the timeline: the last 16 of the 24 digits.
 """
 
 import re
@@ -20,48 +22,72 @@ from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives.units import Instant
 
-_WAITS = "SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval'"
-_SIZE = "SELECT pg_size_bytes(current_setting('wal_segment_size')), pg_walfile_name(pg_current_wal_flush_lsn())"
-_FILES = "SELECT name FROM pg_ls_dir('pg_wal', true, false) AS name WHERE length(name) = 24 AND substr(name, 9) = %s"
-_AWAITED = re.compile(r"\bstartup\s+waiting for [0-9A-F]{8}([0-9A-F]{16})\b")
+_STARTUP_SLEEPS = (
+    "SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' AND wait_event = 'RecoveryRetrieveRetryInterval'"
+)
+_SEGMENT_SIZE_AND_CURRENT_FILE = (
+    "SELECT pg_size_bytes(current_setting('wal_segment_size')), pg_walfile_name(pg_current_wal_flush_lsn())"
+)
+_FILES_WITH_SUFFIX = (
+    "SELECT name FROM pg_ls_dir('pg_wal', true, false) AS name WHERE length(name) = 24 AND substr(name, 9) = %s"
+)
+_STARTUP_TITLE = re.compile(r"\bstartup\s+waiting for [0-9A-F]{8}([0-9A-F]{16})\b")
+"""This takes the suffix from a title such as `postgres: startup waiting for 000000010000000000000003`."""
 
 
 def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> str:
-    """The suffix of the segment that this standby waits for and no source has; empty if none is known.
+    """Returns the suffix of the segment that this standby waits for and no source has. It is empty if none is known.
 
-    `lsn`: its position; 0 while the standby takes no session. Raises ServerError.
+    `lsn` is the standby's position, or 0 while it accepts no session. Raises ServerError.
     """
-    awaited, asking = ("", False) if lsn else awaited_at_start(instance)
-    if asking or not (_waits(instance, deadline) if lsn else awaited):
+    if lsn:
+        suffix_in_title = ""
+        is_waiting = _is_startup_sleeping(instance, deadline)
+    else:
+        suffix_in_title, is_trying_source = awaited_at_start(instance)
+        is_waiting = bool(suffix_in_title) and not is_trying_source
+    if not is_waiting:
         return ""
     with connection.remote(instance, leader, connection.rewind_role(instance), deadline) as conn:
-        size, newest = conn.row(_SIZE, None, deadline)
-        name = awaited or segments.suffix(lsn, int(size))
-        found = {str(row[0]) for row in conn.rows(_FILES, [name], deadline)}
-        gone = newest[8:] > name if not found else not awaited and _unstreamable(instance, newest, name, found)
-    # The answer lets a clone replace the data, so the leader must be known to have what they have.
-    if not gone or resets.upstream_was_reset(instance, leader, controldata.read(instance), deadline):
+        segment_size, current_file = conn.row(_SEGMENT_SIZE_AND_CURRENT_FILE, None, deadline)
+        suffix = suffix_in_title or segments.suffix(lsn, int(segment_size))
+        leader_files = {str(row[0]) for row in conn.rows(_FILES_WITH_SUFFIX, [suffix], deadline)}
+        if leader_files:
+            is_missing = not suffix_in_title and _is_unstreamable(instance, current_file, suffix, leader_files)
+        else:
+            is_missing = current_file[8:] > suffix  # otherwise the leader has yet to write it
+    # The answer lets a clone replace the local data, so the leader must be known to have all their commits.
+    if not is_missing or resets.upstream_was_reset(instance, leader, controldata.read(instance), deadline):
         return ""
-    return name if not awaited or awaited_at_start(instance) == (awaited, False) else ""
+    if suffix_in_title and awaited_at_start(instance) != (suffix_in_title, False):
+        return ""  # the standby has moved on meanwhile, or is trying a source again
+    return suffix
 
 
-def _unstreamable(instance: Instance, newest: str, name: str, found: set[str]) -> bool:
-    """Whether the leader has this WAL only in segments of later timelines, and no archive is configured.
+def _is_unstreamable(instance: Instance, current_file: str, suffix: str, leader_files: set[str]) -> bool:
+    """Returns whether the leader has this WAL only in segments of later timelines, and no archive is configured.
 
     `operations.promote` explains how that happens.
     """
-    between = segments.timelines_within(instance, int(newest[:8], 16), name)
-    return not {f"{timeline:08X}{name}" for timeline in between} <= found and not config_files.restore_command(instance)
+    leader_timeline = int(current_file[:8], 16)
+    timelines = segments.timelines_within(instance, leader_timeline, suffix)
+    needed_files = {f"{timeline:08X}{suffix}" for timeline in timelines}
+    return not needed_files <= leader_files and not config_files.restore_command(instance)
 
 
-def _waits(instance: Instance, deadline: Instant) -> bool:
+def _is_startup_sleeping(instance: Instance, deadline: Instant) -> bool:
     with connection.local(instance, "wal", deadline) as conn:
-        return bool(conn.rows(_WAITS, None, deadline))
+        return bool(conn.rows(_STARTUP_SLEEPS, None, deadline))
 
 
 def awaited_at_start(instance: Instance) -> tuple[str, bool]:
-    """The segment that a standby without sessions waits for, if any; and whether it is asking a source for it."""
+    """Returns the suffix of the segment that a starting standby waits for, and whether it is trying a source right now.
+
+    The suffix is empty if it waits for none.
+    """
     titles = postmasters.titles(postmasters.find(instance))
-    awaited = {pid: found[1] for pid, title in titles.items() if (found := _AWAITED.search(title))}
-    asking = any("walreceiver" in title for title in titles.values()) or any(map(postmasters.children, awaited))
-    return next(iter(awaited.values()), ""), asking
+    suffix_by_pid = {pid: match[1] for pid, title in titles.items() if (match := _STARTUP_TITLE.search(title))}
+    is_trying_source = any("walreceiver" in title for title in titles.values()) or any(
+        map(postmasters.children, suffix_by_pid)
+    )
+    return next(iter(suffix_by_pid.values()), ""), is_trying_source

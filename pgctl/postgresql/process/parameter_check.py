@@ -13,6 +13,7 @@ import logging
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
+from itertools import chain
 from pathlib import Path
 
 from pgctl.model.members.member import RejectedParameter
@@ -27,134 +28,152 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-_WITHIN = Seconds(30.0)
+_TIMEOUT = Seconds(30.0)
 _LEFT_OUT = "# left out by pgctl-agent: "
 _PLAIN_MESSAGES = (
     "--lc_messages=C", "--log_destination=stderr", "--log_min_messages=info", "--log_line_prefix=",
     "--log_error_verbosity=default",
 )  # fmt: skip
 """Keeps the parameters in question from changing how errors are reported."""
-_taken: deque[int] = deque(maxlen=8)
+_accepted_hashes: deque[int] = deque(maxlen=8)
 """Hashes of the accepted texts. A text is checked again after the program was replaced, or a start has failed."""
 
 
 def accepted(instance: Instance) -> tuple[Options, tuple[RejectedParameter, ...]]:
     """Returns the options without the rejected parameters, and those parameters. Raises ServerError if the check fails."""
-    until = instance.after(_WITHIN)
-    found = {
+    until = instance.after(_TIMEOUT)
+    rejected_by_section = {
         name: rejected(instance, section, until, managed=name == "parameters")
         for name, section in rejections.sections(instance.options).items()
     }
-    taken = rejections.apply(instance.options, found)
+    options = rejections.apply(instance.options, rejected_by_section)
     unmet = (
-        *requirements.unmet_by_slots(instance.data_dir, taken),
-        *missing_libraries(replace(instance, options=taken), until),
+        *requirements.unmet_by_slots(instance.data_dir, options),
+        *missing_libraries(replace(instance, options=options), until),
     )
-    taken = replace(taken, parameters=rejections.corrected(taken.parameters, unmet))
-    return taken, tuple(dict.fromkeys([*(each for section in found.values() for each in section), *unmet]))
+    options = replace(options, parameters=rejections.corrected(options.parameters, unmet))
+    all_rejected = chain(*rejected_by_section.values(), unmet)
+    return options, tuple(dict.fromkeys(all_rejected))
 
 
 def missing_libraries(instance: Instance, until: Instant) -> tuple[RejectedParameter, ...]:
-    """As `requirements.missing_libraries`; empty if unknown."""
+    """Returns the preload parameters that name a library which is not installed. It returns none if that is unknown."""
     if not any(instance.options.parameters.get(name) for name in requirements.PRELOADED):
         return ()
-    library_dir = _printed(instance, until, "pg_config", "--pkglibdir")
+    library_dir = _last_output_line(instance, until, "pg_config", "--pkglibdir")
     configured = str(instance.options.parameters.get("dynamic_library_path") or "$libdir")
     # A relocated server finds libraries beside its binaries, while an old pg_config reports the former directory.
-    beside = {str(Path(instance.bin_dir).parent / "lib")} if instance.bin_dir else set()
-    near = {*configured.split(":"), *beside}
-    if not library_dir or not requirements.missing_libraries(instance.options, near, library_dir):
+    beside_binaries = {str(Path(instance.bin_dir).parent / "lib")} if instance.bin_dir else set()
+    likely_dirs = {*configured.split(":"), *beside_binaries}
+    if not library_dir or not requirements.missing_libraries(instance.options, likely_dirs, library_dir):
         return ()
-    path = f"--config-file={paths.main(instance)}"  # the operator's own file may name other places
-    in_force = _printed(instance, until, "postgres", "-C", "dynamic_library_path", "-D", str(instance.data_dir), path)
-    search = {*near, *(in_force or "").split(":")} - {""}
-    return requirements.missing_libraries(instance.options, search, library_dir)
+    config_argument = f"--config-file={paths.main(instance)}"  # the operator's own file may name other places
+    effective_path = _last_output_line(
+        instance, until, "postgres", "-C", "dynamic_library_path", "-D", str(instance.data_dir), config_argument
+    )
+    search_path = {*likely_dirs, *(effective_path or "").split(":")} - {""}
+    return requirements.missing_libraries(instance.options, search_path, library_dir)
 
 
-def _printed(instance: Instance, until: Instant, program: str, *arguments: str) -> str:
-    """What a program prints in one line; empty if it fails or is missing."""
+def _last_output_line(instance: Instance, until: Instant, program: str, *arguments: str) -> str:
+    """Returns the last line that a program prints. It is empty if the program fails or is missing."""
     try:
-        done = instance.run([program, *arguments], until)
+        result = instance.run([program, *arguments], until)
     except ServerError:
         return ""
-    return done.lines[-1] if done.ok and done.lines else ""
+    return result.lines[-1] if result.ok and result.lines else ""
 
 
 def in_force(instance: Instance, name: str, until: Instant) -> str | None:
-    """The value that these binaries would use for a parameter on the data here; None if they do not know it."""
+    """Returns the value that these binaries would use for a parameter on the data here; None if they do not know it."""
     if (configured := instance.options.parameters.get(name)) is not None:
-        return str(configured) if name in _names(instance, until) else None
-    path = f"--config-file={paths.main(instance)}"
-    return _printed(instance, until, "postgres", "-C", name, "-D", str(instance.data_dir), path) or None
+        return str(configured) if name in _known_parameter_names(instance, until) else None
+    config_argument = f"--config-file={paths.main(instance)}"
+    return _last_output_line(instance, until, "postgres", "-C", name, "-D", str(instance.data_dir), config_argument) or None
 
 
 def rejected(
     instance: Instance, section: Mapping[str, object], until: Instant, *, managed: bool = False
 ) -> tuple[RejectedParameter, ...]:
-    """The parameters of the section that the server rejects. `managed` adds a cluster's limits. Raises ServerError."""
+    """Returns the parameters of the section that the server rejects.
+
+    `managed` adds a cluster's limits. Raises ServerError.
+    """
     misread = rejections.misread(section, managed=managed)
-    asked = rejections.texts(section, {each.name for each in misread})
-    lines = [Line(config_text.assignments({name: value}).strip(), name=name, value=value) for name, value in asked.items()]
+    texts = rejections.texts(section, {parameter.name for parameter in misread})
+    lines = [Line(config_text.assignments({name: value}).strip(), name=name, value=value) for name, value in texts.items()]
     return suggest(instance, (*misread, *faults(instance, lines, until).values()), until)
 
 
 def faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
-    """The lines that the server rejects, by index. Raises ServerError."""
-    found = {index: line.rejected(line.fault) for index, line in enumerate(lines) if line.fault}
-    instead = dict.fromkeys(found, "")
-    while output := read(instance, own_file.text(lines, instead), until):
-        left = [index for index in range(len(lines)) if instead.get(index) != ""]
-        new = own_file.faults(output, lines, left) or _one_by_one(instance, lines, left, until)
-        if not new:
+    """Returns the lines that the server rejects, by index. Raises ServerError.
+
+    One error can hide others, so the rejected lines are replaced or left out, and the server is asked again until it accepts
+    the text.
+    """
+    rejected_lines = {index: line.rejected(line.fault) for index, line in enumerate(lines) if line.fault}
+    replacements = dict.fromkeys(rejected_lines, "")
+    while output := read(instance, own_file.text(lines, replacements), until):
+        remaining_indexes = [index for index in range(len(lines)) if replacements.get(index) != ""]
+        newly_rejected = own_file.faults(output, lines, remaining_indexes) or _check_lines_singly(
+            instance, lines, remaining_indexes, until
+        )
+        if not newly_rejected:
             break
-        for index, each in new.items():
-            again = index in found  # the replacement was rejected too
-            found[index] = found[index]._replace(used="") if again else each
-            instead[index] = own_file.replacement(found[index])
-    return found
+        for index, parameter in newly_rejected.items():
+            was_rejected_before = index in rejected_lines  # the replacement was rejected too
+            rejected_lines[index] = rejected_lines[index]._replace(used="") if was_rejected_before else parameter
+            replacements[index] = own_file.replacement(rejected_lines[index])
+    return rejected_lines
 
 
-def _one_by_one(
-    instance: Instance, lines: Sequence[Line], left: Sequence[int], until: Instant
+def _check_lines_singly(
+    instance: Instance, lines: Sequence[Line], indexes: Sequence[int], until: Instant
 ) -> dict[int, RejectedParameter]:
     """Checks each line alone, for an error message that names no parameter."""
-    return {
-        index: lines[index].rejected("not a valid value; " + output[0].partition(":")[2].strip())
-        for index in left
-        if lines[index].name and (output := read(instance, lines[index].text, until))
-    }
+    rejected_lines = {}
+    for index in indexes:
+        line = lines[index]
+        if line.name and (output := read(instance, line.text, until)):
+            message = output[0].partition(":")[2].strip()
+            rejected_lines[index] = line.rejected("not a valid value; " + message)
+    return rejected_lines
 
 
 def read(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
     """PostgreSQL's messages about a configuration file with this text; empty if it is valid. Raises ServerError."""
     program = instance.program("postgres")
-    question = hash((program, programs.stamp(program), text))
-    if question in _taken:
+    text_hash = hash((program, programs.stamp(program), text))
+    if text_hash in _accepted_hashes:
         return ()
     with files.memory_file(text) as path:
-        words = ("-C", "data_directory", "-D", "/", "--data_directory=/", f"--config-file={path}")
-        done = instance.run([program, *words, *_PLAIN_MESSAGES], until)
-    if done.ok:
-        _taken.append(question)
+        arguments = ("-C", "data_directory", "-D", "/", "--data_directory=/", f"--config-file={path}")
+        result = instance.run([program, *arguments, *_PLAIN_MESSAGES], until)
+    if result.ok:
+        _accepted_hashes.append(text_hash)
         return ()
-    if not any("contains errors" in line for line in done.lines):
-        raise ServerError("postgres -C failed", detail=done.quote)
-    return tuple(line for line in done.lines if "skipping missing configuration file" not in line)
+    if not any("contains errors" in line for line in result.lines):
+        raise ServerError("postgres -C failed", detail=result.quote)
+    return tuple(line for line in result.lines if "skipping missing configuration file" not in line)
 
 
 def forget() -> None:
     """Clears the cache of accepted texts: a locale, for example, may have been removed meanwhile."""
-    _taken.clear()
+    _accepted_hashes.clear()
 
 
 def suggest(instance: Instance, rejected: Iterable[RejectedParameter], until: Instant) -> tuple[RejectedParameter, ...]:
-    """The rejected parameters, with the nearest name of this version for each unknown one."""
-    found = tuple(rejected)
-    return rejections.with_suggestions(found, _names(instance, until)) if any(each.unknown for each in found) else found
+    """Returns the rejected parameters, with the nearest name of this version for each unknown one."""
+    parameters = tuple(rejected)
+    return (
+        rejections.with_suggestions(parameters, _known_parameter_names(instance, until))
+        if any(parameter.unknown for parameter in parameters)
+        else parameters
+    )
 
 
-def _names(instance: Instance, until: Instant) -> tuple[str, ...]:
-    """The parameters that this version of PostgreSQL describes."""
+def _known_parameter_names(instance: Instance, until: Instant) -> tuple[str, ...]:
+    """Returns the parameters that this version of PostgreSQL describes."""
     names: list[str] = []
     instance.run(["postgres", "--describe-config"], until, on_line=lambda line: names.append(line.partition("\t")[0]))
     return tuple(names)
@@ -166,62 +185,69 @@ def _names(instance: Instance, until: Instant) -> tuple[str, ...]:
 def write_files(
     instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None
 ) -> tuple[bool, tuple[RejectedParameter, ...]]:
-    """As `config.files.write`, but leaves out the operator's lines that the server rejects. Raises ServerError.
+    """Does what `config_files.write` does, but leaves out the operator's lines that the server rejects. Raises ServerError.
 
     Returns whether a file changed, and the rejected lines.
     """
     config_files.keep_own_file(instance)
-    wanted = config_files.settings(instance, conf, recovery)
-    until = instance.after(_WITHIN)
+    settings = config_files.settings(instance, conf, recovery)
+    until = instance.after(_TIMEOUT)
     try:
-        text, rejected = _accepted_lines(instance, wanted, until)
-        altered, by_sql = _check_auto_conf(instance, until)
+        own_text, rejected_in_own_file = _check_own_file(instance, settings, until)
+        auto_conf_changed, rejected_in_auto_conf = _check_auto_conf(instance, until)
     except ServerError as error:
         log.warning("could not ask PostgreSQL whether it can take the operator's own configuration: %s", error)
         return config_files.write(instance, conf, recovery), ()
-    return config_files.write(instance, conf, recovery, own=text) or altered, (*rejected, *by_sql)
+    changed = config_files.write(instance, conf, recovery, own=own_text)
+    return changed or auto_conf_changed, (*rejected_in_own_file, *rejected_in_auto_conf)
 
 
 def _check_auto_conf(instance: Instance, until: Instant) -> tuple[bool, tuple[RejectedParameter, ...]]:
     """Comments out the lines of postgresql.auto.conf that the server rejects, and restores those that it accepts again.
 
-    ALTER SYSTEM does not check whether a library exists, and a server always reads this file.
+    ALTER SYSTEM does not check whether a library exists, and a server always reads this file. Returns whether the file
+    changed, and the rejected lines.
     """
     path = instance.data_dir / "postgresql.auto.conf"
-    written = files.read_text(path) or ""
+    old_text = files.read_text(path) or ""
     lines = [
-        own_file.read_line(line.removeprefix(_LEFT_OUT), path, number) for number, line in enumerate(written.split("\n"), 1)
+        own_file.read_line(line.removeprefix(_LEFT_OUT), path, number) for number, line in enumerate(old_text.split("\n"), 1)
     ]
-    found = _line_faults(instance, lines, until) if any(line.name for line in lines) else {}
-    text = "\n".join(f"{_LEFT_OUT}{line.text}" if index in found else line.text for index, line in enumerate(lines))
-    changed = files.write_if_changed(path, text) if written else False
-    return changed, tuple(found[index]._replace(used="") for index in sorted(found))
+    rejected_lines = _rejected_lines_and_libraries(instance, lines, until) if any(line.name for line in lines) else {}
+    new_text = "\n".join(
+        f"{_LEFT_OUT}{line.text}" if index in rejected_lines else line.text for index, line in enumerate(lines)
+    )
+    changed = files.write_if_changed(path, new_text) if old_text else False
+    return changed, tuple(rejected_lines[index]._replace(used="") for index in sorted(rejected_lines))
 
 
-def _accepted_lines(
+def _check_own_file(
     instance: Instance, overridden: Collection[str], until: Instant
 ) -> tuple[str | None, tuple[RejectedParameter, ...]]:
-    """What to write instead of the operator's file, and which lines are left out; None to include the whole file.
+    """Returns the text to write in place of the operator's own file, and the lines that the server rejects.
 
-    Its lines for `overridden` parameters do not count. Raises ServerError.
+    The text is None if the whole file can be included. Lines for `overridden` parameters do not count. Raises ServerError.
     """
-    path = paths.main(instance).parent / paths.included(instance)
+    path = paths.own_file_path(instance)
     try:
         lines = [line for line in own_file.lines(path) if line.name not in overridden]
     except ServerError as error:
         return "", (RejectedParameter("custom_conf", str(path), str(error)),)
-    found = _line_faults(instance, lines, until)
-    if not found:
+    rejected_lines = _rejected_lines_and_libraries(instance, lines, until)
+    if not rejected_lines:
         return None, ()
-    rejected = suggest(instance, (found[index] for index in sorted(found)), until)
-    return own_file.text(lines, {index: own_file.replacement(each) for index, each in found.items()}), rejected
+    rejected = suggest(instance, (rejected_lines[index] for index in sorted(rejected_lines)), until)
+    return own_file.text(
+        lines, {index: own_file.replacement(parameter) for index, parameter in rejected_lines.items()}
+    ), rejected
 
 
-def _line_faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
-    """As `faults`, and also the lines that name a missing library. Raises ServerError."""
-    found = faults(instance, lines, until)
-    in_force = {line.name: index for index, line in enumerate(lines) if line.name and index not in found}
-    values = Options(parameters={name: lines[index].value for name, index in in_force.items()})
-    for each in missing_libraries(replace(instance, options=values), until):
-        found[in_force[each.name]] = lines[in_force[each.name]].rejected(each.reason, each.used)
-    return found
+def _rejected_lines_and_libraries(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
+    """Returns the lines that the server rejects, and those that name a missing library, by index. Raises ServerError."""
+    rejected_lines = faults(instance, lines, until)
+    effective_index = {line.name: index for index, line in enumerate(lines) if line.name and index not in rejected_lines}
+    options = Options(parameters={name: lines[index].value for name, index in effective_index.items()})
+    for parameter in missing_libraries(replace(instance, options=options), until):
+        index = effective_index[parameter.name]
+        rejected_lines[index] = lines[index].rejected(parameter.reason, parameter.used)
+    return rejected_lines

@@ -1,8 +1,8 @@
 """Finds the parameters marked pending_restart that a restart would really change.
 
-PostgreSQL compares the running value only with the files. A managed parameter comes from the command line. If ALTER SYSTEM
-sets one, it would stay pending forever, and cause a restart every night. So would a list with other blanks. A standby's
-lowered limit is pending, but `waits` while pg_control has a higher one.
+PostgreSQL compares the running value only with the files, but a managed parameter comes from the command line. If ALTER
+SYSTEM sets one, it would stay pending forever, and cause a restart every night. So would a list that differs only in its
+blanks. A limit that was lowered on a standby is pending, but is marked as `waits` while pg_control has a higher one.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,13 +15,15 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, start
 
 Row = Sequence[str | None]
-"""Name, value for people, value in the files, value in the parameter's own unit."""
+"""A row has a parameter's name, its running value with a unit, its value in the files, and its running value in the base
+unit.
+"""
 
 
 def parameters(
     instance: Instance, rows: Sequence[Row], limits: Mapping[str, str], *, standby: bool
 ) -> tuple[PendingParameter, ...]:
-    """The parameters that a restart would change; one that was removed from the files has no new value to show.
+    """Returns the parameters that a restart would change; one that was removed from the files has no new value to show.
 
     `limits` are the running values of a standby whose replay has paused because the primary raised one of them. No
     configuration file shows that; the next start takes the value from pg_control.
@@ -29,17 +31,20 @@ def parameters(
     if not rows and not limits:
         return ()
     control = controldata.read(instance)
-    managed = start.managed_parameters(instance, ServerConfig(standby=standby))
+    next_command_line = start.managed_parameters(instance, ServerConfig(standby=standby))
     configured = start.managed_parameters(instance, ServerConfig(standby=False))
-    found = {}
-    for name, shown, written, running in rows:
-        is_respelt = written is not None and spellings.is_same(Definition(str(name)), written, str(running))
-        if configured.get(str(name)) == running or (is_respelt and name not in configured):
+    pending = {}
+    for name_cell, running_with_unit, in_files, running in rows:
+        name = str(name_cell)
+        is_only_respelt = in_files is not None and spellings.is_same(Definition(name), in_files, str(running))
+        command_line_keeps_value = configured.get(name) == running
+        if command_line_keeps_value or (is_only_respelt and name not in configured):
             continue
-        if standby or not str(name).startswith("recovery_target"):  # a primary has finished recovery
-            waits = managed.get(str(name)) != configured.get(str(name))
-            found[str(name)] = PendingParameter(str(name), str(shown), written or "?", waits)
-    for name, needed in control.settings if control else ():
+        if standby or not name.startswith("recovery_target"):  # a primary has finished recovery
+            waits = next_command_line.get(name) != configured.get(name)
+            pending[name] = PendingParameter(name, str(running_with_unit), in_files or "?", waits)
+    primary_limits = control.settings if control else ()
+    for name, needed in primary_limits:
         if name in limits and int(needed) > int(limits[name]):
-            found[name] = PendingParameter(name, limits[name], managed[name])
-    return tuple(each.without_secrets() for each in found.values())
+            pending[name] = PendingParameter(name, limits[name], next_command_line[name])
+    return tuple(parameter.without_secrets() for parameter in pending.values())

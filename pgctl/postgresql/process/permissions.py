@@ -1,6 +1,6 @@
-"""Takes back permissions with which PostgreSQL refuses to start, as a kubelet's fsGroup or a playbook gives them.
+"""Removes the permissions with which PostgreSQL refuses to start. A kubelet's fsGroup or a playbook may have given them.
 
-None is ever added. Source: PostgreSQL 15, checkDataDir and check_ssl_key_file_permissions.
+No permission is ever added. Source: PostgreSQL 15, checkDataDir and check_ssl_key_file_permissions.
 """
 
 import logging
@@ -15,14 +15,17 @@ log = logging.getLogger(__name__)
 
 
 def restrict(instance: Instance) -> None:
-    """Corrects the data directory, and the TLS key if it lies there. What cannot be corrected, the server will name."""
-    _take_back(instance.data_dir, 0o027)
+    """Corrects the mode of the data directory, and of the TLS key if it lies there.
+
+    The server reports what remains wrong.
+    """
+    _remove_mode_bits(instance.data_dir, 0o027)
     key = instance.data_dir / str(instance.options.parameters.get("ssl_key_file") or "server.key")
     if Path(os.path.realpath(key)).is_relative_to(os.path.realpath(instance.data_dir)):
-        _take_back(key, 0o077)
+        _remove_mode_bits(key, 0o077)
 
 
-def _take_back(path: Path, forbidden: int) -> None:
+def _remove_mode_bits(path: Path, forbidden: int) -> None:
     with suppress(OSError):
         status = path.stat()
         if status.st_uid == os.geteuid() and (mode := stat.S_IMODE(status.st_mode)) & forbidden:

@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import ControlData, Postmaster
@@ -28,21 +29,24 @@ from pgctl.primitives.units import Instant, show_duration
 log = logging.getLogger(__name__)
 
 SIGNALS = {StopMode.SMART: signal.SIGTERM, StopMode.FAST: signal.SIGINT, StopMode.IMMEDIATE: signal.SIGQUIT}
-_AFTER_IMMEDIATE = 5.0
+_IMMEDIATE_STOP_TIMEOUT_S = 5.0
 """Seconds that an immediate stop is given before SIGKILL. Source: postmaster's own SIGKILL_CHILDREN_AFTER_SECS."""
-_AFTER_KILL = 5.0
-_SLICE_MS = 5
+_KILL_TIMEOUT_S = 5.0
+_POLL_INTERVAL_MS = 5
 """Milliseconds between two checks of pg_control and `cancelled` during a stop."""
 _EXITS_WITHIN_MS = 1000
-_START_SLACK = 3.0
+_CLOCK_TOLERANCE_S = 3.0
 _LOGIN_WITHIN = 1.0
 """Seconds in which a client connects, finds that the server is read-only, and leaves."""
-_LATELY, _READ_WITHIN = 0.01, 0.5
+_CACHE_SERVES_FOR_S = 0.01
+_PID_FILE_TIMEOUT_S = 0.5
+_MAX_NAME_CHARS = 15
+"""The kernel cuts a process's name to this length."""
 
 
 @dataclass(frozen=True, slots=True)
 class PidFile:
-    """postmaster.pid, or a socket's lock: process id, start time (calendar), and the postmaster's status."""
+    """This is the content of postmaster.pid, or of a socket's lock file. `start_time` is in seconds since 1970."""
 
     pid: int
     data_dir: str
@@ -66,28 +70,29 @@ def read_pid_file(path: Path, sign: int = 1) -> PidFile | None:
     A single-user server writes a negative pid; pass `sign=-1` to read that. Source: PostgreSQL, pidfile.h.
     """
     try:
-        rows = _text(path).split("\n")
-        pid, started = sign * int(rows[0]), int(rows[2])
+        lines = _text(path).split("\n")
+        pid = sign * int(lines[0])
+        start_time = int(lines[2])
     except (OSError, ValueError, IndexError):
         return None
-    status = rows[7].strip() if len(rows) > 7 else ""
-    return PidFile(pid, rows[1], started, status) if pid > 0 else None
+    status = lines[7].strip() if len(lines) > 7 else ""
+    return PidFile(pid, data_dir=lines[1], start_time=start_time, status=status) if pid > 0 else None
 
 
 def single_user(instance: Instance) -> bool:
-    """Whether a single-user server, such as pg_rewind's, runs on the data directory."""
-    pid_file = read_pid_file(instance.pid_file, -1)
+    """Returns whether a single-user server, such as pg_rewind's, runs on the data directory."""
+    pid_file = read_pid_file(instance.pid_file, sign=-1)
     return pid_file is not None and verify(instance, pid_file) is not None
 
 
 def find(instance: Instance) -> Postmaster | None:
-    """The running postmaster of the data directory, or None."""
+    """Returns the running postmaster of the data directory, or None."""
     pid_file = read_pid_file(instance.pid_file)
     return verify(instance, pid_file) if pid_file is not None else None
 
 
 def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
-    """The process behind the file, if it is a postmaster of this data directory.
+    """Returns the process behind the file, if it is a postmaster of this data directory.
 
     It must be alive, neither this process nor its parent, and work in the data directory if that can be read. It must also
     have the server's name, or have started when the file says (the clock may have been set since).
@@ -97,24 +102,24 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
     process = _stat(pid_file.pid)
     if process is None or works_elsewhere(instance, pid_file.pid):
         return None
-    name, started, _, _ = process
-    called = instance.section.bin_names.get("postgres", "postgres")  # only the name matters; the path would need a search
-    names = {"postgres", "postmaster", os.path.basename(called)[:15]}
-    boot = instance.clock.wall() - instance.clock.now()
-    if name not in names and abs(boot + started - pid_file.start_time) > _START_SLACK:
+    program = instance.section.bin_names.get("postgres", "postgres")  # only the name matters; the path would need a search
+    has_server_name = process.name in ("postgres", "postmaster", os.path.basename(program)[:_MAX_NAME_CHARS])
+    boot_time = instance.clock.wall() - instance.clock.now()
+    has_other_start_time = abs(boot_time + process.started - pid_file.start_time) > _CLOCK_TOLERANCE_S
+    if not has_server_name and has_other_start_time:
         return None
-    return Postmaster(pid_file.pid, started)
+    return Postmaster(pid_file.pid, process.started)
 
 
 def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path]) -> dict[str, str]:
-    """Environment variables that make a new server ignore the lock files of a dead server of this data directory.
+    """Returns the environment variables that make a new server ignore the lock files of its dead predecessor.
 
     Their pid may belong to another program by now, or to a zombie in a container without an init. The server ignores a lock
     file that names its grandparent. Source: PostgreSQL, miscinit.c.
     """
     data_dir = os.path.realpath(instance.data_dir)
     for path in _lock_files(instance, socket_directories):
-        lock = read_pid_file(path) or read_pid_file(path, -1)
+        lock = read_pid_file(path) or read_pid_file(path, sign=-1)
         if lock is None or os.path.realpath(lock.data_dir) != data_dir or not Path(f"/proc/{lock.pid}").exists():
             continue
         if verify(instance, lock) is None:
@@ -129,7 +134,7 @@ def remove_empty_locks(instance: Instance) -> None:
     """
     for path in _lock_files(instance, instance.socket_directories):
         with suppress(OSError):
-            is_old = abs(instance.clock.wall() - path.stat().st_mtime) > _START_SLACK
+            is_old = abs(instance.clock.wall() - path.stat().st_mtime) > _CLOCK_TOLERANCE_S
             if is_old and not _text(path).strip("\0"):
                 path.unlink()
                 log.warning('removed the empty lock file "%s"', path)
@@ -139,70 +144,85 @@ def _lock_files(instance: Instance, socket_directories: Iterable[Path]) -> list[
     return [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
 
 
-def _stat(pid: int) -> tuple[str, float, int, str] | None:
-    """(name, start in seconds since boot, parent, state) of a process; None when gone or a zombie. Source: proc(5)."""
+class Process(NamedTuple):
+    """This is what /proc/<pid>/stat says about a living process."""
+
+    pid: int
+    name: str
+    state: str
+    parent: int
+    started: float
+    """This is in seconds since the host booted."""
+
+
+def _stat(pid: int) -> Process | None:
+    """Returns the process, or None if it is gone or a zombie."""
     try:
         text = _text(f"/proc/{pid}/stat")
     except OSError:
         return None
-    name, _, rest = text.partition("(")[2].rpartition(")")
-    fields = rest.split()
+    name, _, after_name = text.partition("(")[2].rpartition(")")
+    fields = after_name.split()
     if len(fields) < 20 or fields[0] in "ZX":
         return None
-    return name, int(fields[19]) / os.sysconf("SC_CLK_TCK"), int(fields[1]), fields[0]
+    started = int(fields[19]) / os.sysconf("SC_CLK_TCK")
+    return Process(pid, name, state=fields[0], parent=int(fields[1]), started=started)
 
 
-def _processes() -> Iterator[tuple[int, str, int]]:
-    """Process id, name and parent of all living processes."""
-    for pid in (int(entry) for entry in os.listdir("/proc") if entry.isdigit()):
-        if (process := _stat(pid)) is not None:
-            yield pid, process[0], process[2]
+def _processes() -> Iterator[Process]:
+    """Yields all living processes."""
+    for entry in os.listdir("/proc"):
+        if entry.isdigit() and (process := _stat(int(entry))) is not None:
+            yield process
 
 
 def children(pid: int) -> list[int]:
-    """The processes whose parent is `pid`."""
-    return [child for child, _, parent in _processes() if parent == pid]
+    """Returns the processes whose parent is `pid`."""
+    return [process.pid for process in _processes() if process.parent == pid]
 
 
 def started_since(postmaster: Postmaster, since: Instant) -> list[int]:
-    """Its children that have started since then. The kernel rounds their start down to a tick."""
+    """Returns the postmaster's children that have started at or after `since`. The kernel rounds a start down to a tick."""
     earliest = since - 1 / os.sysconf("SC_CLK_TCK")
-    return [pid for pid in children(postmaster.pid) if (process := _stat(pid)) is not None and process[1] >= earliest]
+    return [pid for pid in children(postmaster.pid) if (process := _stat(pid)) is not None and process.started >= earliest]
 
 
 def is_runnable(pid: int) -> bool:
-    """Whether a process runs, or waits only for a processor."""
+    """Returns whether a process runs, or waits only for a processor."""
     process = _stat(pid)
-    return process is not None and process[3] == "R"
+    return process is not None and process.state == "R"
 
 
 def title(pid: int) -> str:
-    """The title of a server process, as `ps` shows it; empty if it is gone."""
+    """Returns the title of a server process, as `ps` shows it; empty if it is gone."""
     with suppress(OSError):
         return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode("utf-8", "replace").strip()
     return ""
 
 
 def titles(postmaster: Postmaster | None) -> dict[int, str]:
-    """The titles of the server's processes, such as `postgres: prod: startup recovering 000000010000000000000003`."""
+    """Returns the title of each of the server's processes by pid, such as `postgres: prod: checkpointer`."""
     return {pid: title(pid) for pid in children(postmaster.pid)} if postmaster is not None else {}
 
 
 def works_elsewhere(instance: Instance, pid: int) -> bool:
-    """Whether the working directory of this process is known to be another than the data directory."""
+    """Returns whether the working directory of this process is known to be another than the data directory."""
     with suppress(OSError):
         return not os.path.samefile(f"/proc/{pid}/cwd", instance.data_dir)
     return False
 
 
 def is_alive(postmaster: Postmaster) -> bool:
-    """Whether this process still runs, and its pid has not been reused."""
+    """Returns whether this process still runs, and its pid has not been reused."""
     process = _stat(postmaster.pid)
-    return process is not None and process[1] == postmaster.started
+    return process is not None and process.started == postmaster.started
 
 
 def has_died(postmaster: Postmaster) -> bool:
-    """See `Server.has_died`. Its children notice its death while the kernel still lists it, but without its memory."""
+    """Returns whether the postmaster is gone. If it is just exiting, this waits a moment for its end.
+
+    Its children notice its death while the kernel still lists it. It has no memory then, and so no title.
+    """
     if not title(postmaster.pid) and (fd := open_fd(postmaster)) is not None:
         exited(fd, _EXITS_WITHIN_MS)
         os.close(fd)
@@ -210,44 +230,46 @@ def has_died(postmaster: Postmaster) -> bool:
 
 
 def serves(pid_file: Path, postmaster: Postmaster) -> bool:
-    """Whether this postmaster still runs and accepts connections, by postmaster.pid. Takes microseconds."""
-    said = read_pid_file(pid_file)
-    return said is not None and (said.pid, said.status) == (postmaster.pid, "ready") and is_alive(postmaster)
+    """Returns whether this postmaster still runs and accepts connections, by postmaster.pid. Takes microseconds."""
+    content = read_pid_file(pid_file)
+    return content is not None and content.pid == postmaster.pid and content.status == "ready" and is_alive(postmaster)
 
 
 class ServesLately:
-    """Caches `serves` for 10 ms, as load balancers may ask a thousand times a second.
+    """This caches the result of `serves` for 10 ms, as load balancers may ask a thousand times a second.
 
-    Another thread reads the file, so that a disk that hangs does not stop the REST API. Meanwhile it is enough to be alive.
+    Another thread reads postmaster.pid, so that a disk that hangs does not stop the REST API. While that read hangs, a
+    postmaster that is alive counts as serving.
     """
 
     def __init__(self, pid_file: Path, clock: Clock) -> None:
         self._pid_file = pid_file
         self._clock = clock
         self._last: tuple[Postmaster | None, bool] = (None, False)
-        self._until = Instant(0)
+        self._valid_until = Instant(0)
         self._reading: Call[bool] | None = None
 
     def __call__(self, postmaster: Postmaster) -> bool:
-        (looked_at, served), now = self._last, self._clock.now()
-        if looked_at is not postmaster or now >= self._until:
-            self._until = Instant(now + _LATELY)  # other threads take the last answer meanwhile
-            served = self._read(postmaster)
-            self._last = postmaster, served
-        return served
+        last_postmaster, is_serving = self._last
+        now = self._clock.now()
+        if last_postmaster is not postmaster or now >= self._valid_until:
+            self._valid_until = Instant(now + _CACHE_SERVES_FOR_S)  # other threads take the last answer meanwhile
+            is_serving = self._read(postmaster)
+            self._last = postmaster, is_serving
+        return is_serving
 
     def _read(self, postmaster: Postmaster) -> bool:
         if self._reading is None or self._reading.ended.is_set():
             with suppress(RuntimeError):  # no thread can be started
                 reading = Call(partial(serves, self._pid_file, postmaster), "postmaster.pid")
                 self._reading = reading
-                if reading.ended.wait(_READ_WITHIN):
+                if reading.ended.wait(_PID_FILE_TIMEOUT_S):
                     return reading.result()
         return is_alive(postmaster)
 
 
 def open_fd(postmaster: Postmaster | None) -> int | None:
-    """A pidfd of this very process, readable when it exits; None when it is gone. The caller closes it."""
+    """Returns a pidfd of this very process, readable when it exits; None when it is gone. The caller closes it."""
     if postmaster is None:
         return None
     for fd in _pidfds([postmaster.pid]):
@@ -258,23 +280,27 @@ def open_fd(postmaster: Postmaster | None) -> int | None:
 
 
 def exited(fd: int, milliseconds: float) -> bool:
-    """Waits for the process behind a pidfd; True when it is gone."""
+    """Waits for the process behind a pidfd, and returns whether it has exited."""
     poller = select.poll()
     poller.register(fd, select.POLLIN)
     return bool(poller.poll(max(0.0, milliseconds)))
 
 
 class ExitWatch:
-    """Has one descriptor, which is readable once the postmaster or one of its children has exited.
+    """This offers one descriptor, which becomes readable once the postmaster or the given child has exited.
 
-    The postmaster survives the crash of a backend, but it ends all its other children. So any one of them shows that.
+    The postmaster survives the crash of a backend, but it ends all its other children. So watching any one child shows a
+    crash.
     """
 
     def __init__(self, postmaster: Postmaster | None, child: int | None) -> None:
         self.watched = postmaster, child
         self._epoll = select.epoll()
-        own = open_fd(postmaster)
-        self._pidfds = [] if own is None else [own, *_pidfds(() if child is None else (child,))]
+        self._pidfds: list[int] = []
+        if (postmaster_fd := open_fd(postmaster)) is not None:
+            self._pidfds.append(postmaster_fd)
+            if child is not None:
+                self._pidfds += _pidfds([child])
         for pidfd in self._pidfds:
             if not exited(pidfd, 0):
                 self._epoll.register(pidfd, select.EPOLLIN)
@@ -314,21 +340,24 @@ def stop(
     on_closed: Callable[[], None] = run.ignore,
     has_stalled: Callable[[], bool] = run.never,
 ) -> None:
-    """Signals this postmaster or that of the data directory, and calls `meanwhile` until it is gone. Raises ServerError.
+    """Stops the given postmaster, or that of the data directory, and calls `meanwhile` until it is gone. Raises ServerError.
 
-    `on_closed` is called once, when it has acted on the signal or is gone. The sessions of one that hangs still commit.
-    The stop is forced at the deadline, or once it `has_stalled`.
+    `on_closed` is called once, when the postmaster has acted on the signal or is gone. The signal alone is not enough,
+    because the sessions of a postmaster that hangs still commit. `on_safe` is called once the shutdown checkpoint is
+    written.
+
+    At the deadline, or once `has_stalled` holds, an immediate stop follows, and then SIGKILL.
     """
     postmaster = postmaster or find(instance)
     if postmaster is None or (fd := open_fd(postmaster)) is None:
         on_closed()
         return
-    closed = False
+    is_closed = False
 
     def watch() -> None:
-        nonlocal closed
-        if not closed and not serves(instance.pid_file, postmaster):
-            closed = True
+        nonlocal is_closed
+        if not is_closed and not serves(instance.pid_file, postmaster):
+            is_closed = True
             on_closed()
         meanwhile()
 
@@ -344,13 +373,13 @@ def stop(
             return
         log.warning("the server did not stop before the deadline: an immediate stop follows")
         _send(fd, signal.SIGQUIT)
-        if exited(fd, _AFTER_IMMEDIATE * 1000):
+        if exited(fd, _IMMEDIATE_STOP_TIMEOUT_S * 1000):
             return
-        log.error("the server did not end %s after the immediate stop: killing it", show_duration(_AFTER_IMMEDIATE))
+        log.error("the server did not end %s after the immediate stop: killing it", show_duration(_IMMEDIATE_STOP_TIMEOUT_S))
         kill_tree(instance, postmaster)
     finally:
         os.close(fd)
-        if not closed:
+        if not is_closed:
             on_closed()
 
 
@@ -362,27 +391,28 @@ def drain(instance: Instance) -> None:
     """
     if (postmaster := find(instance)) is None or (fd := open_fd(postmaster)) is None:
         return
-    begun = instance.clock.now()
+    began_at = instance.clock.now()
     until = instance.after(_LOGIN_WITHIN)
     try:
         _send(fd, SIGNALS[StopMode.SMART])
-        while instance.clock.now() < until and not exited(fd, _SLICE_MS):
-            if not serves(instance.pid_file, postmaster) and not started_since(postmaster, Instant(begun - _LOGIN_WITHIN)):
+        while instance.clock.now() < until and not exited(fd, _POLL_INTERVAL_MS):
+            refuses_logins = not serves(instance.pid_file, postmaster)
+            if refuses_logins and not started_since(postmaster, Instant(began_at - _LOGIN_WITHIN)):
                 return
     finally:
         os.close(fd)
 
 
 def _recovers_from_crash(instance: Instance, postmaster: Postmaster | None) -> bool:
-    """Whether a primary replays its WAL after a crash.
+    """Returns whether a primary replays its WAL after a crash.
 
     After the crash of a child, a fast stop may then never end: since version 15 the postmaster waits for a checkpointer that
     it has not told to stop.
     """
     if not any(title.endswith(": startup") or ": startup recovering " in title for title in titles(postmaster).values()):
         return False
-    data = controldata.read_if_possible(instance)  # only now, as it may run a program while the poolers' clients wait
-    return data is not None and data.state in ("in production", "in crash recovery")
+    control = controldata.read_if_possible(instance)  # only now, as it may run a program while the poolers' clients wait
+    return control is not None and control.state in ("in production", "in crash recovery")
 
 
 def _wait_for_exit(
@@ -392,19 +422,22 @@ def _wait_for_exit(
     on_safe: Callable[[ControlData], None] | None,
     meanwhile: Callable[[], None],
 ) -> bool:
-    """Waits for the exit; False if it is overdue. Calls `on_safe` at most once. Raises ServerError if cancelled."""
-    last = controldata.content(instance)
-    while not exited(fd, _SLICE_MS):
+    """Waits for the exit, and returns False if it is overdue.
+
+    Calls `on_safe` at most once. Raises ServerError if cancelled.
+    """
+    last_content = controldata.content(instance)
+    while not exited(fd, _POLL_INTERVAL_MS):
         if instance.cancelled():
             raise ServerError("the stop was cancelled", detail="the server is still stopping")
         if is_overdue():
             return False
         meanwhile()
-        if on_safe is not None and (content := controldata.content(instance)) != last:
-            last = content
-            data = controldata.read_if_possible(instance)
-            if data is not None and data.cleanly_stopped:
-                on_safe(data)
+        if on_safe is not None and (content := controldata.content(instance)) != last_content:
+            last_content = content
+            control = controldata.read_if_possible(instance)
+            if control is not None and control.cleanly_stopped:
+                on_safe(control)
                 on_safe = None
     return True
 
@@ -412,7 +445,7 @@ def _wait_for_exit(
 def kill_tree(instance: Instance, postmaster: Postmaster | None) -> None:
     """Sends SIGKILL to the postmaster, if there is one, and to its children. Raises ServerError.
 
-    SIGSTOP comes first, so that it starts no more of them.
+    SIGSTOP comes first, so that the postmaster starts no more children.
     """
     if postmaster is not None and (fd := open_fd(postmaster)) is not None:
         _send(fd, signal.SIGSTOP)
@@ -420,15 +453,16 @@ def kill_tree(instance: Instance, postmaster: Postmaster | None) -> None:
 
 
 def kill_at_once(postmaster: Postmaster) -> None:
-    """As `kill_tree`, but does not wait: a process that hangs on its disk ends much later, and does nothing more before.
+    """Sends SIGKILL to the postmaster and its children, and does not wait for them. Raises ServerError.
 
-    Raises ServerError. It needs no pidfd for each child, as their pids are not reused while their parent is stopped.
+    A process that hangs on its disk ends much later, but does nothing more until then. The children need no pidfds, as their
+    pids are not reused while their parent is stopped.
     """
     with explained("could not kill the server", hint="Stop it by hand."), suppress(ProcessLookupError):
         os.listdir("/proc/self")  # raises without a free descriptor, where `is_alive` would say no
         if is_alive(postmaster):
             os.kill(postmaster.pid, signal.SIGSTOP)
-            for _ in range(2):  # it may have been starting another one
+            for _ in range(2):  # the postmaster may have been forking another child
                 for child in children(postmaster.pid):
                     with suppress(ProcessLookupError):
                         os.kill(child, signal.SIGKILL)
@@ -436,12 +470,12 @@ def kill_at_once(postmaster: Postmaster) -> None:
 
 
 def orphans(instance: Instance) -> list[int]:
-    """Server processes of this data directory that outlived their postmaster; only meaningful while there is none.
+    """Returns the server processes of this data directory. While there is no postmaster, they are the ones that outlived it.
 
     A process in another container may work in another directory of the same name, so the directories are compared.
     """
-    names = {"postgres", os.path.basename(instance.program("postgres"))[:15]}
-    return [pid for pid, name, _ in _processes() if name in names and _works_in(pid, instance.data_dir)]
+    names = {"postgres", os.path.basename(instance.program("postgres"))[:_MAX_NAME_CHARS]}
+    return [process.pid for process in _processes() if process.name in names and _works_in(process.pid, instance.data_dir)]
 
 
 def end_orphans(instance: Instance) -> None:
@@ -461,7 +495,7 @@ def end_all_in(instance: Instance, directory: Path) -> None:
 
     Raises ServerError if they do not end.
     """
-    while fds := _pidfds(pid for pid, _, _ in _processes() if _works_in(pid, directory, or_below=True)):
+    while fds := _pidfds(process.pid for process in _processes() if _works_in(process.pid, directory, or_below=True)):
         _kill_all(instance, fds)
 
 
@@ -470,28 +504,31 @@ def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
 
     A program in another container may name another data directory by the same path, and is spared. Raises ServerError.
     """
-    place = instance.data_dir if instance.data_dir.exists() else instance.data_dir.parent
-    sessions = {}
-    matching = set()
-    for pid, _, _ in _processes():
+    directory = instance.data_dir if instance.data_dir.exists() else instance.data_dir.parent
+    session_by_pid = {}
+    matching_pids = set()
+    for process in _processes():
+        pid = process.pid
         with suppress(OSError):
-            sessions[pid] = os.getsid(pid)
+            session_by_pid[pid] = os.getsid(pid)
             command = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
-            if any(each in command for each in arguments) and os.path.samefile(f"/proc/{pid}/root{place}", place):
-                matching.add(pid)
-    if fds := _pidfds(pid for pid, session in sessions.items() if {pid, session} & matching):
+            if any(argument in command for argument in arguments) and os.path.samefile(
+                f"/proc/{pid}/root{directory}", directory
+            ):
+                matching_pids.add(pid)
+    if fds := _pidfds(pid for pid, session in session_by_pid.items() if pid in matching_pids or session in matching_pids):
         log.warning("killing %d processes that an earlier agent has left", len(fds))
     _kill_all(instance, fds)
 
 
 def _works_in(pid: int, directory: Path, *, or_below: bool = False) -> bool:
-    """Whether this is the process's working directory. Compares inodes, not names."""
-    place = f"/proc/{pid}/cwd"
+    """Returns whether the process's working directory is this one, or with `or_below` lies below it. It compares inodes."""
+    path = f"/proc/{pid}/cwd"
     with suppress(OSError):
-        while not os.path.samefile(place, directory):
-            if not or_below or os.path.samefile(place, f"{place}/.."):
+        while not os.path.samefile(path, directory):
+            if not or_below or os.path.samefile(path, f"{path}/.."):
                 return False
-            place += "/.."
+            path += "/.."
         return True
     return False
 
@@ -501,7 +538,7 @@ def _kill_all(instance: Instance, fds: list[int]) -> None:
     try:
         for fd in fds:
             _send(fd, signal.SIGKILL)
-        until = instance.clock.now() + _AFTER_KILL
+        until = instance.clock.now() + _KILL_TIMEOUT_S
         if not all(exited(fd, (until - instance.clock.now()) * 1000) for fd in fds):
             raise ServerError(
                 "the server cannot be killed",

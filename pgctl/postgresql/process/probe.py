@@ -29,11 +29,11 @@ from pgctl.postgresql.wal import segments, waldump
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
-_WAL_END_WITHIN = 1.0
+_WALDUMP_TIMEOUT_S = 1.0
 """Seconds for pg_waldump, which prints the last pages."""
-_WAL_LATE = 15.0
+_REPORT_WAL_WAIT_AFTER_S = 15.0
 """Seconds after which a starting standby is reported to wait for WAL."""
-_TIMED_OUT = "57014"
+_QUERY_CANCELED = "57014"
 """The SQLSTATE query_canceled, as after statement_timeout."""
 
 _NO_DATA = (Phase.EMPTY, Phase.UNREADABLE)
@@ -41,7 +41,7 @@ _NOT_UP = (Phase.DOWN, Phase.STARTING, Phase.STOPPING)
 
 
 def phase_from_files(instance: Instance) -> Phase:
-    """The phase, without a query. A server that is `ready` counts as a standby if it has a signal file.
+    """Returns the phase, without a query. A server that is `ready` counts as a standby if it has a signal file.
 
     A new cluster counts as starting until it has its roles, as it could refuse the agent's login before.
     """
@@ -66,50 +66,53 @@ def _phase_and_postmaster(instance: Instance) -> tuple[Phase, Postmaster | None]
 
 
 class Probe:
-    """Keeps a connection, a pidfd and the last answer between two readings."""
+    """This reads the server's state. It keeps a session, pidfds and the last answer between two readings."""
 
     def __init__(self) -> None:
         self._instance: Instance
         self._conn: Connection | None = None
         self._exit_watch: postmasters.ExitWatch | None = None
-        self._backend: int | None = None
+        self._backend_pid: int | None = None
         """The process of the session that is kept."""
-        self._receiver: int | None = None
+        self._wal_receiver_pid: int | None = None
         """The WAL receiver, if the last reading has found it streaming."""
-        self._last: ServerState | None = None
-        self._row: Mapping[str, Any] | None = None
-        """The last whole answer."""
-        self._seen: Postmaster | None = None
+        self._last_state: ServerState | None = None
+        self._last_row: Mapping[str, Any] | None = None
+        """This is the last result of `queries.read_state`."""
+        self._last_postmaster: Postmaster | None = None
         """The last postmaster that was found."""
-        self._awaited = "", Instant(0)
-        """The WAL segment that a starting standby waits for, and since when."""
+        self._awaited_segment = ""
+        """A starting standby waits for this WAL segment, since `_awaited_since`."""
+        self._awaited_since = Instant(0)
 
     def state(self, instance: Instance, budget: Seconds) -> ServerState:
-        """See `Server.probe`. A server that outlives its data is hung, whenever during the reading they went."""
+        """Returns the server's state within `budget`. It never raises for a sick server: `problem` says what is wrong.
+
+        A server that still runs without its data counts as hung. That is checked last, as the data may vanish during the
+        reading.
+        """
         self._instance = instance
-        self._receiver = None
-        found = self._read(instance.after(budget))
-        if not found.running and (postmaster := self.without_data(instance)):
-            fate = "was replaced" if found.phase is Phase.DOWN else "is gone or cannot be read"
-            problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" {fate}'
+        self._wal_receiver_pid = None
+        state = self._read(instance.after(budget))
+        if not state.running and (postmaster := self.without_data(instance)):
+            what_happened = "was replaced" if state.phase is Phase.DOWN else "is gone or cannot be read"
+            problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" {what_happened}'
             return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem, lost_data=True)
-        return found
+        return state
 
     def _read(self, deadline: Instant) -> ServerState:
         instance = self._instance
         try:
             phase, postmaster = _phase_and_postmaster(instance)
             if phase is Phase.EMPTY:
-                section, methods = instance.options.section, instance.options.create_replica_methods
-                return ServerState(
-                    phase, restorable=any(pg_options.is_on(section.get(name), "no_leader") for name in methods)
-                )
+                methods = (instance.options.section.get(name) for name in instance.options.create_replica_methods)
+                return ServerState(phase, restorable=any(pg_options.is_on(method, "no_leader") for method in methods))
             if phase is Phase.UNREADABLE:
-                return ServerState(phase, problem=self._unreadable())
-            self._seen = postmaster or self._seen
+                return ServerState(phase, problem=self._why_unreadable())
+            self._last_postmaster = postmaster or self._last_postmaster
             if postmaster is None or phase in _NOT_UP:
-                return self._not_up(phase, postmaster)
-            return self._up(postmaster, deadline)
+                return self._state_when_not_up(phase, postmaster)
+            return self._state_by_query(postmaster, deadline)
         except ServerError as error:
             return ServerState(Phase.UNREADABLE, problem=str(error))
 
@@ -120,10 +123,10 @@ class Probe:
         """
         session = self.session
         is_sound_primary = last.phase is Phase.PRIMARY and not last.problem
-        if session is None or self._row is None or last.postmaster is None or not is_sound_primary:
+        if session is None or self._last_row is None or last.postmaster is None or not is_sound_primary:
             return None
         row = queries.read_replication(session, deadline)
-        if queries.epoch(row) != queries.epoch(self._row) or not postmasters.serves(instance.pid_file, last.postmaster):
+        if queries.epoch(row) != queries.epoch(self._last_row) or not postmasters.serves(instance.pid_file, last.postmaster):
             return None
         return replace(
             last,
@@ -134,21 +137,24 @@ class Probe:
         )
 
     def without_data(self, instance: Instance) -> Postmaster | None:
-        """The postmaster, if it still runs after its data directory was removed, moved, replaced or damaged. It may still
-        accept writes.
+        """Returns the postmaster if it still runs after its data directory was removed, moved, replaced or damaged.
 
-        Any thread may call this.
+        Such a server may still accept writes. Any thread may call this.
         """
-        seen = self._seen
+        last_postmaster = self._last_postmaster
         phase = phase_from_files(instance)
-        replaced = phase is Phase.DOWN and seen is not None and postmasters.works_elsewhere(instance, seen.pid)
-        if phase not in _NO_DATA and not replaced:
+        is_replaced = (
+            phase is Phase.DOWN
+            and last_postmaster is not None
+            and postmasters.works_elsewhere(instance, last_postmaster.pid)
+        )
+        if phase not in _NO_DATA and not is_replaced:
             return None
-        postmaster = seen if replaced else postmasters.find(instance) or seen
+        postmaster = last_postmaster if is_replaced else (postmasters.find(instance) or last_postmaster)
         return postmaster if postmaster is not None and postmasters.is_alive(postmaster) else None
 
-    def _unreadable(self) -> str:
-        """Why the data directory cannot be used, for people."""
+    def _why_unreadable(self) -> str:
+        """Returns why the data directory cannot be used, for people."""
         data_dir = self._instance.data_dir
         try:
             files.is_empty(data_dir)
@@ -158,20 +164,20 @@ class Probe:
             return f'an interrupted rewind left "{data_dir}" without its pg_control; reinitialize the member to replace it'
         return f'"{data_dir}" is not empty, but holds no global/pg_control; reinitialize the member to replace it'
 
-    def _not_up(self, phase: Phase, postmaster: Postmaster | None) -> ServerState:
+    def _state_when_not_up(self, phase: Phase, postmaster: Postmaster | None) -> ServerState:
         self._disconnect()
-        return self._from_files(phase, None if phase is Phase.DOWN else postmaster)
+        return self._state_from_files(phase, None if phase is Phase.DOWN else postmaster)
 
-    def _from_files(self, phase: Phase, postmaster: Postmaster | None = None, problem: str = "") -> ServerState:
-        """The state by the files: of a server that is down, is not queried, or did not answer."""
-        down = phase is Phase.DOWN
-        control = controldata.read(self._instance) if down else controldata.read_if_possible(self._instance)
-        if down and control is None:
-            return ServerState(Phase.UNREADABLE, problem=self._unreadable())
-        timeline = control.checkpoint_timeline if down and control else None
-        crashed = down and control is not None and control.state in ("in production", "in crash recovery")
-        hints = control is not None and (control.checksums or control.wal_log_hints)
-        end = self._find_wal_end(control) if phase in (Phase.DOWN, Phase.STARTING) else None
+    def _state_from_files(self, phase: Phase, postmaster: Postmaster | None = None, problem: str = "") -> ServerState:
+        """Returns the state that the files show, for a server that is down, is not queried, or did not answer."""
+        is_down = phase is Phase.DOWN
+        control = controldata.read(self._instance) if is_down else controldata.read_if_possible(self._instance)
+        if is_down and control is None:
+            return ServerState(Phase.UNREADABLE, problem=self._why_unreadable())
+        timeline = control.checkpoint_timeline if is_down and control else None
+        has_crashed = is_down and control is not None and control.state in ("in production", "in crash recovery")
+        logs_hint_bits = control is not None and (control.checksums or control.wal_log_hints)
+        wal_end = self._find_wal_end(control) if phase in (Phase.DOWN, Phase.STARTING) else None
         return ServerState(
             phase,
             postmaster=postmaster,
@@ -179,30 +185,33 @@ class Probe:
             version=files.known_major(self._instance.data_dir) * 10000,
             system_identifier=control.system_identifier if control else None,
             timeline=timeline,
-            wal_end=end,
-            next_record_end=waldump.next_record_end(self._instance, end) if end else None,
-            wal_written_at=segments.last_write(self._instance) if crashed else None,
+            wal_end=wal_end,
+            next_record_end=waldump.next_record_end(self._instance, wal_end) if wal_end else None,
+            wal_written_at=segments.last_write(self._instance) if has_crashed else None,
             checkpoint_timeline=timeline,
             redo_lsn=control.redo_lsn if control else None,
-            can_rewind=self._can_rewind(hints),
-            problem=problem or (self._missing_wal() if phase is Phase.STARTING else ""),
+            can_rewind=self._can_rewind(logs_hint_bits),
+            problem=problem or (self._describe_wal_wait() if phase is Phase.STARTING else ""),
         )
 
     def _find_wal_end(self, control: ControlData | None) -> WalEnd | None:
         if control is None or control.incomplete or (self._instance.data_dir / "backup_label").exists():
             return None
-        return waldump.read_end(self._instance, self._instance.after(_WAL_END_WITHIN))
+        return waldump.read_end(self._instance, self._instance.after(_WALDUMP_TIMEOUT_S))
 
-    def _missing_wal(self) -> str:
-        """A message if a starting standby has long been waiting for the same segment; otherwise empty."""
-        (name, _), now = missing_wal.awaited_at_start(self._instance), self._instance.clock.now()
-        if name != self._awaited[0]:
-            self._awaited = name, now
-        late = name and now - self._awaited[1] > _WAL_LATE
-        return f"it is not consistent yet, and waits for WAL that no source has had so far, {name}" if late else ""
+    def _describe_wal_wait(self) -> str:
+        """Returns a message if a starting standby has long been waiting for the same segment; otherwise empty."""
+        segment, _ = missing_wal.awaited_at_start(self._instance)
+        now = self._instance.clock.now()
+        if segment != self._awaited_segment:
+            self._awaited_segment = segment
+            self._awaited_since = now
+        if segment and now - self._awaited_since > _REPORT_WAL_WAIT_AFTER_S:
+            return f"it is not consistent yet, and waits for WAL that no source has had so far, {segment}"
+        return ""
 
-    def _up(self, postmaster: Postmaster, deadline: Instant) -> ServerState:
-        """The state by a query, repeated once after an error, as a promotion during the query causes one.
+    def _state_by_query(self, postmaster: Postmaster, deadline: Instant) -> ServerState:
+        """Returns the state by a query, repeated once after an error, as a promotion during the query causes one.
 
         An open session is kept after any error, as the server may not allow another one.
         """
@@ -211,78 +220,82 @@ class Probe:
         for _ in range(2):
             try:
                 conn = self.connection(self._instance, deadline)
-                row = queries.read_state(conn, self._row, deadline)
+                row = queries.read_state(conn, self._last_row, deadline)
                 ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
                 subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
-                state = replace(self._state(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
-                self._last = holdups.with_replay(state, row, conn, deadline)
-                self._row = row
-                return self._last
+                state = replace(self._state_from_row(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
+                self._last_state = holdups.with_replay(state, row, conn, deadline)
+                self._last_row = row
+                return self._last_state
             except (NoAnswer, SessionRefused) as error:
                 failure = error
                 break
             except ServerError as error:
                 failure = error
-                if isinstance(error, QueryFailed) and error.sqlstate == _TIMED_OUT:
+                if isinstance(error, QueryFailed) and error.sqlstate == _QUERY_CANCELED:
                     break  # another try would outlast the deadline, and that closes the session
-        again = phase_from_files(self._instance)
-        if again in _NOT_UP:
-            return self._not_up(again, postmaster)
-        attempt = without_session.Attempt(failure, attempt_began, self._backend)
-        phase = without_session.phase_by_answer(self._instance, attempt, again, deadline)
-        if phase is not again:
-            return self._from_files(phase, postmaster, failure.with_hint)
-        return self._unanswered(again, postmaster, failure.with_hint)
+        phase_by_files = phase_from_files(self._instance)
+        if phase_by_files in _NOT_UP:
+            return self._state_when_not_up(phase_by_files, postmaster)
+        attempt = without_session.Attempt(failure, attempt_began, self._backend_pid)
+        phase = without_session.phase_by_answer(self._instance, attempt, phase_by_files, deadline)
+        if phase is not phase_by_files:
+            return self._state_from_files(phase, postmaster, failure.with_hint)
+        return self._state_without_answer(phase_by_files, postmaster, failure.with_hint)
 
-    def _unanswered(self, by_signal: Phase, postmaster: Postmaster, problem: str) -> ServerState:
-        """The state of a server that is up but did not answer the query."""
+    def _state_without_answer(self, phase_by_files: Phase, postmaster: Postmaster, problem: str) -> ServerState:
+        """Returns the state of a server that is up but did not answer the query."""
         control = controldata.read_if_possible(self._instance)
-        last = self._last
-        phase = without_session.role(control, by_signal)
-        if last is None or last.postmaster is None or (last.postmaster.pid, last.phase) != (postmaster.pid, phase):
-            last = replace(self._from_files(phase, postmaster), control=None)
-        now = without_session.bring_up_to_date(self._instance, last, phase, control, postmaster)
-        self._last = now
-        return replace(now, detached=False, problem=f"{UNANSWERED}: {problem}")
+        last = self._last_state
+        phase = without_session.role(control, phase_by_files)
+        last_pid = last.postmaster.pid if last is not None and last.postmaster is not None else None
+        if last is None or last_pid != postmaster.pid or last.phase != phase:
+            last = replace(self._state_from_files(phase, postmaster), control=None)
+        state = without_session.bring_up_to_date(self._instance, last, phase, control, postmaster)
+        self._last_state = state
+        return replace(state, detached=False, problem=f"{UNANSWERED}: {problem}")
 
     @property
     def session(self) -> Connection | None:
-        """The session that is kept, if there is one. Any thread may use it."""
-        kept = self._conn
-        return None if kept is None or kept.closed else kept
+        """Returns the session that is kept, if there is one. Any thread may use it."""
+        conn = self._conn
+        return None if conn is None or conn.closed else conn
 
     def connection(self, instance: Instance, deadline: Instant) -> Connection:
-        """The session that is kept, opened if there is none. For the cycle thread alone. Raises ServerError."""
+        """Returns the session that is kept, opened if there is none. For the cycle thread alone. Raises ServerError."""
         if self._conn is None or self._conn.closed:
             self._conn = connection.local(instance, "heartbeat", deadline, timeout=queries.STATEMENT_TIMEOUT)
-            self._backend = self._conn.backend_pid
+            self._backend_pid = self._conn.backend_pid
         return self._conn
 
-    def _state(self, postmaster: Postmaster, row: Mapping[str, Any]) -> ServerState:
-        recovering: bool = row["recovery"]
+    def _state_from_row(self, postmaster: Postmaster, row: Mapping[str, Any]) -> ServerState:
+        in_recovery: bool = row["recovery"]
         settings: Mapping[str, str | None] = row["settings"]
-        receiver, streamed, heard, receiver_pid = (recovering and row["receiver"]) or (None, None, None, None)
-        streaming = receiver == "streaming"
-        self._receiver = receiver_pid if streaming else None
-        reached = queries.positions(row)
-        if recovering:
-            timeline = (streaming and streamed) or self._standby_timeline(row, reached.replay_lsn)
+        wal_receiver = row["receiver"] if in_recovery else None
+        receiver_status, received_timeline, upstream_lsn, receiver_pid = wal_receiver or (None, None, None, None)
+        is_streaming = receiver_status == "streaming"
+        self._wal_receiver_pid = receiver_pid if is_streaming else None
+        positions = queries.positions(row)
+        if is_streaming and received_timeline:
+            timeline = received_timeline
+        elif in_recovery:
+            timeline = self._standby_timeline(row, positions.replay_lsn)
         else:
             timeline = int(row["wal_file"][:8], 16)
-        hints = "on" in (settings.get("wal_log_hints"), settings.get("data_checksums"))
-        replayed = WalEnd(timeline, reached.replay_lsn) if reached.replay_lsn and not streaming else None
-        archive = "in archive recovery" if recovering and settings.get("restore_command") else None
+        logs_hint_bits = "on" in (settings.get("wal_log_hints"), settings.get("data_checksums"))
+        replay_end = WalEnd(timeline, positions.replay_lsn) if positions.replay_lsn and not is_streaming else None
+        archive_state = "in archive recovery" if in_recovery and settings.get("restore_command") else None
         return ServerState(
-            reached.phase,
-            postmaster=Postmaster(postmaster.pid, postmaster.started, reached.start_time),
+            positions.phase,
+            postmaster=Postmaster(postmaster.pid, postmaster.started, positions.start_time),
             version=int(row["version"]),
             system_identifier=row["system_identifier"],
             timeline=timeline,
-            replication_state="streaming" if streaming else archive,
-            next_record_end=waldump.next_record_end(self._instance, replayed) if replayed else None,
+            replication_state="streaming" if is_streaming else archive_state,
+            next_record_end=waldump.next_record_end(self._instance, replay_end) if replay_end else None,
             detached=row["detached"],
-            apply_delay=float(row["apply_delay"]) if recovering else 0.0,
-            upstream_lsn=queries.position(heard),
+            apply_delay=float(row["apply_delay"]) if in_recovery else 0.0,
+            upstream_lsn=queries.position(upstream_lsn),
             senders=queries.senders(row["senders"]),
             slots=queries.slots(row["slots"]),
             sync_names=settings.get("synchronous_standby_names") or "",
@@ -291,25 +304,25 @@ class Probe:
             commits_wait=row["commits_wait"],
             checkpointer_idle=row["checkpointer"] in queries.IDLE_CHECKPOINTER,
             pending_restart=pending_restart.parameters(
-                self._instance, row["pending"] or (), row["limits"] or {}, standby=recovering
+                self._instance, row["pending"] or (), row["limits"] or {}, standby=in_recovery
             ),
             waits_for_disk=row["waits_for_disk"],
             checkpoint_timeline=row["checkpoint_timeline"],
             redo_lsn=queries.position(row["redo"]),
             archive_failure=row["archive_failure"] or "",
             archived_at=row["archived_at"],
-            can_rewind=self._can_rewind(hints),
-        ).at(reached)
+            can_rewind=self._can_rewind(logs_hint_bits),
+        ).at(positions)
 
     def _standby_timeline(self, row: Mapping[str, Any], replayed: Lsn | None) -> int:
-        """The timeline being replayed, by the WAL files; pg_control may be one behind until the next restartpoint."""
+        """Returns the timeline being replayed, by the WAL files. pg_control may be one behind until a restartpoint."""
         by_files = segments.timeline_at(self._instance, replayed) if replayed else None
         return by_files or int(row["control_timeline"] or row["checkpoint_timeline"])
 
-    def _can_rewind(self, hints: bool) -> bool:
+    def _can_rewind(self, logs_hint_bits: bool) -> bool:
         program = self._instance.program("pg_rewind")
         path = self._instance.environment.get("PATH")
-        return self._instance.options.use_pg_rewind and hints and shutil.which(program, path=path) is not None
+        return self._instance.options.use_pg_rewind and logs_hint_bits and shutil.which(program, path=path) is not None
 
     def _disconnect(self) -> None:
         if self._conn is not None:
@@ -317,10 +330,14 @@ class Probe:
             self._conn = None
 
     def postmaster_fd(self) -> int | None:
-        """See `Server.postmaster_fd`. The end of a stream stays readable until a reading has seen it."""
+        """Returns a descriptor that becomes readable when the server exits or crashes, or when its WAL receiver exits; or
+        None.
+
+        After the WAL receiver's exit, the descriptor stays readable until a reading has noticed that the stream has ended.
+        """
         watch = self._exit_watch
-        watched = self._seen, self._receiver or self._backend
-        if watch is None or watch.watched != watched or (watch.has_fired() and self._receiver is None):
+        watched = self._last_postmaster, self._wal_receiver_pid or self._backend_pid
+        if watch is None or watch.watched != watched or (watch.has_fired() and self._wal_receiver_pid is None):
             self._close_exit_watch()
             with suppress(OSError):  # without a free descriptor, the next cycle notices the exit
                 self._exit_watch = postmasters.ExitWatch(*watched)

@@ -1,4 +1,4 @@
-"""Deadlines for the server's work that grows with the data: they measure a lack of progress, not the total time.
+"""Provides a deadline for server work that grows with the data. It limits the time without progress, not the total.
 
 No view shows the progress of a checkpoint, and a stopping server opens no session. So the kernel is asked what the process
 has done. Source: proc(5).
@@ -18,45 +18,50 @@ _MEASURE_EVERY = 1.0
 
 
 class ProgressDeadline:
-    """A deadline that starts over whenever that process of the server has done some work. Then it reports `step`."""
+    """This deadline starts over whenever that `process` of the server has done some work, and then reports `step` as
+    progress.
+    """
 
     def __init__(self, instance: Instance, process: str, deadline: Instant, step: str) -> None:
         self._instance = instance
         self._process = process
         self._step = step
         self._deadline = deadline
-        self._patience = deadline - instance.clock.now()
-        self._interval = min(_MEASURE_EVERY, self._patience / 4)
+        self._allowed_stall_s = deadline - instance.clock.now()
+        self._interval = min(_MEASURE_EVERY, self._allowed_stall_s / 4)
         self._measure_at = instance.after(self._interval)
-        self._work: list[str] | None = None
+        self._last_counters: list[str] | None = None
 
     def has_passed(self) -> bool:
         instance = self._instance
         if instance.clock.now() >= self._measure_at:
             self._measure_at = instance.after(self._interval)
-            work = _work_done(instance, self._process)
-            if self._work not in (None, work):
-                self._deadline = instance.after(self._patience)
+            counters = _work_counters(instance, self._process)
+            if self._last_counters is not None and counters != self._last_counters:
+                self._deadline = instance.after(self._allowed_stall_s)
                 instance.progress(self._step)
-            self._work = work
+            self._last_counters = counters
         return instance.clock.now() >= self._deadline
 
 
-def _work_done(instance: Instance, process: str) -> list[str]:
-    """Returns values that change while the process writes pages, waits for one request to the disk after another, or
-    replays one segment after another. They stay the same while it hangs, and while it only polls for something.
+def _work_counters(instance: Instance, process: str) -> list[str]:
+    """Returns values that change while the process works: its title, the bytes it has written, and its waits for the disk.
+
+    They change while it writes pages, waits for one disk request after another, or replays one segment after another. They
+    stay the same while it hangs, and while it only polls for something.
     """
-    work = []
+    counters = []
     for pid, title in postmasters.titles(postmasters.find(instance)).items():
         if f": {process}" in title:
-            status = _read(pid, "status")
+            status = _read_proc_file(pid, "status")
             waits_for_disk = "State:\tD" in status
-            work += [title, *re.findall(r"wchar:.*", _read(pid, "io"))]
-            work += re.findall(r"voluntary_ctxt_switches:.*", status) if waits_for_disk else []
-    return work
+            counters += [title, *re.findall(r"wchar:.*", _read_proc_file(pid, "io"))]
+            if waits_for_disk:
+                counters += re.findall(r"voluntary_ctxt_switches:.*", status)
+    return counters
 
 
-def _read(pid: int, name: str) -> str:
+def _read_proc_file(pid: int, name: str) -> str:
     with suppress(OSError):
         return Path(f"/proc/{pid}/{name}").read_text("utf-8", "replace")
     return ""

@@ -18,24 +18,24 @@ from pgctl.postgresql.process import overridden, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.units import Seconds
 
-_WITHIN = Seconds(2.0)
+_TIMEOUT = Seconds(2.0)
 _PARAMETERS = """
 SELECT lower(name), vartype, coalesce(unit, ''), coalesce(setting, ''), coalesce(boot_val, ''),
        context = 'postmaster', source IN ('default', 'override')
 FROM pg_settings ORDER BY 1"""
 
 
-class _Running(NamedTuple):
-    """A parameter of the running server."""
+class _RunningParameter(NamedTuple):
+    """This is a row of the running server's pg_settings."""
 
     definition: Definition
     value: str
     default: str
     is_set_at_start: bool
     has_default: bool
-    """Its value may differ from `default` all the same: the server makes a size of `wal_buffers = -1`."""
+    """No file sets it. Its value may still differ from `default`: the server turns `wal_buffers = -1` into a size."""
 
-    def has(self, text: str) -> bool:
+    def has_value(self, text: str) -> bool:
         values = (self.value, self.default) if self.has_default else (self.value,)
         return any(spellings.is_same(self.definition, text, value) for value in values)
 
@@ -43,31 +43,38 @@ class _Running(NamedTuple):
 def of_patch(
     instance: Instance, conf: ServerConfig, dynamic: Mapping[str, object], patch: Mapping[str, object]
 ) -> ChangeForecast:
-    """Returns what follows if `patch` is applied to the section `dynamic`. Raises ServerError."""
+    """Returns which parameters would need a restart, and which settings would be overridden, after `patch`.
+
+    `dynamic` is the cluster's present `postgresql` section. Raises ServerError.
+    """
     section = merge.merge_patch(dynamic, patch)[0]
-    before = _configured(instance, conf, dynamic)
-    after = _configured(instance, conf, section)
-    running = _ask(instance) if postmasters.find(instance) else {}  # the next start of a stopped one reads the new values
+    before = _values_in_files(instance, conf, dynamic)
+    after = _values_in_files(instance, conf, section)
+    running = (
+        _read_running_parameters(instance) if postmasters.find(instance) else {}
+    )  # the next start of a stopped one reads the new values
     needs_restart = (
         name
         for name, parameter in running.items()
         if parameter.is_set_at_start
         and before.get(name) != after.get(name)
-        and not parameter.has(after.get(name, parameter.default))
+        and not parameter.has_value(after.get(name, parameter.default))
     )
     definitions = {name: parameter.definition for name, parameter in running.items()}
     return ChangeForecast(tuple(needs_restart), tuple(overridden.find(instance, conf, section, patch, definitions)))
 
 
-def _ask(instance: Instance) -> dict[str, _Running]:
-    deadline = instance.after(_WITHIN)
-    with connection.local(instance, "settings", deadline, timeout=_WITHIN) as session:
+def _read_running_parameters(instance: Instance) -> dict[str, _RunningParameter]:
+    deadline = instance.after(_TIMEOUT)
+    with connection.local(instance, "settings", deadline, timeout=_TIMEOUT) as session:
         rows = session.rows(_PARAMETERS, None, deadline)
-    return {name: _Running(Definition(name, kind, unit), *rest) for name, kind, unit, *rest in rows}
+    return {
+        name: _RunningParameter(Definition(name, kind, unit), *other_columns) for name, kind, unit, *other_columns in rows
+    }
 
 
-def _configured(instance: Instance, conf: ServerConfig, dynamic: Mapping[str, object]) -> dict[str, str]:
+def _values_in_files(instance: Instance, conf: ServerConfig, dynamic: Mapping[str, object]) -> dict[str, str]:
     """Returns what the server's files would set with this section. The host's own section and ALTER SYSTEM override it."""
-    changed = replace(instance, options=pg_options.merge(instance.section.local, dynamic))
-    base = own_file.values(paths.main(changed).parent / paths.included(changed))
-    return base | config_files.settings(changed, conf) | overridden.altered(instance, conf)
+    patched_instance = replace(instance, options=pg_options.merge(instance.section.local, dynamic))
+    own_file_values = own_file.values(paths.own_file_path(patched_instance))
+    return own_file_values | config_files.settings(patched_instance, conf) | overridden.altered(instance, conf)

@@ -19,16 +19,17 @@ BEGINS = "need to copy"
 
 def mark(data_dir: Path, timeline: int) -> None:
     """Writes the mark with the source's `timeline`. Raises ServerError."""
-    files.write(_path(data_dir), f"{_identity(data_dir)} {timeline}", 0o600)
+    files.write(_marker_path(data_dir), f"{_control_file_inode(data_dir)} {timeline}", 0o600)
 
 
 def unmark(data_dir: Path) -> None:
     """Removes the mark when pg_rewind has finished. Raises ServerError."""
-    files.remove_if_there(_path(data_dir))
+    files.remove_if_there(_marker_path(data_dir))
     remove_undo_files(data_dir)
 
 
 def undo_directory(data_dir: Path) -> Path:
+    """Returns the directory in which `operations.rewind_undo` keeps what it needs to undo an interrupted rewind."""
     return files.beside(data_dir, "before-rewind")
 
 
@@ -37,15 +38,17 @@ def remove_undo_files(data_dir: Path) -> None:
 
 
 def cut_short(data_dir: Path) -> bool:
-    return _marked(data_dir)[:1] == [_identity(data_dir)]
+    """Returns whether pg_rewind began to change these data and did not finish."""
+    return _read_marker(data_dir)[:1] == [_control_file_inode(data_dir)]
 
 
 def parting(data_dir: Path, timeline: int) -> Parting:
-    """Whether a rewind from a server on `timeline` would repair half-rewound data that cannot be undone.
+    """Returns how half-rewound data that cannot be undone differ from a source on `timeline`.
 
-    The same server on the same timeline changes the same blocks, or more. Another one may leave some changes of the first.
+    SEEN_BY_REWIND means that another rewind repairs them: the same source on the same timeline changes the same blocks, or
+    more. Another source may leave some changes of the first, so the result is then HALF_REWOUND.
     """
-    return Parting.SEEN_BY_REWIND if _marked(data_dir)[1:] == [str(timeline)] else Parting.HALF_REWOUND
+    return Parting.SEEN_BY_REWIND if _read_marker(data_dir)[1:] == [str(timeline)] else Parting.HALF_REWOUND
 
 
 def check(data_dir: Path) -> None:
@@ -53,22 +56,25 @@ def check(data_dir: Path) -> None:
     if cut_short(data_dir):
         raise ServerError(
             "a rewind of the data was cut short, and they are not whole",
-            detail=f'"{_path(data_dir)}" says so',
+            detail=f'"{_marker_path(data_dir)}" says so',
             hint="They are rewound again, or replaced by a clone, once there is a leader. `pgctl reinit` requests a clone.",
         )
 
 
-def _path(data_dir: Path) -> Path:
+def _marker_path(data_dir: Path) -> Path:
     return files.beside(data_dir, "rewinding")
 
 
-def _marked(data_dir: Path) -> list[str]:
-    """The marked pg_control, and the source's timeline; empty if no rewind was begun."""
-    return (files.read_own(_path(data_dir)) or "").split()
+def _read_marker(data_dir: Path) -> list[str]:
+    """Returns the two words of the mark: the inode of pg_control, and the source's timeline.
+
+    There are none without a mark.
+    """
+    return (files.read_own(_marker_path(data_dir)) or "").split()
 
 
-def _identity(data_dir: Path) -> str:
-    """The inode of pg_control, which is written in place."""
+def _control_file_inode(data_dir: Path) -> str:
+    """Returns the inode of pg_control. It identifies the data, because that file is written in place."""
     try:
         return str((data_dir / files.PG_CONTROL).stat().st_ino)
     except OSError:

@@ -1,5 +1,7 @@
-"""Does what a new client needs of the local server, without WAL and without a write in a database: a login, and a write to
-the disk. Tells a broken server from a busy one; in doubt it is busy.
+"""Probes whether the local server can serve a new client: it tries a login, and a write to the disk.
+
+The probes write no WAL and change no database. They tell a *broken* server from one that is only *busy*. In doubt, it counts
+as busy.
 """
 
 import errno
@@ -25,8 +27,8 @@ LOGIN_WITHIN = 6.0
 ELSEWHERE = "template1"
 """The database that shows whether an error is that of the agent's database alone."""
 
-_THROUGH_SOCKET_WITHIN = 1.0
-_NOT_ADMITTED = "28"
+_SOCKET_LOGIN_TIMEOUT_S = 1.0
+_AUTHENTICATION_FAILED = "28"
 """The class of SQLSTATEs for a failed authentication."""
 _BLOCK = bytes(4096)
 _BROKEN_DISK = (errno.EIO, errno.EROFS)
@@ -34,16 +36,19 @@ _OVERLOADED = ("53", "55P03", "57014")
 """SQLSTATEs: too many clients or too little memory, and timeouts."""
 _HARMLESS = ("08", "28", "3D", "55000", "57")
 """SQLSTATEs that concern the agent's own role or database, or a server that starts or stops."""
-_WAITS_FOR_LOCK = re.compile(r" (initializing|authentication|startup) waiting$")
-_LOCKED = "new sessions wait for a lock on a system catalog"
-_LONGEST = 200
+_LOGIN_WAITING_TITLE = re.compile(r" (initializing|authentication|startup) waiting$")
+_CATALOG_LOCKED = "new sessions wait for a lock on a system catalog"
+_MAX_DETAIL_CHARS = 200
 """Characters of an error that are published."""
-_YOUNG = 5.0
+_RECENT_LOGIN_S = 5.0
 """Seconds for which a process may be that of the agent's last login."""
 
 
 class LoginProbe(NamedTuple):
-    """With a `cause` the server is broken. Without one, a `detail` says how it is busy."""
+    """This is the result of a test login.
+
+    With a `cause` the server is broken. Without one, a `detail` says how it is busy.
+    """
 
     cause: Cause | None = None
     detail: str = ""
@@ -56,46 +61,53 @@ class LoginProbe(NamedTuple):
 
 
 def log_in(instance: Instance, postmaster: Postmaster, since: Instant, last: LoginProbe) -> LoginProbe:
-    """Opens a session, and closes it. A postmaster that has started any process `since` then does not hang."""
+    """Opens and closes a session, and returns what that shows about the server. `last` is the result of the previous probe.
+
+    If the login gets no answer, the postmaster counts as hung only if it has started no process after `since`.
+    """
     if last.locked and _logins_wait_for_lock(postmaster):
         return last  # another one would only take up a connection until the lock is released
     deadline = instance.after(LOGIN_WITHIN)
     avoids_socket = last.avoids_socket
     if not avoids_socket and (directory := _socket_directory(instance)):
         try:
-            connection.local(instance, "probe", instance.after(_THROUGH_SOCKET_WITHIN), host=directory).close()
+            connection.local(instance, "probe", instance.after(_SOCKET_LOGIN_TIMEOUT_S), host=directory).close()
             return LoginProbe()
         except ServerError as error:  # the usual login shows whether that means anything
-            avoids_socket = isinstance(error, SessionRefused) and error.sqlstate.startswith(_NOT_ADMITTED)
+            avoids_socket = isinstance(error, SessionRefused) and error.sqlstate.startswith(_AUTHENTICATION_FAILED)
     return _log_in_as_usual(instance, postmaster, since, deadline)._replace(avoids_socket=avoids_socket)
 
 
 def _socket_directory(instance: Instance) -> str:
-    """Returns where a login needs neither TLS nor a password's hash; empty unless the probe is to try that first."""
+    """Returns the socket directory, if the probe is to try that first; otherwise it is empty.
+
+    A login there needs neither TLS nor the hash of a password.
+    """
     is_wanted = instance.options.use_unix_socket_probe and not instance.options.use_unix_socket
     return connection.local_host(instance, socket=True) if is_wanted else ""
 
 
 def _log_in_as_usual(instance: Instance, postmaster: Postmaster, since: Instant, deadline: Instant) -> LoginProbe:
+    """Logs in as the agent always does. If the agent's database seems broken, a second database decides."""
     try:
-        own = _session(instance, deadline)
-        return own if own.cause is None else _session(instance, deadline, ELSEWHERE)
+        result = _try_session(instance, deadline)
+        return result if result.cause is None else _try_session(instance, deadline, ELSEWHERE)
     except NoAnswer:
         if _logins_wait_for_lock(postmaster):
-            return LoginProbe(detail=_LOCKED, locked=True)
+            return LoginProbe(detail=_CATALOG_LOCKED, locked=True)
         if postmasters.started_since(postmaster, since):
             return LoginProbe(detail="new sessions take seconds to start", slow=True)
         return LoginProbe(Cause.POSTMASTER)
     except ServerError as error:  # the postmaster could not fork, or the trouble is on the agent's side, as with TLS
-        return LoginProbe(detail=error.detail[:_LONGEST])
+        return LoginProbe(detail=error.detail[:_MAX_DETAIL_CHARS])
 
 
-def _session(instance: Instance, deadline: Instant, database: str = "") -> LoginProbe:
-    """Raises ServerError if the server gives no answer."""
+def _try_session(instance: Instance, deadline: Instant, database: str = "") -> LoginProbe:
+    """Opens and closes a session, and classifies a refusal. Raises ServerError if the server gives no answer."""
     try:
         connection.local(instance, "probe", deadline, database=database).close()
     except SessionRefused as error:
-        detail = error.detail.rpartition(" failed: ")[2][:_LONGEST]
+        detail = error.detail.rpartition(" failed: ")[2][:_MAX_DETAIL_CHARS]
         if error.sqlstate.startswith(_OVERLOADED):
             return LoginProbe(detail=detail)
         if not error.sqlstate.startswith(_HARMLESS):
@@ -104,18 +116,21 @@ def _session(instance: Instance, deadline: Instant, database: str = "") -> Login
 
 
 def only_busy(instance: Instance, backend: int | None) -> bool:
-    """Whether a server that gave no answer in time keeps that process or new sessions waiting for a lock or a processor."""
+    """Returns whether a server that did not answer in time is only busy, and not hung.
+
+    It is busy if the agent's `backend` or new sessions wait for a lock, or if a recently started process is runnable.
+    """
     postmaster = postmasters.find(instance)
     if postmaster is None:
         return False
     if backend is not None and postmasters.title(backend).endswith(" waiting"):
         return True
-    young = postmasters.started_since(postmaster, instance.after(-_YOUNG))
-    return any(map(postmasters.is_runnable, young)) or _logins_wait_for_lock(postmaster)
+    recent_pids = postmasters.started_since(postmaster, instance.after(-_RECENT_LOGIN_S))
+    return any(map(postmasters.is_runnable, recent_pids)) or _logins_wait_for_lock(postmaster)
 
 
 def _logins_wait_for_lock(postmaster: Postmaster) -> bool:
-    return any(map(_WAITS_FOR_LOCK.search, postmasters.titles(postmaster).values()))
+    return any(map(_LOGIN_WAITING_TITLE.search, postmasters.titles(postmaster).values()))
 
 
 def write(directory: Path) -> str | None:

@@ -21,21 +21,22 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-_SLICE_MS = 10
-_PROGRESS = Seconds(1.0)
-_TO_FORK = Seconds(10.0)
+_POLL_INTERVAL_MS = 10
+_RECOVERING_INTERVAL = Seconds(1.0)
+_FORK_TIMEOUT = Seconds(10.0)
 
 Recovering = Callable[[], object] | None
+"""This is called every second while the server recovers. None means that the start does not wait for the end of recovery."""
 
 
 def managed_parameters(instance: Instance, conf: ServerConfig) -> dict[str, str]:
-    """The parameters on the postmaster's command line; a standby's are raised to what pg_control asks for."""
+    """Returns the parameters on the postmaster's command line; a standby's are raised to what pg_control asks for."""
     managed = parameters.managed(instance, files.known_major(instance.data_dir))
     return parameters.raised_to_control_data(managed, controldata.read(instance)) if conf.standby else managed
 
 
 def command(instance: Instance, conf: ServerConfig) -> list[str]:
-    """The postmaster's command line."""
+    """Returns the postmaster's command line."""
     fixed = [instance.program("postgres"), "-D", str(instance.data_dir), f"--config-file={paths.main(instance)}"]
     return fixed + [f"--{name}={value}" for name, value in managed_parameters(instance, conf).items()]
 
@@ -48,7 +49,7 @@ def start(
     extra: Sequence[str] = (),
     recovering: Recovering = None,
 ) -> None:
-    """Starts, and waits; see `Server.start`. Raises ServerError.
+    """Starts the server, and returns when it accepts connections. Raises ServerError.
 
     `extra` arguments override the configuration. If `recovering` is given, the wait lasts until recovery ends, and calls it
     every second. If the server fails in a language other than English, it is started once more in English to learn why.
@@ -59,34 +60,41 @@ def start(
     if conf.standby and (control := controldata.read_if_possible(instance)):
         truncated.repair(instance, control)
     environment = server_environment(instance)
-    words = [*command(instance, conf), *extra]
+    command_line = [*command(instance, conf), *extra]
     try:
-        _start(instance, words, environment, deadline, recovering)
+        _start_and_wait(instance, command_line, environment, deadline, recovering)
     except start_errors.Unexplained as error:
-        if instance.cancelled() or _speaks_english(instance, words, environment):
+        if instance.cancelled() or _speaks_english(instance, command_line, environment):
             raise
         log.info("%s; it is tried once more with lc_messages = C, to learn why", error)
-        _start(instance, [*words, "--lc_messages=C"], run.with_c_locale(environment), deadline, recovering)
+        _start_and_wait(instance, [*command_line, "--lc_messages=C"], run.with_c_locale(environment), deadline, recovering)
 
 
 def server_environment(instance: Instance) -> dict[str, str]:
-    """The server's environment. It lacks PGPASSWORD, which a standby would prefer to its password file."""
-    found = child_environment(instance.environment)
-    return {
-        name: value for name, value in found.items() if name != "PGPASSWORD" or not instance.section.replication.password
-    }
+    """Returns the server's environment.
+
+    If the replication role has a password, it lacks PGPASSWORD, which a standby would prefer to its password file.
+    """
+    environment = child_environment(instance.environment)
+    if instance.section.replication.password:
+        environment.pop("PGPASSWORD", None)
+    return environment
 
 
-def _speaks_english(instance: Instance, words: Sequence[str], environment: Mapping[str, str]) -> bool:
-    done = instance.run([*words, "-C", "lc_messages"], instance.after(_TO_FORK))
-    configured = done.lines[-1] if done.ok and done.lines else ""
+def _speaks_english(instance: Instance, command_line: Sequence[str], environment: Mapping[str, str]) -> bool:
+    result = instance.run([*command_line, "-C", "lc_messages"], instance.after(_FORK_TIMEOUT))
+    configured = result.lines[-1] if result.ok and result.lines else ""
     inherited = (environment.get(name, "") for name in ("LC_ALL", "LC_MESSAGES", "LANG"))
     language = next(filter(None, (configured, *inherited)), "C")
     return language.startswith(("C", "POSIX", "en"))
 
 
-def _start(
-    instance: Instance, words: Sequence[str], environment: Mapping[str, str], deadline: Instant, recovering: Recovering
+def _start_and_wait(
+    instance: Instance,
+    command_line: Sequence[str],
+    environment: Mapping[str, str],
+    deadline: Instant,
+    recovering: Recovering,
 ) -> None:
     if postmasters.single_user(instance):
         raise ServerError("a single-user server uses the data directory", hint="End that server first.")
@@ -94,16 +102,22 @@ def _start(
     postmasters.remove_empty_locks(instance)
     _make_directories(instance)
     tail = Tail(first_searched=0)
-    tail.read(instance)  # what the log has so far is not of this start
-    more = postmasters.stale_lock_environment(instance, instance.socket_directories)
+    tail.read(instance)  # skips the log of earlier starts
+    extra_variables = postmasters.stale_lock_environment(instance, instance.socket_directories)
     if instance.options.krbsrvname:
-        more["PGKRBSRVNAME"] = instance.options.krbsrvname
-    stale = postmasters.read_pid_file(instance.pid_file)
-    until = instance.after(_TO_FORK)
-    with server_lock.taken(instance.data_dir) as lock:
-        pid = run.detach(words, instance.start_log, clock=instance.clock, environment={**environment, **more}, until=until,
-                         inherited=lock)  # fmt: skip
-    if not ready(instance, pid, stale, deadline, recovering):
+        extra_variables["PGKRBSRVNAME"] = instance.options.krbsrvname
+    old_pid_file = postmasters.read_pid_file(instance.pid_file)
+    until = instance.after(_FORK_TIMEOUT)
+    with server_lock.taken(instance.data_dir) as lock_fds:
+        pid = run.detach(
+            command_line,
+            instance.start_log,
+            clock=instance.clock,
+            environment={**environment, **extra_variables},
+            until=until,
+            inherited=lock_fds,
+        )
+    if not ready(instance, pid, old_pid_file, deadline, recovering):
         raise failure(instance, tail, pid)
 
 
@@ -117,7 +131,7 @@ def _make_directories(instance: Instance) -> None:
 def ready(
     instance: Instance, pid: int, stale: postmasters.PidFile | None, deadline: Instant, recovering: Recovering
 ) -> bool:
-    """Returns True when the server is ready, False when its process has exited. Raises ServerError.
+    """Waits for the server. Returns True when it is ready, and False when its process has exited. Raises ServerError.
 
     `stale` is the previous postmaster.pid, which is ignored: after a container's restart the new server often has the same
     pid.
@@ -126,16 +140,16 @@ def ready(
         fd = linux.pidfd_open(pid)
     except OSError:
         return False
-    awaited = ("ready", "standby") if recovering is None else ("ready",)
-    look = instance.clock.now() + _PROGRESS
+    ready_statuses = ("ready", "standby") if recovering is None else ("ready",)
+    next_call_at = instance.clock.now() + _RECOVERING_INTERVAL
     try:
-        while not postmasters.exited(fd, _SLICE_MS):
+        while not postmasters.exited(fd, _POLL_INTERVAL_MS):
             pid_file = postmasters.read_pid_file(instance.pid_file)
-            if pid_file not in (None, stale) and pid_file.pid == pid and pid_file.status in awaited:
+            if pid_file not in (None, stale) and pid_file.pid == pid and pid_file.status in ready_statuses:
                 return True
-            if recovering is not None and instance.clock.now() >= look:
+            if recovering is not None and instance.clock.now() >= next_call_at:
                 recovering()
-                look = instance.clock.now() + _PROGRESS
+                next_call_at = instance.clock.now() + _RECOVERING_INTERVAL
             if instance.cancelled():
                 raise StillStarting("the start was cancelled", detail="the server is still starting")
             if instance.clock.now() >= deadline:

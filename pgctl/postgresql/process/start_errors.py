@@ -12,10 +12,12 @@ from pgctl.postgresql.messages.entries import Entry, Parser
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError, StillEnding
 
+_QUOTED_LINES = 4
+
 
 @dataclass(frozen=True, slots=True)
 class StartFailure:
-    """A pattern in the log, what it means, and what to do."""
+    """This is a known cause of a failed start: its pattern in the log, what it means, and what to do."""
 
     pattern: str
     message: str
@@ -32,8 +34,12 @@ class HbaError(ServerError):
 
 
 START_FAILURES = (
-    StartFailure(r"pre-existing shared memory block", "a process of the previous server has not ended yet",
-          "If it does not end by itself, kill it.", StillEnding),
+    StartFailure(
+        r"pre-existing shared memory block",
+        "a process of the previous server has not ended yet",
+        "If it does not end by itself, kill it.",
+        StillEnding,
+    ),
     StartFailure(
         r"could not bind|Address already in use|could not create any TCP/IP sockets|already running on port",
         "port {port} is in use, or this host does not have the listen address",
@@ -60,8 +66,11 @@ START_FAILURES = (
         "the directory of its Unix socket is missing or not writable",
         "Set unix_socket_directories, below postgresql.parameters, to a directory that the server's user may write to.",
     ),
-    StartFailure(r"could not write to log file", "its log cannot be written, so the reason is unknown",
-          "Free space in log_directory; the next start then logs the reason."),
+    StartFailure(
+        r"could not write to log file",
+        "its log cannot be written, so the reason is unknown",
+        "Free space in log_directory; the next start then logs the reason.",
+    ),
     StartFailure(r"No space left on device", "the disk is full", "Free space for the data directory and pg_wal."),
     StartFailure(
         r"could not map anonymous shared memory|could not create shared memory segment|Cannot allocate memory",
@@ -80,8 +89,11 @@ START_FAILURES = (
         "Correct it with `pgctl edit-config`, or in the agent's configuration file.",
     ),
     StartFailure(r"could not load .*pg_hba\.conf", "pg_hba.conf has an error", "Correct postgresql.pg_hba.", HbaError),
-    StartFailure(r"could not access file \".*\"|could not load library", "a library of the server is missing",
-          "Install the extension, or take it out of shared_preload_libraries."),
+    StartFailure(
+        r"could not access file \".*\"|could not load library",
+        "a library of the server is missing",
+        "Install the extension, or take it out of shared_preload_libraries.",
+    ),
     StartFailure(
         r"could not locate a valid checkpoint record|could not locate required checkpoint record",
         "the WAL that recovery begins with is missing",
@@ -97,13 +109,16 @@ START_FAILURES = (
         "a parameter is lower than on the primary",
         "Raise it with `pgctl edit-config`: a standby must not have less of it than its primary.",
     ),
-    StartFailure(r"WAL file is from different database system", "WAL of another cluster was found",
-          "Empty the archive, or point restore_command to the right one."),
-)  # fmt: skip
+    StartFailure(
+        r"WAL file is from different database system",
+        "WAL of another cluster was found",
+        "Empty the archive, or point restore_command to the right one.",
+    ),
+)
 
 
 def explain(
-    said: str | Sequence[Entry],
+    server_log: str | Sequence[Entry],
     *,
     port: int,
     data_dir: str,
@@ -111,15 +126,17 @@ def explain(
     failure: str = "could not start the server",
 ) -> ServerError:
     """Returns the error for the output of a dry run, or for the log since a start. Its message begins with `failure`."""
-    causes = complaints.of_start(Parser().entries(said.encode()) if isinstance(said, str) else said, postmaster)
+    entries = Parser().entries(server_log.encode()) if isinstance(server_log, str) else server_log
+    causes = complaints.of_start(entries, postmaster)
     text = "\n".join(entry.message for entry in causes)
-    lines = (f"{each.message} {each.detail}" if each.severity == "FATAL" else each.message for each in causes)
-    messages = quoting.clean("; ".join(list(dict.fromkeys(line.strip() for line in lines))[-4:]))
-    for failure_cause in START_FAILURES:
-        if re.search(failure_cause.pattern, text):
-            message = failure_cause.message.format(port=port, data_dir=data_dir)
-            return failure_cause.kind(f"{failure}: {message}", detail=messages, hint=failure_cause.hint)
+    lines = (f"{entry.message} {entry.detail}" if entry.severity == "FATAL" else entry.message for entry in causes)
+    distinct_lines = list(dict.fromkeys(line.strip() for line in lines))
+    detail = quoting.clean("; ".join(distinct_lines[-_QUOTED_LINES:]))
+    for known_failure in START_FAILURES:
+        if re.search(known_failure.pattern, text):
+            message = known_failure.message.format(port=port, data_dir=data_dir)
+            return known_failure.kind(f"{failure}: {message}", detail=detail, hint=known_failure.hint)
     hint = "Fix what the server's message names."
-    if not messages:
+    if not detail:
         hint = "The server wrote nothing at its start: read the system log of this host."
-    return Unexplained(failure, detail=messages, hint=hint)
+    return Unexplained(failure, detail=detail, hint=hint)

@@ -17,21 +17,27 @@ from pgctl.primitives.units import Instant
 
 
 def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | None, deadline: Instant) -> TimelineHistory:
-    """See `Server.upstream_history`."""
-    found = timeline_histories.remote(instance, upstream, controldata.identifier(instance), deadline)
+    """Returns another server's timeline and history, with whether and how the local WAL has diverged. Raises ServerError.
+
+    `replayed` is the replay position of a local standby that receives nothing.
+    """
+    history = timeline_histories.remote(instance, upstream, controldata.identifier(instance), deadline)
     if rewinding.cut_short(instance.data_dir):
-        return found._replace(parted=rewind_undo.parting(instance.data_dir, found))
+        return history._replace(parted=rewind_undo.parting(instance.data_dir, history))
     control = controldata.read(instance)
     by_reset = _parting_by_reset(instance, upstream, control, deadline)
-    return found._replace(
-        parted=by_reset or same_log.find_divergence(instance, upstream, found, control, replayed, deadline)
+    return history._replace(
+        parted=by_reset or same_log.find_divergence(instance, upstream, history, control, replayed, deadline)
     )
 
 
 def _parting_by_reset(
     instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant
 ) -> Parting | None:
-    """Returns how pg_resetwal has parted the two servers, if it has. Raises NoAnswer, because a standby connects on None."""
+    """Returns how the two servers differ because one of them was reset with pg_resetwal, or None.
+
+    NoAnswer is raised, and not taken for None, because None lets the standby connect to the upstream.
+    """
     try:
         if resets.upstream_was_reset(instance, upstream, control, deadline):
             return Parting.WAL_RESET
@@ -43,11 +49,14 @@ def _parting_by_reset(
 
 
 def own_wal(instance: Instance, source: Upstream, deadline: Instant) -> LostWal | None:
-    """See `Server.own_wal`."""
+    """Returns the size and the commits of the local WAL that is not in `source`'s history, or None. Raises ServerError."""
     control = controldata.read(instance)
     if control is None:
         return None
-    history = timeline_histories.remote(instance, source, control.system_identifier, deadline)
-    own = timeline_histories.local(instance, control.last_timeline) or TimelineHistory(control.last_timeline)
-    parts = [waldump.measure_own_branch(instance, part, deadline) for part in timelines.diverged_ranges(own, history)]
+    source_history = timeline_histories.remote(instance, source, control.system_identifier, deadline)
+    local_history = timeline_histories.local(instance, control.last_timeline) or TimelineHistory(control.last_timeline)
+    parts = [
+        waldump.measure_own_branch(instance, part, deadline)
+        for part in timelines.diverged_ranges(local_history, source_history)
+    ]
     return LostWal(sum(part.size for part in parts), sum(part.commits or 0 for part in parts)) if parts else None

@@ -1,4 +1,4 @@
-"""`Server`: all that the agent does with the local PostgreSQL server. The work is done by the modules that it calls."""
+"""`Server` offers all that the agent does with the local PostgreSQL server. The modules that it calls do the work."""
 
 import logging
 import signal
@@ -82,13 +82,15 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-_ANSWER = 5.0
+_SESSION_QUERY_TIMEOUT_S = 5.0
 """Seconds for a query on the cycle's session. A timeout closes that session, and a new one may not be available."""
 
 
 class Server:
-    """One data directory and its postmaster. `name` is the member's, and becomes application_name. `environment` is the
-    agent's own: child processes get it without the agent's own variables (see `Instance`). `probes` add to its state.
+    """This operates one data directory and its postmaster.
+
+    `name` is the member's, and becomes application_name. `environment` is the agent's own: child processes get it without
+    the agent's variables (see `Instance`). Features pass `probes`, which add to the server's state, and `clone_methods`.
     """
 
     def __init__(
@@ -109,7 +111,7 @@ class Server:
             name,
             clock,
             environment,
-            programs.of_data,
+            find_programs=programs.of_data,
             clone_methods=clone_methods or {},
             failures=self.failures,
         )
@@ -117,23 +119,24 @@ class Server:
         self._state = StateReader(self._configuration, probes)
         self._callbacks = Callbacks(self._instance)
         self._consoles = poolers.Consoles()
-        self._insists = False
+        self._retries_failed_change = False
 
     def for_job(self, progress: Progress, cancelled: Cancelled) -> Self:
-        """A copy of this object for one job, which reports to `progress` and can be ended by `cancelled`."""
-        own = copy(self)
-        own._instance = replace(self._instance, progress=progress, cancelled=cancelled)
-        return own
+        """Returns a copy of this object for one job, which reports to `progress` and can be ended by `cancelled`."""
+        job_server = copy(self)
+        job_server._instance = replace(self._instance, progress=progress, cancelled=cancelled)
+        return job_server
 
     # --- reading: cycle thread ----------------------------------------------------------------------------------------
 
     def probe(self, budget: Seconds) -> ServerState:
-        """The state of the server, within `budget`. Never raises for a sick server: `problem` says what is wrong."""
+        """Returns the state of the server, within `budget`. Never raises for a sick server: `problem` says what is wrong."""
         self._callbacks.reap(self._configuration.options())
         return self._state.read(self.configured(), budget)
 
     def probe_replication(self, last: ServerState, budget: Seconds) -> ServerState:
-        """As `probe`, but while nothing else happens to a primary, it only renews the positions and walsenders in `last`.
+        """Does what `probe` does, but for a primary that is otherwise unchanged, only renews the positions and walsenders in
+        `last`.
 
         Raises ServerError if that query fails.
         """
@@ -143,23 +146,23 @@ class Server:
         return renewed or self.probe(Seconds(deadline - instance.clock.now()))
 
     def postmaster_fd(self) -> int | None:
-        """A descriptor that becomes readable when the server that `probe` found last exits or crashes; or None.
+        """Returns a descriptor that becomes readable when the server that `probe` found last exits or crashes; or None.
 
-        So it does when a standby's stream ends. Reads no file, as the disk may hang. It is closed here, not by the caller.
-        Source: pidfd_open(2).
+        It also becomes readable when a standby's stream ends. The caller must not close it. This reads no file, as the disk
+        may hang. Source: pidfd_open(2).
         """
         return self._state.probe.postmaster_fd()
 
     def timeline_history(self, timeline: int) -> TimelineHistory | None:
-        """The local history file of `timeline`; None when there is none (timeline 1 never has one)."""
+        """Returns the local history file of `timeline`; None when there is none (timeline 1 never has one)."""
         return timeline_histories.local(self._instance, timeline)
 
     def timeline_began(self, timeline: int) -> float | None:
-        """When this server opened or got `timeline`, in seconds since 1970; None if that is unknown."""
+        """Returns when this server opened or got `timeline`, in seconds since 1970; None if that is unknown."""
         return timeline_histories.written_at(self._instance, timeline)
 
     def is_running(self) -> bool:
-        """Whether there is a postmaster. Asks it nothing; any thread may call this."""
+        """Returns whether a postmaster runs, without connecting to it. Any thread may call this."""
         return postmasters.find(self._instance) is not None
 
     def has_died(self, postmaster: Postmaster) -> bool:
@@ -182,11 +185,14 @@ class Server:
         return divergence.upstream_history(self.configured(), upstream, replayed, self._instance.after(budget))
 
     def own_wal(self, source: Upstream, budget: Seconds) -> LostWal | None:
-        """The local WAL that is not in `source`'s history; None if there is none. Raises ServerError."""
+        """Returns the local WAL that is not in `source`'s history; None if there is none. Raises ServerError."""
         return divergence.own_wal(self.configured(), source, self._instance.after(budget))
 
     def missing_wal(self, leader: Upstream, lsn: Lsn, budget: Seconds) -> str:
-        """The segment with `lsn`, if this standby waits for it and neither archive nor leader has it. Raises ServerError."""
+        """Returns the segment with `lsn`, if this standby waits for it and neither archive nor leader has it.
+
+        Raises ServerError.
+        """
         return missing_wal.find(self.configured(), leader, lsn, self._instance.after(budget))
 
     def sync_names_of(self, upstream: Upstream, budget: Seconds) -> str:
@@ -198,7 +204,7 @@ class Server:
     # --- small changes: cycle thread, or within a job -------------------------------------------------------------------
 
     def set_dynamic_section(self, document: Mapping[str, object]) -> None:
-        """Uses the dynamic `postgresql` section now in effect; methods with a `ServerConfig` take it from there as well.
+        """Sets the cluster-wide `postgresql` section that is in effect. Methods that take a `ServerConfig` set it too.
 
         Call this after every reading of the DCS: a server that is down has no other source for use_pg_rewind.
         """
@@ -207,7 +213,7 @@ class Server:
     def rejected_parameters(
         self, document: Mapping[str, object], *, with_own: bool = False
     ) -> tuple[RejectedParameter, ...]:
-        """The parameters of a cluster-wide `postgresql` section that the server would reject.
+        """Returns the parameters of a cluster-wide `postgresql` section that the server would reject.
 
         `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
         fails.
@@ -215,7 +221,7 @@ class Server:
         return self._configuration.rejected_of(document, with_own=with_own)
 
     def end_client_sessions(self, closing: Closing) -> Sessions:
-        """Ends those sessions of a standby's clients. Any thread may call it. Raises ServerError."""
+        """Ends the sessions of a standby's clients that `closing` selects. Any thread may call it. Raises ServerError."""
         return client_sessions.end(self.configured(), closing)
 
     def forecast_change(self, patch: Mapping[str, object]) -> ChangeForecast:
@@ -223,12 +229,15 @@ class Server:
 
         Changes nothing; any thread may call it. Raises ServerError if the server runs and does not answer.
         """
-        conf = self._configuration.last_written or ServerConfig((self._instance.data_dir / "standby.signal").exists())
+        conf = self._configuration.last_written or ServerConfig(
+            standby=(self._instance.data_dir / "standby.signal").exists()
+        )
         return restart_forecast.of_patch(self.configured(), conf, self._configuration.dynamic, patch)
 
     def write_conf(self, conf: ServerConfig, *, reload: bool) -> bool:
-        """Writes the configuration files; True if any changed, and then reloads if asked. Leaves an empty directory alone.
-        Raises ServerError.
+        """Writes the configuration files, and returns whether any changed. With `reload`, the server then reads them.
+
+        An empty or unreadable data directory is left alone. Raises ServerError.
         """
         self._configuration.dynamic = conf.postgresql
         if probe.phase_from_files(self._instance) in (Phase.EMPTY, Phase.UNREADABLE):
@@ -264,24 +273,27 @@ class Server:
         return logical_slots.maintain(self.configured(), plan, stopped)
 
     def positions(self, budget: Seconds) -> Positions:
-        """The server's WAL positions. Any thread may call it: it uses the cycle's session, or else a temporary one.
+        """Returns the server's WAL positions. Any thread may call it: it uses the cycle's session, or else a temporary one.
 
         An unresponsive server may take longer than `budget`, so that a short budget does not close the cycle's session.
         Raises ServerError.
         """
         session = self._state.probe.session
         if session is not None:
-            found = queries.read_positions(session, self._instance.after(Seconds(max(budget, _ANSWER))))
+            positions = queries.read_positions(session, self._instance.after(Seconds(max(budget, _SESSION_QUERY_TIMEOUT_S))))
         else:
             deadline = self._instance.after(budget)
             with connection.local(self.configured(), "metrics", deadline, timeout=budget) as conn:
-                found = queries.read_positions(conn, deadline)
-        if found.phase is Phase.STANDBY and found.lsn:
-            return found._replace(timeline=segments.timeline_at(self._instance, found.lsn))
-        return found
+                positions = queries.read_positions(conn, deadline)
+        if positions.phase is Phase.STANDBY and positions.lsn:
+            return positions._replace(timeline=segments.timeline_at(self._instance, positions.lsn))
+        return positions
 
     def activity(self, budget: Seconds) -> str:
-        """What a stop would interrupt, in words: a backup or a long transaction; empty if nothing. Raises ServerError."""
+        """Returns what a stop would interrupt, in words: a backup or a long transaction; empty if nothing.
+
+        Raises ServerError.
+        """
         return queries.read_activity(self.configured(), self._instance.after(budget))
 
     def nudge_standbys(self, budget: Seconds) -> None:
@@ -299,33 +311,45 @@ class Server:
 
     def end_replay_blockers(self) -> tuple[str, ...]:
         """Ends the sessions that this standby's replay waits for, and names them. Raises ServerError."""
-        deadline = self._instance.after(_ANSWER)
+        deadline = self._instance.after(_SESSION_QUERY_TIMEOUT_S)
         with self._session("holdups", deadline) as conn:
             return holdups.end_replay_blockers(conn, deadline)
 
     def end_transactions(self, patience: float) -> holdups.Ended:
-        """Before a stop: terminates the transactions that are open now and outlast `patience`. Raises ServerError."""
-        with self._session("holdups", self._instance.after(_ANSWER)) as conn:
+        """Terminates the transactions that are open now and outlast `patience` seconds, before a stop.
+
+        Raises ServerError.
+        """
+        with self._session("holdups", self._instance.after(_SESSION_QUERY_TIMEOUT_S)) as conn:
             return holdups.end_transactions(self._instance, conn, patience)
 
     def send_padding_ahead(self, standby: str) -> None:
-        """Before a stop: sends to that standby what the shutdown would otherwise have to. Raises ServerError."""
+        """Sends a standby the padding of the last WAL segment before a stop, so that the shutdown need not.
+
+        Raises ServerError.
+        """
         padding.send_ahead(self.configured(), standby)
 
     def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
-        """Before a stop: what ends the walsenders that hold it up; see `holdups.slow_receivers`. Raises ServerError."""
-        deadline = self._instance.after(_ANSWER)
+        """Returns a function to call repeatedly during a stop, which ends the walsenders that hold it up.
+
+        Call this before the stop. For the arguments, see `holdups.slow_receivers`. Raises ServerError.
+        """
+        deadline = self._instance.after(_SESSION_QUERY_TIMEOUT_S)
         with self._session("holdups", deadline) as conn:
             return holdups.ShutdownWatch(self._instance, holdups.slow_receivers(conn, candidate, deadline, patient=patient))
 
     def watch_last_wal(self, patience: float = 0.0) -> Callable[[], tuple[str, ...]]:
-        """Before the stop of a server that starts again: what ends its archiver, and after `patience` its walsenders."""
+        """Returns a function to call repeatedly during the stop of a server that is to start again.
+
+        After the shutdown checkpoint it ends the archiver, and after `patience` seconds the walsenders.
+        """
         return holdups.LastWalWatch(self._instance, patience)
 
     def _session(self, purpose: str, deadline: Instant) -> AbstractContextManager[Connection]:
-        """The cycle's session, as the server may allow no other; else a temporary one. Raises ServerError."""
-        kept = self._state.probe.session
-        return nullcontext(kept) if kept is not None else connection.local(self.configured(), purpose, deadline)
+        """Returns the cycle's session, as the server may allow no other; else a temporary one. Raises ServerError."""
+        session = self._state.probe.session
+        return nullcontext(session) if session is not None else connection.local(self.configured(), purpose, deadline)
 
     def run_callback(self, action: str, role: str) -> None:
         """Starts the configured callback in the background, and ends one that still runs."""
@@ -336,7 +360,7 @@ class Server:
         return bool(self._configuration.options().callbacks.get(action))
 
     def callback_ended(self, longest: Seconds) -> bool:
-        """Whether all callbacks but on_reload end within `longest`. Any thread may ask."""
+        """Returns whether all callbacks but on_reload end within `longest`. Any thread may ask."""
         return self._callbacks.ended(longest)
 
     def wait_for_callback(self, longest: Seconds) -> None:
@@ -388,10 +412,13 @@ class Server:
 
     def insist(self) -> None:
         """Makes this job's start try the configured parameters, even if the server has failed to start with them."""
-        self._insists = True
+        self._retries_failed_change = True
 
     def failed_start(self) -> FailedStart | None:
-        """The configured change that the server did not start with; it has its former values instead."""
+        """Returns the configured change with which the server did not start, or None.
+
+        The server has its former values instead.
+        """
         return last_run.read(self._instance).failure(last_run.configured(self.configured()))
 
     def await_start(self, *, deadline: Instant) -> None:
@@ -406,15 +433,15 @@ class Server:
         """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""
         instance = self.configured(conf)
         try:
-            fallback.start_or_fall_back(instance, conf, deadline, insist=self._insists)
+            fallback.start_or_fall_back(instance, conf, deadline, insist=self._retries_failed_change)
             self._configuration.started(conf)
         except start_errors.HbaError as error:
             if not config_files.restore_hba(instance):
                 raise
             log.error("%s; the server starts with the last pg_hba.conf that it took", error)
-            fallback.start_or_fall_back(instance, conf, deadline, insist=self._insists)
-            fault = f"the last pg_hba.conf is in effect, as the current one has an error: {error.detail}"
-            self._configuration.started(conf, fault)
+            fallback.start_or_fall_back(instance, conf, deadline, insist=self._retries_failed_change)
+            reason = f"the last pg_hba.conf is in effect, as the current one has an error: {error.detail}"
+            self._configuration.started(conf, reason)
 
     def checkpoint(self, *, deadline: Instant) -> bool:
         """Runs a checkpoint while writes continue, so that the shutdown checkpoint is short.
@@ -450,8 +477,8 @@ class Server:
         if mode is not StopMode.IMMEDIATE and self.is_running():
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         before_signal()
-        if stranded := self._state.probe.without_data(self._instance):
-            postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=stranded, on_closed=on_closed)
+        if postmaster := self._state.probe.without_data(self._instance):
+            postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=postmaster, on_closed=on_closed)
             return None
         if not self.is_running():
             return controldata.read(self._instance)
@@ -474,7 +501,7 @@ class Server:
 
     @property
     def poolers(self) -> tuple[Pooler, ...]:
-        """The PgBouncers whose clients wait while the primary moves."""
+        """Returns the PgBouncers whose clients wait while the primary moves."""
         return self._configuration.options().poolers
 
     def pause_poolers(self, paused: tuple[Pooler, ...], longest: Seconds) -> str:
@@ -531,7 +558,7 @@ class Server:
         if (failure := self._callbacks.run_and_wait(options, "pre_promote", deadline)) is not None:
             raise failure
 
-        def last_moment() -> bool:
+        def commit_to_promotion() -> bool:
             if not point_of_no_return():
                 return False
             files.remove_if_there(set_aside.mark(self._instance.data_dir))
@@ -539,9 +566,16 @@ class Server:
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
-        log_in = partial(self._consoles.log_in, self._instance, self.poolers)
+        log_in_to_poolers = partial(self._consoles.log_in, self._instance, self.poolers)
         return promotion.promote(
-            self.configured(), timeline, lsn, deadline, last_moment, held_up, on_signal=log_in, on_open=on_open
+            self.configured(),
+            timeline,
+            lsn,
+            deadline,
+            commit_to_promotion,
+            held_up,
+            on_signal=log_in_to_poolers,
+            on_open=on_open,
         )
 
     def bootstrap(
@@ -554,20 +588,20 @@ class Server:
 
         Raises ServerError; the data directory is then stopped and renamed to `<data_dir>.failed`.
         """
-        begun = files.unfinished(self._instance.data_dir).exists()
-        custom = bootstrap.method_of(section) is not None
-        if not begun:
+        is_resumed = files.unfinished(self._instance.data_dir).exists()
+        has_custom_method = bootstrap.method_of(section) is not None
+        if not is_resumed:
             self.require(Operation.BOOTSTRAP)
         self._configuration.check_parameters(conf, again=True)
         instance = self.configured(conf)
         try:
-            if begun:
+            if is_resumed:
                 postmasters.stop(instance)  # an earlier agent started it
             else:
-                if custom:
+                if has_custom_method:
                     on_state(State.RUNNING_CUSTOM_BOOTSTRAP)
                 bootstrap.create_data(instance, section)
-            if custom:
+            if has_custom_method:
                 on_state(State.STARTING_AFTER_CUSTOM_BOOTSTRAP)
             bootstrap.open_cluster(instance, section, conf)
         except ServerError:
@@ -599,7 +633,10 @@ class Server:
             log.error("%s", error.with_hint)
 
     def plan_clone(self, source: Upstream | None, methods: tuple[str, ...] | None, *, loss_accepted: bool) -> ClonePlan:
-        """Whether a clone of `source` fits, and the present data can be kept meanwhile. Any thread may call it."""
+        """Returns whether a clone of `source` fits on disk, and the present data can be kept meanwhile.
+
+        Any thread may call it.
+        """
         return reclone.plan(self.configured(), source, methods, loss_accepted=loss_accepted)
 
     def put_back_replaced_data(self) -> None:
@@ -642,7 +679,7 @@ class Server:
         rewind.rewind(self.configured(conf), source, timeline, conf, controldata.read(self._instance))
 
     def check_set_aside(self, *, required: bool) -> bool:
-        """Whether the data directory can be set aside. With `required` raises ServerError if it cannot."""
+        """Returns whether the data directory can be set aside. With `required` raises ServerError if it cannot."""
         try:
             set_aside.check(self._instance.data_dir)
         except ServerError as error:
@@ -653,8 +690,9 @@ class Server:
         return True
 
     def keep_data(self) -> None:
-        """Marks the data to be set aside when another member's replace them, unless this member is the leader again. Raises
-        ServerError.
+        """Marks the data, so that they are set aside and not removed when another member's data replace them.
+
+        The mark is removed if this server becomes the primary again. Raises ServerError.
         """
         files.write(set_aside.mark(self._instance.data_dir), "")
 
@@ -669,15 +707,15 @@ class Server:
         postmasters.end_orphans(self._instance)
         host_files.save(self.configured())
         try:
-            name = f"pg{files.known_major(self._instance.data_dir)}" if former else set_aside.DIVERGED
-            kept = set_aside.rename(self._instance.data_dir, reason, self._instance.clock.wall(), name)
+            suffix = f"pg{files.known_major(self._instance.data_dir)}" if former else set_aside.DIVERGED
+            new_path = set_aside.rename(self._instance.data_dir, reason, self._instance.clock.wall(), suffix)
         except ServerError as error:
             if required:
                 raise
             log.warning("%s", error)
             return ""
         self._state.problem = ""
-        return str(kept)
+        return str(new_path)
 
     def recover_backup(self, conf: ServerConfig, timeline: int) -> None:
         """Recovers a backup that an operator restored, and begins `timeline`. Leaves the server stopped.
@@ -692,11 +730,11 @@ class Server:
 
     @property
     def instance(self) -> Instance:
-        """The instance without options: enough for its files and processes."""
+        """Returns the instance without options: enough for its files and processes."""
         return self._instance
 
     def configured(self, conf: ServerConfig | None = None) -> Instance:
-        """The instance with the options in effect. If `conf` is given, its options take effect."""
+        """Returns the instance with the options in effect. If `conf` is given, its options take effect."""
         if conf is not None:
             self._configuration.dynamic = conf.postgresql
         return replace(self._instance, options=self._configuration.options(conf))

@@ -1,4 +1,7 @@
-"""Reads what pgctl has noted in and beside the data directory, and does so again only when a file has changed."""
+"""Reads the *notes*: the small files that pgctl keeps in and beside the data directory.
+
+Every cycle needs them, so they are cached, and read again only when a file has changed.
+"""
 
 import math
 import os
@@ -15,28 +18,35 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import outside, replaced_data, set_aside
 from pgctl.postgresql.operations.kept_data import KeptDataReader
 
-_SETTLED_AFTER = 1.0
+_TIMESTAMP_RESOLUTION_S = 1.0
 """Seconds within which two changes of a file may get the same timestamp."""
-_GOOD_FOR = 60.0
+_MAX_CACHE_AGE_S = 60.0
 """Seconds after which the files are read in any case, because a network file system may show old timestamps."""
 
 
 class Notes(NamedTuple):
+    """This is the content of those files."""
+
     port: int | None
     """The port on which the server listens, if it runs."""
     settings: Mapping[str, object] | None
+    """This is the copy of the cluster's settings."""
     settings_written_at: float | None
     last_promotion: History
     names: KeptNames
+    """These are the copied names of the synchronous standbys and of the slots."""
     restored_to: str
+    """This is the recovery target, if the data come from a point-in-time recovery."""
     last_run: LastRun
     is_marked_to_set_aside: bool
     kept_data: tuple[KeptData, ...]
+    """These are the data directories that were set aside."""
     replaced_data: ReplacedData | None
+    """These are the data that a clone has replaced, while they are still kept."""
 
 
 class NotesReader:
-    """It trusts timestamps only while one server keeps running. One thread at a time may use it."""
+    """This caches the notes while the same postmaster keeps running. One thread at a time may use it."""
 
     def __init__(self) -> None:
         self._kept_data = KeptDataReader()
@@ -47,7 +57,7 @@ class NotesReader:
         self._read_at = -math.inf
 
     def read(self, instance: Instance, server: ServerState) -> Notes:
-        """Also records a running server's tablespaces. Raises ServerError and PermissionError."""
+        """Returns the notes, and records a running server's tablespaces. Raises ServerError and PermissionError."""
         if server.phase not in (Phase.PRIMARY, Phase.STANDBY):
             self._notes = None
             return self._read_files(instance, server)
@@ -56,7 +66,8 @@ class NotesReader:
         if stamp != self._stamp:
             self._stamp = stamp
             self._changed_at = now
-        is_current = self._changed_at + _SETTLED_AFTER <= self._read_at and now < self._read_at + _GOOD_FOR
+        was_read_after_change = self._changed_at + _TIMESTAMP_RESOLUTION_S <= self._read_at
+        is_current = was_read_after_change and now < self._read_at + _MAX_CACHE_AGE_S
         # Kept copies are measured over several cycles, and are removed from directories that are not watched.
         if self._notes is None or not is_current or self._notes.kept_data or self._notes.replaced_data:
             self._watched = _paths_to_watch(instance.data_dir)
@@ -83,6 +94,6 @@ class NotesReader:
 
 def _paths_to_watch(data_dir: Path) -> tuple[str, ...]:
     """Returns the data directory's own files, and the directories whose timestamps show a new file, copy or tablespace."""
-    real = Path(os.path.realpath(data_dir))
-    own_files = filter(os.path.isfile, real.glob("*"))
-    return tuple(map(str, (real, real.parent, real / "pg_tblspc", *own_files)))
+    real_dir = Path(os.path.realpath(data_dir))
+    top_level_files = filter(os.path.isfile, real_dir.glob("*"))
+    return tuple(map(str, (real_dir, real_dir.parent, real_dir / "pg_tblspc", *top_level_files)))

@@ -21,18 +21,20 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-_SHARED = "so_reuseport is on, and a pause reaches one process of several: switch it off, and give each a port of its own"
-_ANSWER_WITHIN = 1.0
-"""Seconds for each pooler to log us in: one that is down must not delay a switchover."""
+_SHARED_PORT_PROBLEM = (
+    "so_reuseport is on, and a pause reaches one process of several: switch it off, and give each a port of its own"
+)
+_ANSWER_TIMEOUT_S = 1.0
+"""A pooler has so long for a login or a command, because one that is down must not delay a switchover."""
 
 
 def pause_and_report(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> str:
     """Pauses the poolers. Logs and returns the result for each, and the transactions that took longer than `longest`."""
-    problems, busy = pause(instance, poolers, longest)
-    lines = [f"{pooler} {f'not paused ({why})' if why else 'paused'}" for pooler, why in problems.items()]
-    if busy:
+    problems, has_timed_out = pause(instance, poolers, longest)
+    lines = [f"{pooler} not paused ({problem})" if problem else f"{pooler} paused" for pooler, problem in problems.items()]
+    if has_timed_out:
         lines.append(f"not waited for longer than {longest:g} s: {_describe_transactions(instance)}")
-    log.log(logging.WARNING if busy or any(problems.values()) else logging.INFO, "poolers: %s", "; ".join(lines))
+    log.log(logging.WARNING if has_timed_out or any(problems.values()) else logging.INFO, "poolers: %s", "; ".join(lines))
     return "; ".join(lines)
 
 
@@ -46,30 +48,30 @@ def _describe_transactions(instance: Instance) -> str:
 def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tuple[dict[Pooler, str], bool]:
     """Pauses the poolers. Returns each one's failure (empty for none), and whether a transaction outlasted `longest`."""
     problems: dict[Pooler, str] = {}
-    busy = False
+    has_timed_out = False
     with ExitStack() as stack:
-        begun: list[tuple[Pooler, Connection]] = []
+        consoles: list[tuple[Pooler, Connection]] = []
         for pooler in poolers:
             try:
                 console = stack.enter_context(_connect(instance, pooler))
                 if _shares_port(instance, console):
-                    problems[pooler] = _SHARED
+                    problems[pooler] = _SHARED_PORT_PROBLEM
                 else:
-                    begun.append((pooler, console))
+                    consoles.append((pooler, console))
             except ServerError as error:
                 problems[pooler] = _reason(error)
-        for pooler, console in begun:
+        for pooler, console in consoles:
             console.begin(_command("PAUSE", pooler))
         until = instance.after(longest)
-        for pooler, console in begun:
+        for pooler, console in consoles:
             problems[pooler] = ""
             try:
                 console.end(until)
             except NoAnswer:
-                busy = True
+                has_timed_out = True
             except ServerError as error:
                 problems[pooler] = _reason(error)
-    return problems, busy
+    return problems, has_timed_out
 
 
 class Consoles:
@@ -86,7 +88,7 @@ class Consoles:
     def resume(self, instance: Instance, pooler: Pooler) -> str | None:
         """Does what `resume` does, on the prepared connection if that works. Any thread may call it."""
         login = self._logins.pop(pooler, None)
-        if login is not None and login.ended.wait(_ANSWER_WITHIN):
+        if login is not None and login.ended.wait(_ANSWER_TIMEOUT_S):
             with suppress(ServerError):
                 if resume(instance, pooler, login.result()) is None:
                     return None
@@ -97,7 +99,7 @@ def resume(instance: Instance, pooler: Pooler, prepared: Connection | None = Non
     """Resumes the pooler. Returns why that failed; None if it succeeded, or if the pooler was not paused."""
     try:
         with prepared or _connect(instance, pooler) as console:
-            console.rows(_command("RESUME", pooler), None, _soon(instance))
+            console.rows(_command("RESUME", pooler), None, _answer_deadline(instance))
         log.info("clients of pooler %s continue", pooler)
     except QueryFailed as error:
         return None if "not paused" in error.message else _reason(error)
@@ -107,19 +109,19 @@ def resume(instance: Instance, pooler: Pooler, prepared: Connection | None = Non
 
 
 def _connect(instance: Instance, pooler: Pooler) -> Connection:
-    return connection.pooler(instance, pooler, _soon(instance))
+    return connection.pooler(instance, pooler, _answer_deadline(instance))
 
 
 def _shares_port(instance: Instance, console: Connection) -> bool:
-    """Whether other processes may listen on the same port: RESUME could reach another one than PAUSE did."""
+    """Returns whether other processes may listen on the same port: RESUME could reach another one than PAUSE did."""
     try:
-        return ("so_reuseport", "1") in (row[:2] for row in console.rows("SHOW CONFIG", None, _soon(instance)))
+        return ("so_reuseport", "1") in (row[:2] for row in console.rows("SHOW CONFIG", None, _answer_deadline(instance)))
     except QueryFailed:
         return False
 
 
-def _soon(instance: Instance) -> Instant:
-    return instance.after(_ANSWER_WITHIN)
+def _answer_deadline(instance: Instance) -> Instant:
+    return instance.after(_ANSWER_TIMEOUT_S)
 
 
 def _command(verb: str, pooler: Pooler) -> str:
@@ -128,5 +130,5 @@ def _command(verb: str, pooler: Pooler) -> str:
 
 
 def _reason(error: ServerError) -> str:
-    """The message without the address, which the reader knows."""
+    """Returns the message without the address, which the reader knows."""
     return (error.detail or error.message).rpartition(" failed: ")[2]

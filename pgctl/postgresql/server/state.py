@@ -1,4 +1,4 @@
-"""`StateReader`: the state of the local server, from its answers, its files, and what the agent has noted."""
+"""`StateReader` reads the state of the local server from its answers, its files, and the agent's notes."""
 
 import logging
 import os
@@ -22,7 +22,7 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-_TO_RECORD = Seconds(0.5)
+_MIN_TIME_TO_RECORD = Seconds(0.5)
 
 Completion = Callable[[ServerState, Path], ServerState]
 """Adds what a feature reads from the data directory to the state. It runs in every cycle."""
@@ -40,12 +40,13 @@ class StateReader:
         """Why the last operation on a server that is down failed."""
         self.last_backup: LastBackup | None = None
         self._archive_failing_since: float | None = None
-        self._recorded: Postmaster | None = None
+        self._recorded_postmaster: Postmaster | None = None
         """The last postmaster whose parameters were recorded."""
         self._checked_for_reset: Postmaster | None = None
+        """This is the last postmaster for which `resets.record_position` was called."""
 
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
-        """See `Server.probe`."""
+        """Returns the server's state within `budget`. It never raises for a sick server: `problem` says what is wrong."""
         try:
             return self._read(instance, budget)
         except PermissionError:  # the directory became inaccessible after the probe had looked at it: the next one sees that
@@ -53,37 +54,32 @@ class StateReader:
 
     def _read(self, instance: Instance, budget: Seconds) -> ServerState:
         deadline = instance.after(budget)
-        found = self.probe.state(instance, budget)
-        own = self._configuration
+        probed = self.probe.state(instance, budget)
+        configuration = self._configuration
         data_dir = instance.data_dir
-        if found.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
-            return found
-        if found.phase in (Phase.STANDBY, Phase.PRIMARY):
-            self._record_parameters(instance, found, deadline)
-            if found.postmaster != self._checked_for_reset:
+        if probed.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
+            return probed
+        if probed.phase in (Phase.STANDBY, Phase.PRIMARY):
+            self._record_parameters(instance, probed, deadline)
+            if probed.postmaster != self._checked_for_reset:
                 resets.record_position(instance)
-                self._checked_for_reset = found.postmaster
-        if found.archive_failure and not os.path.exists(
-            archive_backlog.status_file(instance, found.archive_failure, "ready")
-        ):
-            found = replace(found, archive_failure="")  # the file no longer waits, as when the agent has archived it
-        failing = self._archive_failing_since or instance.clock.wall() if found.archive_failure else None
-        self._archive_failing_since = failing
-        timeline = found.control.last_timeline if found.control else found.timeline or 0
-        usable = found.phase not in (Phase.EMPTY, Phase.UNREADABLE)
-        notes = self._notes.read(instance, found)
+                self._checked_for_reset = probed.postmaster
+        probed = self._with_archive_failure(instance, probed)
+        timeline = probed.control.last_timeline if probed.control else (probed.timeline or 0)
+        has_data = probed.phase not in (Phase.EMPTY, Phase.UNREADABLE)
+        notes = self._notes.read(instance, probed)
         state = replace(
-            found,
+            probed,
             port=notes.port,
-            can_rewind=found.can_rewind and not notes.is_marked_to_set_aside,
-            rejected_parameters=own.rejected,
-            start_error=own.start_error if found.running else "",
-            overrides=own.overrides,
-            standby_signal=usable and (data_dir / "standby.signal").exists(),
-            held_back=usable and (data_dir / resets.HELD_BACK).exists(),
-            unfinished=usable and files.unfinished(data_dir).exists(),
-            replace_diverged=instance.options.replace_diverged or not usable,
-            replace_unrewound=instance.options.replace_unrewound or not usable,
+            can_rewind=probed.can_rewind and not notes.is_marked_to_set_aside,
+            rejected_parameters=configuration.rejected,
+            start_error=configuration.start_error if probed.running else "",
+            overrides=configuration.overrides,
+            standby_signal=has_data and (data_dir / "standby.signal").exists(),
+            held_back=has_data and (data_dir / resets.HELD_BACK).exists(),
+            unfinished=has_data and files.unfinished(data_dir).exists(),
+            replace_diverged=instance.options.replace_diverged or not has_data,
+            replace_unrewound=instance.options.replace_unrewound or not has_data,
             kept_settings=notes.settings,
             kept_settings_at=notes.settings_written_at,
             last_promotion=notes.last_promotion,
@@ -94,33 +90,55 @@ class StateReader:
             kept_data=notes.kept_data,
             replaced_data=notes.replaced_data,
             last_backup=self.last_backup,
-            archive_failing_since=failing,
+            archive_failing_since=self._archive_failing_since,
             disk=files.disk_room(data_dir),
-            problem=found.problem or (self.problem if found.phase is Phase.DOWN else ""),
+            problem=probed.problem or (self.problem if probed.phase is Phase.DOWN else ""),
         )
-        state = _with_failed_start(instance, state, notes.last_run) if usable else state
+        state = _with_failed_start(instance, state, notes.last_run) if has_data else state
         for complete in self._completions:
             state = complete(state, data_dir)
         return state
 
-    def _record_parameters(self, instance: Instance, found: ServerState, deadline: Instant) -> None:
-        """Once for each postmaster, whoever has started it. The time must suffice, as a timeout closes the session."""
+    def _with_archive_failure(self, instance: Instance, state: ServerState) -> ServerState:
+        """Returns the state without an archive failure that is over, and notes since when archiving has been failing."""
+        if state.archive_failure:
+            ready_file = archive_backlog.status_file(instance, state.archive_failure, "ready")
+            if not os.path.exists(ready_file):  # the segment no longer waits, as when the agent has archived it
+                state = replace(state, archive_failure="")
+        if not state.archive_failure:
+            self._archive_failing_since = None
+        elif not self._archive_failing_since:
+            self._archive_failing_since = instance.clock.wall()
+        return state
+
+    def _record_parameters(self, instance: Instance, state: ServerState, deadline: Instant) -> None:
+        """Records the parameters that the server runs with (`last_run`), once for each postmaster, whoever started it.
+
+        With little time left it leaves that to a later cycle, because a timeout would close the session.
+        """
         session = self.probe.session
-        if found.postmaster == self._recorded or session is None or found.problem or deadline < instance.after(_TO_RECORD):
+        if (
+            state.postmaster == self._recorded_postmaster
+            or session is None
+            or state.problem
+            or deadline < instance.after(_MIN_TIME_TO_RECORD)
+        ):
             return
         try:
-            now, rows = last_run.configured(instance), session.rows(queries.AT_START, None, deadline)
+            configured = last_run.configured(instance)
+            rows = session.rows(queries.AT_START, None, deadline)
         except ServerError as error:
             log.debug("could not read the parameters that the server runs with: %s", error)
             return
-        last_run.write(instance, last_run.read(instance).after_start(rows, now))
-        self._recorded = found.postmaster
+        last_run.write(instance, last_run.read(instance).after_start(rows, configured))
+        self._recorded_postmaster = state.postmaster
 
 
 def _with_failed_start(instance: Instance, state: ServerState, last: LastRun) -> ServerState:
+    """Returns the state with the change that the server failed to start with, which also counts as pending a restart."""
     if not last.failed:
         return state
-    now = last_run.configured(instance)
-    unreported = last.pending(now) if state.running else ()
-    pending = {each.name: each for each in (*unreported, *state.pending_restart)}
-    return replace(state, failed_start=last.failure(now), pending_restart=tuple(pending.values()))
+    configured = last_run.configured(instance)
+    unreported = last.pending(configured) if state.running else ()
+    pending = {parameter.name: parameter for parameter in (*unreported, *state.pending_restart)}
+    return replace(state, failed_start=last.failure(configured), pending_restart=tuple(pending.values()))

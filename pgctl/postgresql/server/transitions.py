@@ -1,4 +1,4 @@
-"""Which operation is possible in which phase of the server, as one table. `ha` decides whether to do it."""
+"""Lists which operation is possible in which phase of the server. `ha` decides whether to do it."""
 
 from enum import StrEnum
 
@@ -7,6 +7,8 @@ from pgctl.primitives.errors import ServerError
 
 
 class Operation(StrEnum):
+    """Each value completes the message "cannot ... the server"."""
+
     BOOTSTRAP = "bootstrap"
     CLONE = "clone"
     START = "start"

@@ -1,4 +1,4 @@
-"""Connections over psycopg2, with a deadline for connecting and for every statement.
+"""Opens connections with psycopg2, with a deadline for connecting and for every statement.
 
 The connections are asynchronous and polled, because statement_timeout does not help when the server is frozen. A connection
 is closed after any failure but an SQL error. Threads that share one take turns, one statement at a time.
@@ -35,16 +35,16 @@ from pgctl.primitives.units import Instant, Seconds
 
 Row = tuple[Any, ...]
 
-_SETTINGS = (
+_SESSION_SETTINGS = (
     f"-c search_path=pg_catalog -c datestyle=iso -c intervalstyle=postgres -c client_encoding=UTF8 {own_sessions.options()}"
 )
 """They override the settings of a database or role."""
-_POLLING = ("heartbeat", "probe", "inspection", "metrics", "activity", "wal")
+_POLLING_PURPOSES = ("heartbeat", "probe", "inspection", "metrics", "activity", "wal")
 """The purposes of the sessions that change nothing and recur. Their statements are kept out of the server's log."""
 _OPTION_REFUSED = ("42501", "42704")
 """SQLSTATEs: the role is no superuser, or the server's version does not have the parameter."""
-_CANCELLED_WITHIN = Seconds(0.1)
-_CONNECT = 3.0
+_CANCEL_POLL_INTERVAL = Seconds(0.1)
+_MAX_CONNECT_S = 3.0
 """Seconds that connecting may take at most, however late the deadline."""
 _PASSWORD_HINT = (
     "Check postgresql.authentication. Up to PostgreSQL 13 passwords are stored as md5 by default, which scram-sha-256 in "
@@ -59,20 +59,21 @@ _HINTS = {
 }
 """SQLSTATE → hint: a wrong password; no line in pg_hba.conf, or no such role."""
 _SQLSTATE = re.compile(r": +(?=[A-Z]*\d)([0-9A-Z]{5}): ")
+"""This finds the code in a verbose message, such as `FATAL:  28P01: password authentication failed`."""
 
 
-_DEFAULT = 1
-_VERBOSE = 2
+_DEFAULT_VERBOSITY = 1
+_FULL_VERBOSITY = 2
 """PQERRORS_DEFAULT and PQERRORS_VERBOSE."""
-_WAITS_FOR = {ext.POLL_OK: 0, ext.POLL_READ: select.POLLIN, ext.POLL_WRITE: select.POLLOUT}
-_LOGIN_WAITS_FOR = {1: select.POLLIN, 2: select.POLLOUT}
+_EVENTS_BY_POLL_STATE = {ext.POLL_OK: 0, ext.POLL_READ: select.POLLIN, ext.POLL_WRITE: select.POLLOUT}
+_EVENTS_BY_LIBPQ_STATE = {1: select.POLLIN, 2: select.POLLOUT}
 """PGRES_POLLING_READING and PGRES_POLLING_WRITING."""
 _CONNECTING = "connect to the server"
 
 DUPLICATE = "42710"
 """The SQLSTATE duplicate_object."""
 _PREPARED_ALREADY = "42P05"
-_QUIET = (
+_UNLOGGED_SESSION = (
     "SET synchronous_commit = 'local'",
     "SET log_statement = 'none'",
     "SET log_min_duration_statement = -1",
@@ -113,7 +114,7 @@ def accepting(*sqlstates: str) -> Iterator[None]:
 
 
 def local_host(instance: Instance, *, socket: bool) -> str:
-    """The address of our own server: its socket directory, localhost, or its first address."""
+    """Returns the local server's socket directory, or without `socket` localhost or its first listen address."""
     hosts, _, directory = listening.read(instance)
     if socket:
         return directory or next(map(str, instance.socket_directories), "")
@@ -129,11 +130,14 @@ def local(
     timeout: Seconds | None = None,
     host: str = "",
 ) -> "Connection":
-    """A superuser's connection to our server; `timeout` is its statement_timeout, none by default. Raises ServerError."""
+    """Connects to the local server as the superuser. Raises ServerError.
+
+    `purpose` becomes a part of application_name. `timeout` is the session's statement_timeout; by default it has none.
+    """
     host = host or local_host(instance, socket=instance.options.use_unix_socket)
     keywords = {"host": host, "port": str(listening.read(instance).port)}
     keywords["dbname"] = database or instance.section.database
-    options = f"{superuser_options(instance)} {own_sessions.UNLOGGED if purpose in _POLLING else ''}"
+    options = f"{superuser_options(instance)} {own_sessions.UNLOGGED if purpose in _POLLING_PURPOSES else ''}"
     return _open(instance, instance.section.superuser, keywords, purpose, deadline, timeout, options)
 
 
@@ -145,24 +149,24 @@ def superuser_options(instance: Instance) -> str:
 
 
 def local_replication(instance: Instance, deadline: Instant) -> "Connection":
-    """A replication connection to our own server. Raises ServerError."""
+    """Opens a replication connection to the local server. Raises ServerError."""
     host = local_host(instance, socket=instance.options.use_unix_socket_repl)
     keywords = {"host": host, "port": str(listening.read(instance).port), "replication": "true"}
     return _open(instance, instance.section.replication, keywords, "replication", deadline)
 
 
 def remote_replication(instance: Instance, upstream: Upstream, deadline: Instant) -> "Connection":
-    """A replication connection to another server. Raises ServerError."""
-    keywords = {**_address(upstream), "replication": "true"}
+    """Opens a replication connection to another server. Raises ServerError."""
+    keywords = {**_address_keywords(upstream), "replication": "true"}
     return _open(instance, instance.section.replication, keywords, "replication", deadline)
 
 
-def _address(upstream: Upstream) -> dict[str, str]:
+def _address_keywords(upstream: Upstream) -> dict[str, str]:
     return {"host": upstream.host, "port": str(upstream.port), **conninfo.target_session(upstream)}
 
 
 def rewind_role(instance: Instance) -> Credentials:
-    """The rewind role, or the superuser if none is configured."""
+    """Returns the rewind role, or the superuser if none is configured."""
     return instance.section.rewind if instance.section.rewind.username else instance.section.superuser
 
 
@@ -173,37 +177,39 @@ def lacks_password(role: Credentials, error: ServerError) -> bool:
 
 
 def remote(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant, options: str = "") -> "Connection":
-    """A connection to another server's database as `role`. Raises ServerError."""
-    return _open(instance, role, {**_address(upstream), "dbname": upstream.database}, "rewind", deadline, options=options)
+    """Connects to another server's database as `role`. Raises ServerError."""
+    return _open(
+        instance, role, {**_address_keywords(upstream), "dbname": upstream.database}, "rewind", deadline, options=options
+    )
 
 
 def ask(
     instance: Instance, upstream: Upstream, sql: str, parameters: Sequence[object] | None, deadline: Instant
 ) -> list[Row]:
-    """The rows of one statement on another server, as the rewind role. Raises ServerError."""
+    """Runs one statement on another server as the rewind role, and returns its rows. Raises ServerError."""
     with remote(instance, upstream, rewind_role(instance), deadline) as conn:
         return conn.rows(sql, parameters, deadline)
 
 
 def accepted(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant) -> Credentials:
-    """`role` with the password that another server accepts now, for programs that take only one.
+    """Returns `role` with the one of its two passwords that another server accepts now, for programs that take only one.
 
     Raises ServerError if the server cannot be asked.
     """
     if not role.previous_password:
         return role
-    one = role._replace(previous_password="")
-    wanted = {"replication": "true"} if role == instance.section.replication else {"dbname": upstream.database}
+    with_current_password = role._replace(previous_password="")
+    target = {"replication": "true"} if role == instance.section.replication else {"dbname": upstream.database}
     try:
-        _open(instance, one, {**_address(upstream), **wanted}, "password", deadline).close()
+        _open(instance, with_current_password, {**_address_keywords(upstream), **target}, "password", deadline).close()
     except SessionRefused as error:
         if error.sqlstate == _WRONG_PASSWORD:
-            return one._replace(password=role.previous_password)
-    return one
+            return with_current_password._replace(password=role.previous_password)
+    return with_current_password
 
 
 def pooler(instance: Instance, where: Pooler, deadline: Instant) -> "Connection":
-    """PgBouncer's admin console, as the pooler's role, or as the superuser if none is configured. Raises ServerError."""
+    """Connects to PgBouncer's admin console, as the pooler's role or else as the superuser. Raises ServerError."""
     role = instance.section.pooler if instance.section.pooler.username else instance.section.superuser
     keywords = {
         **role.options,
@@ -225,7 +231,7 @@ def _open(
     options: str = "",
 ) -> "Connection":
     """Logs in with pgctl's settings. It does without the further `options` if the server refuses them."""
-    settings = f"{_SETTINGS} {options} -c statement_timeout={int((timeout or 0) * 1000)}"
+    settings = f"{_SESSION_SETTINGS} {options} -c statement_timeout={int((timeout or 0) * 1000)}"
     keywords_with_role = {
         **role.options,
         **keywords,
@@ -235,18 +241,23 @@ def _open(
     }
     with ExitStack() as stack:
         try:
-            conn = stack.enter_context(_first_host(instance, role, keywords_with_role, deadline))
+            conn = stack.enter_context(_log_in_to_first_host(instance, role, keywords_with_role, deadline))
         except SessionRefused as error:
-            if error.sqlstate in _OPTION_REFUSED and any(name in error.detail for name in re.findall(r"(\S+)=", options)):
+            option_names = re.findall(r"(\S+)=", options)
+            if error.sqlstate in _OPTION_REFUSED and any(name in error.detail for name in option_names):
                 return _open(instance, role, keywords, purpose, deadline, timeout)
             raise
-        if "replication" not in keywords and (rest := own_sessions.statements_after_login(conn.server_version // 10000)):
-            conn.rows(rest, None, deadline)
+        if "replication" not in keywords and (
+            statements := own_sessions.statements_after_login(conn.server_version // 10000)
+        ):
+            conn.rows(statements, None, deadline)
         stack.pop_all()
     return conn
 
 
-def _first_host(instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant) -> "Connection":
+def _log_in_to_first_host(
+    instance: Instance, role: Credentials, keywords: Mapping[str, str], deadline: Instant
+) -> "Connection":
     """Logs in to the first host of a list that accepts it. Each host gets its share of the time that is left.
 
     An asynchronous libpq has no timeout, and would wait for an unreachable host without ever trying the next one.
@@ -255,7 +266,8 @@ def _first_host(instance: Instance, role: Credentials, keywords: Mapping[str, st
     failures: list[ServerError] = []
     for tried, host in enumerate(hosts):
         now = instance.clock.now()
-        until = Instant(now + min(_CONNECT, (deadline - now) / (len(hosts) - tried)))
+        share_s = (deadline - now) / (len(hosts) - tried)
+        until = Instant(now + min(_MAX_CONNECT_S, share_s))
         try:
             return _log_in(instance, role, {**keywords, "host": host}, until)
         except ServerError as error:
@@ -279,52 +291,54 @@ def _log_in(instance: Instance, role: Credentials, keywords: Mapping[str, str], 
 
 
 class Connection:
-    """One connection, in autocommit. Also a context manager that closes it."""
+    """This is one connection, in autocommit mode. As a context manager it closes itself."""
 
     def __init__(self, keywords: Mapping[str, str], clock: Clock, deadline: Instant) -> None:
         """Connects before `deadline`, by libpq's keywords for one host. Raises ServerError."""
         self._clock = clock
-        self._turn = threading.Lock()
+        self._statement_lock = threading.Lock()
         self._cursor: Any = None
-        """psycopg2 holds it by a weak reference."""
+        """The running statement's cursor is kept here, because psycopg2 holds only a weak reference to it."""
         self._raw: Any = None
+        """This is psycopg2's connection."""
         self._prepared: set[str] = set()
         self.cancelled: run.Cancelled | None = None
         """If set, a statement that waits ends with NoAnswer once this holds."""
-        resolved = resolver.for_libpq(keywords.get("host", ""), min(_CONNECT, deadline - clock.now()))
+        resolved = resolver.for_libpq(keywords.get("host", ""), min(_MAX_CONNECT_S, deadline - clock.now()))
         try:
             self._start(keywords, resolved, deadline)
-            self._shake_hands(deadline)
-            self._finish(deadline, _CONNECTING)
-            self._set_verbosity(_DEFAULT)  # before another thread can close the connection under that call
+            self._complete_login(deadline)
+            self._wait_for_answer(deadline, _CONNECTING)
+            self._set_verbosity(_DEFAULT_VERBOSITY)  # before another thread can close the connection under that call
         except psycopg2.Error as error:
             self.close()
-            raise _not_connected(error, keywords, resolved) from error
+            raise _connection_error(error, keywords, resolved) from error
 
     def _start(self, keywords: Mapping[str, str], resolved: Sequence[str], deadline: Instant) -> None:
-        """Begins to connect. libpq skips an address that refuses; one that is silent gets its share of the time."""
+        """Begins to connect. libpq skips an address that refuses; one that does not answer gets its share of the time."""
         hosts = resolver.libpq_keywords(keywords.get("host", ""), resolved)
         self._raw = psycopg2.connect(conninfo.text({**keywords, **hosts}), async_=True)
-        self._set_verbosity(_VERBOSE)
-        if len(resolved) > 1 and not self._is_ready(select.POLLOUT, (deadline - self._clock.now()) / len(resolved)):
+        self._set_verbosity(_FULL_VERBOSITY)
+        if len(resolved) > 1 and not self._wait_for_socket(select.POLLOUT, (deadline - self._clock.now()) / len(resolved)):
             self.close()
             self._start(keywords, resolved[1:], deadline)
 
-    def _shake_hands(self, deadline: Instant) -> None:
+    def _complete_login(self, deadline: Instant) -> None:
         """Takes libpq through the login without the interpreter's lock. psycopg2's next poll only finds the outcome."""
         try:
-            step = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._raw.pgconn_ptr))
+            advance_login = partial(_libpq().PQconnectPoll, ctypes.c_void_p(self._raw.pgconn_ptr))
         except (OSError, AttributeError):  # this build of psycopg2 hides its libpq, and logs in by itself
             return
-        events = _WAITS_FOR[self._raw.poll()]  # the first poll does not call libpq
+        events = _EVENTS_BY_POLL_STATE[self._raw.poll()]  # the first poll does not call libpq
         while events:
-            left = deadline - self._clock.now()
-            if left <= 0 or not self._is_ready(events, left):
+            remaining_s = deadline - self._clock.now()
+            if remaining_s <= 0 or not self._wait_for_socket(events, remaining_s):
                 self.close()
                 raise NoAnswer(f"could not {_CONNECTING}", detail="no answer before the deadline")
-            events = _LOGIN_WAITS_FOR.get(step(), 0)
+            events = _EVENTS_BY_LIBPQ_STATE.get(advance_login(), 0)
 
-    def _is_ready(self, events: int, within: float) -> bool:
+    def _wait_for_socket(self, events: int, within: float) -> bool:
+        """Waits up to `within` seconds for one of these poll events, and returns whether it came."""
         poller = select.poll()
         poller.register(self._raw.fileno(), events)
         return bool(poller.poll(max(0.0, within) * 1000 + 1))
@@ -341,7 +355,7 @@ class Connection:
 
     @property
     def server_version(self) -> int:
-        """The version like server_version_num, such as 170005."""
+        """Returns the version like server_version_num, such as 170005."""
         return int(self._raw.server_version)
 
     @property
@@ -367,18 +381,19 @@ class Connection:
         """
         if self.closed:
             raise NoAnswer("the connection to the server is closed")
-        if not self._turn.acquire(timeout=min(max(0.0, deadline - self._clock.now()), threading.TIMEOUT_MAX)):
+        if not self._statement_lock.acquire(timeout=min(max(0.0, deadline - self._clock.now()), threading.TIMEOUT_MAX)):
             raise NoAnswer("another query has not been answered yet")
         try:
             self._execute(sql, parameters)
-            self._finish(deadline, "run a query", every, meanwhile)
+            self._wait_for_answer(deadline, "run a query", every, meanwhile)
             return list(self._cursor.fetchall()) if self._cursor.description else []
         except psycopg2.Error as error:
-            if error.pgcode is None or error.pgcode.startswith(("57P", "08")):
+            has_session_ended = error.pgcode is None or error.pgcode.startswith(("57P", "08"))
+            if has_session_ended:
                 self.close()
-            raise _failure(error, "a query failed") from error
+            raise _to_server_error(error, "a query failed") from error
         finally:
-            self._turn.release()
+            self._statement_lock.release()
 
     def begin(self, sql: str) -> None:
         """Sends one statement; `end` waits for its answer, and reports every failure.
@@ -391,19 +406,19 @@ class Connection:
     def end(self, deadline: Instant) -> None:
         """Waits for the statement of `begin`. Raises as `rows`."""
         try:
-            self._finish(deadline, "run a query")
+            self._wait_for_answer(deadline, "run a query")
         except psycopg2.Error as error:
-            raise _failure(error, "a query failed") from error
+            raise _to_server_error(error, "a query failed") from error
 
     def row(self, sql: str, parameters: Sequence[object] | None, deadline: Instant) -> Row:
-        """The first row. Raises as `rows`, and ServerError when there is none."""
+        """Returns the first row. Raises as `rows`, and ServerError when there is none."""
         rows = self.rows(sql, parameters, deadline)
         if not rows:
             raise ServerError("a query returned no row")
         return rows[0]
 
     def prepared_row(self, name: str, sql: str, parameters: Sequence[object], deadline: Instant) -> Row:
-        """As `row`, for a statement that recurs in this session. The server keeps it as `name`, with its plan.
+        """Does what `row` does, for a statement that recurs in this session. The server keeps its plan under `name`.
 
         Its parameters are written as $1, $2 and so on.
         """
@@ -433,11 +448,11 @@ class Connection:
 
     def keep_unlogged(self, deadline: Instant) -> None:
         """Keeps further statements out of the logs, and lets them wait for no standby. Raises as `rows`."""
-        for statement in _QUIET:
+        for statement in _UNLOGGED_SESSION:
             self.rows(statement, None, deadline)
 
     def verifier(self, password: str, user: str, algorithm: str) -> str:
-        """The hash that the server stores for a password, so that the password itself is not sent."""
+        """Returns the hash that the server stores for a password, so that the password itself is not sent."""
         return ext.encrypt_password(password, user, scope=self._raw, algorithm=algorithm)
 
     def _execute(self, sql: str, parameters: Sequence[object] | None = None) -> None:
@@ -453,19 +468,24 @@ class Connection:
         with suppress(OSError, AttributeError):
             _libpq().PQsetErrorVerbosity(ctypes.c_void_p(self._raw.pgconn_ptr), verbosity)
 
-    def _finish(
-        self, deadline: Instant, what: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
+    def _wait_for_answer(
+        self, deadline: Instant, action: str, every: Seconds | None = None, meanwhile: Callable[[], object] = run.ignore
     ) -> None:
-        every = every or (self.cancelled and _CANCELLED_WITHIN)
-        while events := _WAITS_FOR[self._raw.poll()]:
-            left = deadline - self._clock.now()
-            if left <= 0:
+        """Polls until the server has answered.
+
+        At the deadline, or if cancelled, it closes the connection and raises NoAnswer.
+        """
+        if not every:
+            every = _CANCEL_POLL_INTERVAL if self.cancelled is not None else None
+        while events := _EVENTS_BY_POLL_STATE[self._raw.poll()]:
+            remaining_s = deadline - self._clock.now()
+            if remaining_s <= 0:
                 self.close()
-                raise NoAnswer(f"could not {what}", detail="no answer before the deadline")
+                raise NoAnswer(f"could not {action}", detail="no answer before the deadline")
             if self.cancelled is not None and self.cancelled():
                 self.close()
-                raise NoAnswer(f"could not {what}", detail="it was cancelled")
-            if not self._is_ready(events, left if every is None else min(left, every)):
+                raise NoAnswer(f"could not {action}", detail="it was cancelled")
+            if not self._wait_for_socket(events, remaining_s if every is None else min(remaining_s, every)):
                 meanwhile()
 
 
@@ -475,9 +495,9 @@ def _libpq() -> ctypes.CDLL:
     return ctypes.CDLL(psycopg2._psycopg.__file__)
 
 
-def _not_connected(error: psycopg2.Error, keywords: Mapping[str, str], resolved: Sequence[str]) -> ServerError:
-    """The error for a failed connection attempt. It names the server, which libpq does not always do."""
-    failure = _failure(error, "could not connect to the server")
+def _connection_error(error: psycopg2.Error, keywords: Mapping[str, str], resolved: Sequence[str]) -> ServerError:
+    """Returns the error for a failed connection attempt. It names the server, which libpq does not always do."""
+    failure = _to_server_error(error, "could not connect to the server")
     host = keywords.get("host", "")
     failure.detail = resolver.with_name(failure.detail, host, resolved)
     if not isinstance(failure, SessionRefused) and host not in failure.detail:
@@ -485,15 +505,16 @@ def _not_connected(error: psycopg2.Error, keywords: Mapping[str, str], resolved:
     return failure
 
 
-def _failure(error: psycopg2.Error, message: str) -> ServerError:
-    """The error as a ServerError: the first line from the server, or the last one from libpq without its advice."""
+def _to_server_error(error: psycopg2.Error, message: str) -> ServerError:
+    """Converts psycopg2's error. It keeps the server's first line, or else libpq's last line without the advice."""
     lines = [line.strip() for line in str(error).strip().splitlines() if not line.startswith("\t")] or [""]
     if error.pgcode:
         return QueryFailed(lines[0] or message, error.pgcode)
-    refusals = [(line, found) for line in lines if (found := _SQLSTATE.search(line))]
+    refusals = [match for match in map(_SQLSTATE.search, lines) if match]
     if not refusals:
         return ServerError(message, detail=lines[-1])
     # After a wrong password libpq tries again without TLS, which pg_hba may reject: that hides the cause.
-    line, found = next((each for each in refusals if each[1][1] == _WRONG_PASSWORD), refusals[-1])
-    hint = _HINTS.get(found[1], "")
-    return SessionRefused(message, found[1], detail=f"{line[: found.start()]}: {line[found.end() :]}", hint=hint)
+    refusal = next((match for match in refusals if match[1] == _WRONG_PASSWORD), refusals[-1])
+    sqlstate = refusal[1]
+    line_without_sqlstate = _SQLSTATE.sub(": ", refusal.string, count=1)
+    return SessionRefused(message, sqlstate, detail=line_without_sqlstate, hint=_HINTS.get(sqlstate, ""))

@@ -1,6 +1,7 @@
-"""Reads from the catalogs what would not survive a promotion.
+"""Reads from the catalogs what the health checks need: subscriptions, collations, unlogged tables, checksums and limits.
 
-No cycle may wait for that: DROP SUBSCRIPTION locks pg_subscription for as long as it waits for the publisher.
+Much of that would not survive a promotion. No cycle may wait for these queries: DROP SUBSCRIPTION locks pg_subscription for
+as long as it waits for the publisher.
 """
 
 from typing import NamedTuple
@@ -10,11 +11,11 @@ from pgctl.model.server.observations import ChecksumFailures, Limit, Subscriptio
 from pgctl.postgresql.sql.connection import Connection, QueryFailed
 from pgctl.primitives.units import Instant
 
-_SUBSCRIPTIONS = """
+_ASYNC_SUBSCRIPTIONS = """
 SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE subenabled AND lower(subsynccommit) IN ('off', 'false', 'no', '0', 'local') AND NOT starts_with(subname, 'pgctl_')
 ORDER BY 1, 2 LIMIT 20"""
-"""Those of a live upgrade are pgctl's own, and have their own rules."""
+"""The subscriptions of a live upgrade are left out: they are pgctl's own, and have their own rules."""
 
 _COLLATIONS = """
 SELECT locale, pg_database_collation_actual_version(min(oid)) FROM (
@@ -34,7 +35,7 @@ SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND dat
 _INDEXED_COLLATIONS = """
 SELECT collname, pg_collation_actual_version(oid) FROM pg_collation
 WHERE collprovider IN ('c', 'i') AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index) ORDER BY oid LIMIT 20"""
-_UNLOGGED = """
+_UNLOGGED_TABLES = """
 SELECT format('%I.%I.%I', current_database(), nspname, relname) FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace
 WHERE relpersistence = 'u' AND relkind = 'r' AND NOT starts_with(nspname, 'pgctl') ORDER BY 1 LIMIT 3"""
 
@@ -51,7 +52,7 @@ UNION ALL (
     FROM pg_replication_slots, pg_size_bytes(current_setting('max_slot_wal_keep_size')) AS most
     WHERE slot_type = 'physical' AND most > 0 AND safe_wal_size < most ORDER BY safe_wal_size LIMIT 1
 )"""
-"""The agents' own replication connections last only a moment."""
+"""The agents' own replication connections are not counted, as they last only a moment."""
 
 
 _WORKERS = """
@@ -70,7 +71,10 @@ WHERE t.subid = s.oid AND key ~ '_error_count$')"""
 
 
 class Worker(NamedTuple):
-    """The state of a subscription. It has no `pid` without an apply worker, or if that does not reach the publisher."""
+    """This is the state of a subscription.
+
+    `pid` is None if it has no apply worker, or if that does not reach the publisher.
+    """
 
     is_enabled: bool
     pid: int | None
@@ -87,7 +91,7 @@ def subscription_workers(conn: Connection, deadline: Instant) -> dict[str, Worke
 def async_subscriptions(conn: Connection, deadline: Instant) -> tuple[Subscription, ...] | None:
     """Returns the subscriptions that wait for no standby, or None if their catalog is locked. Raises ServerError."""
     try:
-        rows = conn.rows(f"SET LOCAL lock_timeout = '10ms'; {_SUBSCRIPTIONS}", None, deadline)
+        rows = conn.rows(f"SET LOCAL lock_timeout = '10ms'; {_ASYNC_SUBSCRIPTIONS}", None, deadline)
     except QueryFailed:
         return None
     return tuple(Subscription(*row) for row in rows)
@@ -109,25 +113,28 @@ def limits(conn: Connection, deadline: Instant) -> tuple[Limit, ...]:
 
 
 def databases(conn: Connection, deadline: Instant) -> tuple[str, ...]:
-    """Those that `read_database` is for. Raises ServerError."""
+    """Returns the databases that `read_database` should inspect. Raises ServerError."""
     return tuple(name for (name,) in conn.rows(_DATABASES_TO_INSPECT, None, deadline))
 
 
 def read_database(conn: Connection, deadline: Instant) -> MemberReport:
-    """What only a session in that database sees: the collations that its indexes name, and its first unlogged tables.
+    """Returns what only a session in this database sees: its indexes' collations, and its first unlogged tables.
 
     Raises ServerError.
     """
     collations = {name: version for name, version in conn.rows(_INDEXED_COLLATIONS, None, deadline) if version}
     return MemberReport(
-        collations=collations, unlogged_tables=tuple(name for (name,) in conn.rows(_UNLOGGED, None, deadline))
+        collations=collations, unlogged_tables=tuple(name for (name,) in conn.rows(_UNLOGGED_TABLES, None, deadline))
     )
 
 
 def read(conn: Connection, deadline: Instant) -> MemberReport:
-    """A locale without a version, such as C, sorts alike everywhere. Raises ServerError."""
+    """Returns a report with the asynchronous subscriptions, and the version of each database's locale. Raises ServerError.
+
+    A locale without a version, such as C, sorts alike everywhere, and is left out.
+    """
     versions = conn.rows(_COLLATIONS if conn.server_version >= 150000 else _COLLATIONS_BEFORE_15, None, deadline)
-    subscriptions = tuple(Subscription(*row) for row in conn.rows(_SUBSCRIPTIONS, None, deadline))
+    subscriptions = tuple(Subscription(*row) for row in conn.rows(_ASYNC_SUBSCRIPTIONS, None, deadline))
     return MemberReport(
         async_subscriptions=subscriptions, collations={locale: version for locale, version in versions if version}
     )

@@ -1,4 +1,8 @@
-"""SQL statements, and their rows as values. Opens a connection only where a function runs a single statement."""
+"""Holds the queries about the server's state, and converts their rows into values.
+
+The state comes as one JSON object. `_POSITION_FIELDS` and `_REPLICATION_FIELDS` are lists of its keys and values, which
+several queries share. A function that takes an `Instance` opens a connection of its own.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -21,7 +25,7 @@ Before PostgreSQL 14 the delay is not shown, and a spread checkpoint counts as b
 CONNECTABLE_DATABASES = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1"
 """This lists the databases that accept connections, templates too. The limit -2 marks an interrupted DROP DATABASE."""
 
-_POSITIONS = """
+_POSITION_FIELDS = """
   'recovery', r.recovery,
   'started', to_char(pg_postmaster_start_time(), 'YYYY-MM-DD HH24:MI:SS.USTZH:TZM'),
   'lsn', CASE WHEN r.recovery THEN NULL ELSE pg_current_wal_flush_lsn() END,
@@ -34,16 +38,16 @@ _POSITIONS = """
   'receiver', (SELECT json_build_array(status, received_tli, latest_end_lsn, pid)
                FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL)"""
 
-_PENDING = """pending_restart AND (source = 'configuration file'
+_IS_PENDING_RESTART = """pending_restart AND (source = 'configuration file'
                                     OR lower(s.name) IN (SELECT lower(f.name) FROM pg_file_settings f))"""
-"""PostgreSQL leaves the mark on a parameter that was added to the files and removed again."""
+"""pending_restart alone is not enough: it stays set on a parameter that was added to the files and removed again."""
 
 AT_START = f"""
-SELECT lower(name), setting, source, CASE WHEN {_PENDING} THEN 'differs' END
+SELECT lower(name), setting, source, CASE WHEN {_IS_PENDING_RESTART} THEN 'differs' END
 FROM pg_settings s WHERE context = 'postmaster' ORDER BY name"""
 """The parameters that only a start sets, also those of extensions."""
 
-_REPLICATION = """
+_REPLICATION_FIELDS = """
   'reloaded', pg_conf_load_time()::text,
   'checkpoint_timeline', c.timeline_id,
   'commit_levels', (SELECT json_agg(json_build_array(
@@ -60,15 +64,15 @@ _REPLICATION = """
   'commits_wait', EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep')"""
 _FROM_CONTROL = "FROM (SELECT pg_is_in_recovery() AS recovery) r, pg_control_checkpoint() c"
 
-_LOOK_AT_REPLICATION = f"SELECT json_build_object({_POSITIONS}, {_REPLICATION}) {_FROM_CONTROL}"
-"""The part of `_LOOK` that a synchronous leader needs every second."""
+_REPLICATION_QUERY = f"SELECT json_build_object({_POSITION_FIELDS}, {_REPLICATION_FIELDS}) {_FROM_CONTROL}"
+"""The part of `_STATE_QUERY` that a synchronous leader needs every second."""
 
-_LOOK = f"""
+_STATE_QUERY = f"""
 SELECT json_build_object(
   'detached', r.recovery AND current_setting('primary_conninfo') = ''
               AND NOT EXISTS (SELECT FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL),
-  {_POSITIONS},
-  {_REPLICATION},
+  {_POSITION_FIELDS},
+  {_REPLICATION_FIELDS},
   'may_subscribe', NOT r.recovery AND EXISTS (SELECT FROM pg_replication_origin),
   'version', current_setting('server_version_num'),
   'system_identifier', (SELECT system_identifier::text FROM pg_control_system()),
@@ -99,7 +103,7 @@ SELECT json_build_object(
   'pending', (SELECT json_agg(json_build_array(name, current_setting(name), (
                        SELECT f.setting FROM pg_file_settings f WHERE f.name = s.name ORDER BY f.seqno DESC LIMIT 1),
                        setting) ORDER BY name)
-              FROM pg_settings s WHERE pg_conf_load_time()::text <> $1 AND {_PENDING})
+              FROM pg_settings s WHERE pg_conf_load_time()::text <> $1 AND {_IS_PENDING_RESTART})
 )
 {_FROM_CONTROL}
 """
@@ -112,10 +116,10 @@ Before PostgreSQL 15 statistics are read from a file that their collector writes
 
 SLOTS_BY_NAME = "SELECT row_to_json(s) FROM pg_replication_slots s WHERE slot_name = ANY(%s)"
 """The slots with the given names, as `slots` reads them."""
-_LOOK_AT_POSITIONS = f"SELECT json_build_object({_POSITIONS}) FROM (SELECT pg_is_in_recovery() AS recovery) r"
+_POSITIONS_QUERY = f"SELECT json_build_object({_POSITION_FIELDS}) FROM (SELECT pg_is_in_recovery() AS recovery) r"
 
 
-_TRANSACTIONS = """
+_OLDEST_TRANSACTIONS = """
 SELECT format('%s of %s in %s, pid %s, %s s old', coalesce(nullif(application_name, ''), 'a transaction'),
               usename, datname, pid, extract(epoch FROM now() - xact_start)::int)
 FROM pg_stat_activity
@@ -126,17 +130,17 @@ ORDER BY xact_start LIMIT 3"""
 def describe_transactions(instance: Instance, deadline: Instant) -> str:
     """Describes the three oldest transactions, without their statements, which may hold secrets. Raises ServerError."""
     with connection.local(instance, "transactions", deadline) as conn:
-        found = [str(line) for (line,) in conn.rows(_TRANSACTIONS, None, deadline)]
-    return ", ".join(found) or "no transaction, but a client that keeps its connection (pool_mode = session)"
+        descriptions = [str(line) for (line,) in conn.rows(_OLDEST_TRANSACTIONS, None, deadline)]
+    return ", ".join(descriptions) or "no transaction, but a client that keeps its connection (pool_mode = session)"
 
 
 def read_positions(conn: connection.Connection, deadline: Instant) -> Positions:
-    """The server's positions. Raises ServerError."""
-    return positions(conn.row(_LOOK_AT_POSITIONS, None, deadline)[0])
+    """Returns the server's positions. Raises ServerError."""
+    return positions(conn.row(_POSITIONS_QUERY, None, deadline)[0])
 
 
 def positions(state: Mapping[str, Any]) -> Positions:
-    """The WAL positions in a result of `_LOOK`."""
+    """Returns the WAL positions in a result of `_STATE_QUERY`."""
     replayed = position(state["replayed"])
     received = position(state["received"])
     furthest = max(filter(None, (received, replayed)), default=None)
@@ -153,45 +157,53 @@ def positions(state: Mapping[str, Any]) -> Positions:
 
 
 def read_state(conn: connection.Connection, last: Mapping[str, Any] | None, deadline: Instant) -> Mapping[str, Any]:
-    """The server's state, by the names in `_LOOK`. Raises ServerError.
+    """Returns the server's state, with the keys of `_STATE_QUERY`. Raises ServerError.
 
     Reading pg_settings takes longer than all the rest. If no restart was pending in the `last` result, only a reload can
-    change that.
+    change that, so the query skips pg_settings until the time of the last reload changes.
     """
-    settled_at = last["reloaded"] if last is not None and not last["pending"] else ""
-    state: Mapping[str, Any] = conn.prepared_row("pgctl_state", _LOOK, (settled_at,), deadline)[0]
+    checked_reload_time = last["reloaded"] if last is not None and not last["pending"] else ""
+    state: Mapping[str, Any] = conn.prepared_row("pgctl_state", _STATE_QUERY, (checked_reload_time,), deadline)[0]
     return state
 
 
 def read_replication(conn: connection.Connection, deadline: Instant) -> Mapping[str, Any]:
-    """The server's positions and walsenders, by the names in `_LOOK_AT_REPLICATION`. Raises ServerError."""
-    state: Mapping[str, Any] = conn.prepared_row("pgctl_replication", _LOOK_AT_REPLICATION, (), deadline)[0]
+    """Returns the server's positions and walsenders, by the names in `_REPLICATION_QUERY`. Raises ServerError."""
+    state: Mapping[str, Any] = conn.prepared_row("pgctl_replication", _REPLICATION_QUERY, (), deadline)[0]
     return state
 
 
 def epoch(state: Mapping[str, Any]) -> object:
-    """Returns a value that changes with the server's start, role, timeline and settings, from either of these results."""
+    """Returns a value that changes with the server's start, role, timeline and settings.
+
+    `state` is a result of `read_state` or of `read_replication`.
+    """
     return tuple(state[name] for name in ("started", "recovery", "checkpoint_timeline", "reloaded", "commit_levels"))
 
 
 def position(text: str | None) -> Lsn | None:
-    """A pg_lsn column; PostgreSQL's 0/0 means none."""
-    return (lsns.parse(text) or None) if text else None
+    """Parses a pg_lsn column. Returns None for NULL, and for 0/0, with which PostgreSQL means none."""
+    if not text:
+        return None
+    return lsns.parse(text) or None
 
 
 def local_commits(state: Mapping[str, Any]) -> str:
-    """See `ServerState.local_commits`. This session has the server's level, unless a database or role has given it one."""
+    """Names the first role, database or server whose synchronous_commit waits for no standby. It is empty if all wait.
+
+    The agent's session shows the server's level, unless a database or role has given it another.
+    """
     levels = [*(state["commit_levels"] or ()), ("the server", state["settings"].get("synchronous_commit") or "on")]
-    return next((who or "every role" for who, level in levels if not sync.waits_for_standby(level)), "")
+    return next((scope or "every role" for scope, level in levels if not sync.waits_for_standby(level)), "")
 
 
 def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:
-    """The rows of pg_stat_replication."""
+    """Converts the rows of pg_stat_replication. The last three columns are the write, flush and replay LSNs."""
     return tuple(WalSender(*row[:6], *map(position, row[6:])) for row in rows or ())
 
 
 def slots(rows: list[Mapping[str, Any]] | None) -> tuple[Slot, ...]:
-    """The rows of pg_replication_slots; columns that an older server lacks are false."""
+    """Converts the rows of pg_replication_slots. Columns that an older server lacks count as false."""
     return tuple(
         json_codec.read_stored(
             Slot,
@@ -220,7 +232,7 @@ def nudge_standbys(instance: Instance, deadline: Instant) -> None:
 
 
 def read_activity(instance: Instance, deadline: Instant) -> str:
-    """A backup, or a transaction that is older than some seconds, in words; empty when there is neither.
+    """Describes a running backup, or a transaction that is older than ten seconds. It is empty if there is neither.
 
     A backup over the replication protocol shows in the walsender's state. One begun by pg_backup_start is recognized only by
     its session's last statement or application name. Source: PostgreSQL 15, 26.3.3 and 28.2.3.

@@ -10,7 +10,7 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-_FOR_REWIND = (
+_REWIND_FUNCTIONS = (
     "pg_catalog.pg_ls_dir(text, boolean, boolean)",
     "pg_catalog.pg_stat_file(text, boolean)",
     "pg_catalog.pg_read_binary_file(text)",
@@ -21,20 +21,20 @@ _FOR_REWIND = (
 def create_superuser(conn: Connection, role: Credentials, deadline: Instant) -> None:
     """Creates the superuser of a restored server, if both name and password are configured. Raises ServerError."""
     if role.username and role.password:
-        _create(conn, role, "SUPERUSER", deadline)
+        _create_or_alter(conn, role, "SUPERUSER", deadline)
 
 
 def create_others(conn: Connection, section: PostgresSection, deadline: Instant) -> None:
     """Creates the replication role, and the rewind role with its grants. Raises ServerError."""
-    names = {section.superuser.username}
-    if section.replication.username and section.replication.username not in names:
-        _create(conn, section.replication, "REPLICATION", deadline)
+    superuser_name = section.superuser.username
+    if section.replication.username and section.replication.username != superuser_name:
+        _create_or_alter(conn, section.replication, "REPLICATION", deadline)
     role = section.rewind
-    if not role.username or role.username in names:
+    if not role.username or role.username == superuser_name:
         return
-    _create(conn, role, "" if role.username != section.replication.username else "REPLICATION", deadline)
+    _create_or_alter(conn, role, "REPLICATION" if role.username == section.replication.username else "", deadline)
     name = quoted(role.username)
-    for function in _FOR_REWIND:
+    for function in _REWIND_FUNCTIONS:
         conn.rows(f"GRANT EXECUTE ON FUNCTION {function} TO {name}", None, deadline)
     major = version.major_of(conn.server_version)
     if major >= version.CHECKPOINT_ROLE:
@@ -52,13 +52,13 @@ def set_passwords(conn: Connection, section: PostgresSection, deadline: Instant)
     """Gives those of the agent's roles that exist the configured passwords, and nothing else. Raises ServerError."""
     for role in (section.superuser, section.replication, section.rewind):
         if role.password and _exists(conn, role, deadline):
-            _with_password(conn, f"ALTER ROLE {quoted(role.username)}", role, deadline)
+            _run_with_password(conn, f"ALTER ROLE {quoted(role.username)}", role, deadline)
 
 
 def check_rewind(conn: Connection, deadline: Instant) -> None:
     """Raises ServerError if the role of this connection may not read what pg_rewind needs."""
     sql = "SELECT f FROM unnest(%s::text[]) f WHERE NOT has_function_privilege(f, 'EXECUTE')"
-    if denied := conn.rows(sql, [list(_FOR_REWIND)], deadline):
+    if denied := conn.rows(sql, [list(_REWIND_FUNCTIONS)], deadline):
         name = conn.row("SELECT quote_ident(current_user)", None, deadline)[0]
         grants = "; ".join(f"GRANT EXECUTE ON FUNCTION {function} TO {name}" for (function,) in denied)
         raise ServerError(f"the role {name} may not read the files there", hint=f"Run this on the primary: {grants}")
@@ -68,12 +68,13 @@ def _exists(conn: Connection, role: Credentials, deadline: Instant) -> bool:
     return bool(conn.rows("SELECT 1 FROM pg_roles WHERE rolname = %s", [role.username], deadline))
 
 
-def _create(conn: Connection, role: Credentials, attributes: str, deadline: Instant) -> None:
+def _create_or_alter(conn: Connection, role: Credentials, attributes: str, deadline: Instant) -> None:
     verb = "ALTER" if _exists(conn, role, deadline) else "CREATE"
-    _with_password(conn, f"{verb} ROLE {quoted(role.username)} WITH LOGIN {attributes}".rstrip(), role, deadline)
+    _run_with_password(conn, f"{verb} ROLE {quoted(role.username)} WITH LOGIN {attributes}".rstrip(), role, deadline)
 
 
-def _with_password(conn: Connection, statement: str, role: Credentials, deadline: Instant) -> None:
+def _run_with_password(conn: Connection, statement: str, role: Credentials, deadline: Instant) -> None:
+    """Runs a CREATE ROLE or ALTER ROLE, with a PASSWORD clause if the role has a password."""
     if not role.password:
         conn.rows(statement, None, deadline)
         return

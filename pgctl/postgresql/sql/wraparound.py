@@ -14,9 +14,9 @@ from pgctl.primitives.units import Instant
 _FROM_DATABASES = "FROM pg_database WHERE datconnlimit <> -2"
 """Databases that accept no connections age too. Only one whose DROP DATABASE was interrupted is ignored by the server."""
 AGES = f"(SELECT json_build_array(max(age(datfrozenxid)), max(mxid_age(datminmxid))) {_FROM_DATABASES})"
-"""A part of the query of every cycle."""
+"""This subquery gives the ages of the oldest transaction ID and multixact ID. It is a part of every cycle's query."""
 
-_CAUSE = f"""
+_OLDEST_DATABASE_AND_HOLDER = f"""
 SELECT (SELECT datname {_FROM_DATABASES} ORDER BY greatest(age(datfrozenxid), mxid_age(datminmxid)) DESC, datname LIMIT 1),
        coalesce(kind, ''), coalesce(name, ''), coalesce(db, '')
 FROM (SELECT) one LEFT JOIN (
@@ -32,15 +32,23 @@ FROM (SELECT) one LEFT JOIN (
     FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()
 ) held (place, kind, name, db, age) ON held.age > %s
 ORDER BY held.age DESC, place LIMIT 1"""
-"""Every snapshot is as old as the oldest transaction, so of equal ages the owner of the ID goes first."""
+"""This finds the database with the oldest IDs, and the *holder*: what keeps VACUUM from freezing them.
+
+Every snapshot is as old as the oldest transaction, so among equal ages the transaction that owns the ID goes first.
+"""
 
 
 def read(conn: Connection, ages: Sequence[int], version: int, deadline: Instant) -> Wraparound:
-    """Completes the result of `AGES`. The cause is looked up only for old IDs, and is left out if that fails."""
+    """Returns the state of wraparound for the result of `AGES`.
+
+    The database and the holder are looked up only if the IDs are old, and are left out if that query fails.
+    """
     xid_age, multixact_age = ages
-    reserve = 3_000_000 if version >= 140000 else 1_000_000
-    found = Wraparound(xid_age, multixact_age, stopped=xid_age >= ID_LIMIT - reserve)
-    if found.age >= WARNING_AGE:
-        with suppress(ServerError):  # a younger holder would still let VACUUM halve the age
-            return Wraparound(xid_age, multixact_age, found.stopped, *conn.row(_CAUSE, (found.age // 2,), deadline))
-    return found
+    stop_margin = 3_000_000 if version >= 140000 else 1_000_000
+    wraparound = Wraparound(xid_age, multixact_age, stopped=xid_age >= ID_LIMIT - stop_margin)
+    if wraparound.age >= WARNING_AGE:
+        min_holder_age = wraparound.age // 2  # a younger holder would still let VACUUM halve the age
+        with suppress(ServerError):
+            database_and_holder = conn.row(_OLDEST_DATABASE_AND_HOLDER, (min_holder_age,), deadline)
+            return Wraparound(xid_age, multixact_age, wraparound.stopped, *database_and_holder)
+    return wraparound

@@ -204,7 +204,7 @@ def test_before_stop_has_a_deadline(instance: Instance) -> None:
 
 
 def test_a_failed_callback_is_quoted_until_its_script_is_changed(instance: Instance, tmp_path: Path, capfd, monkeypatch):
-    monkeypatch.setattr("pgctl.postgresql.process.callbacks._COPIED_WITHIN", 60.0)
+    monkeypatch.setattr("pgctl.postgresql.process.callbacks._TEE_TIMEOUT_S", 60.0)
     script = tmp_path / "move"
     script.write_text("#!/bin/sh\necho moving; echo error: token=hush is refused >&2; exit 2\n")
     script.chmod(0o700)

@@ -54,7 +54,7 @@ READ = {
     "data/patroni.dynamic.since": (lambda at: settings_copy.written_at(at / "data"), 1767323045),
     "data/pgctl.tablespaces.json": (lambda at: tablespaces._listed(at / "data"), [Path("/space/former.PG_15_1")]),
     "data.places": (lambda at: outside._read(at / "data.places"), ("/wal", "7001", (("/space/PG_15_1", 12),))),
-    "data.rewinding": (lambda at: rewinding._marked(at / "data"), ["34", "5"]),
+    "data.rewinding": (lambda at: rewinding._read_marker(at / "data"), ["34", "5"]),
 }
 """File → how it is read from the folder of a release, and what it says."""
 
