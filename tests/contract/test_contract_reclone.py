@@ -76,7 +76,7 @@ def test_the_only_sound_copy_of_a_table_outlives_every_kind_of_failed_clone(pair
 
     alpha.sql("TRUNCATE public.t")
     alpha.sql("CHECKPOINT")
-    clone.read_to_end(beta.server.configured(conf), alpha.upstream())
+    clone.check_source_readable(beta.server.configured(conf), alpha.upstream())
     stop_fast(beta)
     beta.server.clone(alpha.upstream(), conf, replacing=REQUESTED)
     beta.server.start(conf, deadline=soon())

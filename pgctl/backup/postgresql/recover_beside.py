@@ -20,7 +20,7 @@ from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 
-_STAGED = f"{staging.NAME}-recovered"
+_STAGED = f"{staging.PREFIX}-recovered"
 _REPLACED = "recovery.replaced"
 
 
@@ -58,7 +58,7 @@ def clean_up_after_crash(instance: Instance) -> None:
     """
     _kill_second_server(instance)
     data_dir = instance.data_dir
-    replaced = [path for path in set_aside.kept(data_dir) if (path / _REPLACED).exists()]
+    replaced = [path for path in set_aside.kept_directories(data_dir) if (path / _REPLACED).exists()]
     if replaced and not (data_dir / files.PG_CONTROL).exists():
         set_aside.take_back(data_dir, replaced[-1])
         log.warning("point-in-time recovery was interrupted: the server keeps its current data")
@@ -99,7 +99,7 @@ def move_in(instance: Instance) -> None:
         files.remove_if_there(files.unfinished(staged))
         recovery_target.forget(staged)
         staging.finish(staged)
-    for path in set_aside.kept(instance.data_dir):
+    for path in set_aside.kept_directories(instance.data_dir):
         unmark_replaced(path)
     config_files.signals(instance, standby=False)
     archive.archive_own_timeline(instance, controldata.read(instance), goes_on=True)

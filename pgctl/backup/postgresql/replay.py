@@ -294,7 +294,7 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
         physical_slots.create_on_upstream(instance, source, instance.after(_TIMEOUT))
     tool.make_scratch()
     with files.writing(instance.data_dir):
-        for left in instance.data_dir.glob(f"{staging.NAME}*"):  # the server of an interrupted clone
+        for left in instance.data_dir.glob(f"{staging.PREFIX}*"):  # the server of an interrupted clone
             postmasters.end_all_in(instance, left)
         staged = staging.prepare(instance.data_dir, [], 0)
         restored = instance.at(staged)

@@ -24,10 +24,10 @@ _ANSWER_WITHIN = 60.0
 _TABLE_WITHIN = 6 * 3600.0
 """The sample does not grow with the table. With the highest statistics target it takes one to three hours."""
 _WATCH_EVERY = Seconds(0.25)
-_LONGEST_REST = 0.25
-_GAVE_WAY = ("55P03", "57014", "40")
+_LONGEST_PAUSE = 0.25
+_GAVE_WAY_SQLSTATES = ("55P03", "57014", "40")
 """SQLSTATEs and their classes: a lock timeout, a cancellation, a deadlock."""
-_TRANSIENT = (*_GAVE_WAY, "57", "53", "08")
+_TRANSIENT_SQLSTATES = (*_GAVE_WAY_SQLSTATES, "57", "53", "08")
 """The others are a shutdown, a lack of resources, and a lost connection."""
 
 _AUTOVACUUM_RUNS = "SELECT current_setting('autovacuum')::bool AND current_setting('track_counts')::bool"
@@ -35,12 +35,12 @@ _HAS_FREE_CONNECTIONS = """
 SELECT count(*) + 2 <= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
 FROM pg_stat_activity WHERE backend_type = 'client backend'"""
 """The reserved ones are for the agent's probes and for an operator."""
-_PREPARE = """
+_PREPARE_SESSION = """
 SET synchronous_commit = local; SET lock_timeout = '100ms'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 100;
 SET vacuum_cost_page_hit = 1; SET vacuum_cost_page_miss = 10; SET vacuum_cost_page_dirty = 20;
 SELECT pg_backend_pid(), oid FROM pg_database WHERE datname = current_database()"""
 """These costs allow 1000 page reads a second."""
-_TABLES = """
+_TABLES_TO_ANALYZE = """
 SELECT oid::regclass::text FROM pg_class, pg_stat_file(pg_relation_filepath(oid), true) file
 WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid <> 'pg_statistic'::regclass
   AND file.size >= pg_size_bytes(CASE WHEN oid < 16384 THEN '8MB' ELSE '64kB' END)
@@ -49,7 +49,7 @@ WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid <> 'pg_statistic'::
       <= (SELECT coalesce(modification + '1s', '-infinity') FROM pg_stat_file(%s, true))
 ORDER BY file.size, oid"""
 """pg_relation_size would wait for locks. A file's time is rounded down to seconds. OIDs below 16384 are the catalogs'."""
-_IN_THE_WAY = """
+_BLOCKS_OTHERS = """
 WITH locks AS (SELECT * FROM pg_locks)
 SELECT EXISTS (SELECT FROM locks held JOIN locks wanted USING (database, relation)
                WHERE held.pid = %s AND held.granted AND NOT wanted.granted),
@@ -83,36 +83,38 @@ class Analysis:
                     if instance.cancelled() or watcher.closed:
                         raise
                     problems[f'in the database "{database}"'] = error
-                instance.clock.sleep(Seconds(_LONGEST_REST))
+                instance.clock.sleep(Seconds(_LONGEST_PAUSE))
         if problems:
-            raise _worst(problems)
+            raise _most_serious(problems)
 
     def _analyze_database(self, instance: Instance, watcher: Connection, database: str) -> None:
         problems: dict[str, ServerError] = {}
         with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN), database=database) as conn:
             session = _WatchedSession(instance, conn, watcher)
-            for (table,) in session.run(_TABLES, [self._history_file]):
+            for (table,) in session.run(_TABLES_TO_ANALYZE, [self._history_file]):
                 try:
                     session.run(f"ANALYZE {table}")
                     self.analyzed += 1
                 except QueryFailed as error:
-                    if error.sqlstate.startswith(_TRANSIENT):
+                    if error.sqlstate.startswith(_TRANSIENT_SQLSTATES):
                         problems[table] = error
                     else:  # the message may quote a row
                         log.warning('could not analyze %s in "%s"  sqlstate=%s', table, database, error.sqlstate)
         if problems:
-            raise _worst(problems)
+            raise _most_serious(problems)
 
 
-def _worst(problems: Mapping[str, ServerError]) -> ServerError:
+def _most_serious(problems: Mapping[str, ServerError]) -> ServerError:
     """Returns the first failure with its place, or Postponed if the work has only given way to other sessions."""
-    place = min(problems, key=lambda place: _gave_way(problems[place]))
-    kind = Postponed if _gave_way(problems[place]) else ServerError
-    return kind(f"{place}: {problems[place]}")
+    location = min(problems, key=lambda location: _has_given_way(problems[location]))
+    error_type = Postponed if _has_given_way(problems[location]) else ServerError
+    return error_type(f"{location}: {problems[location]}")
 
 
-def _gave_way(error: ServerError) -> bool:
-    return isinstance(error, Postponed) or (isinstance(error, QueryFailed) and error.sqlstate.startswith(_GAVE_WAY))
+def _has_given_way(error: ServerError) -> bool:
+    return isinstance(error, Postponed) or (
+        isinstance(error, QueryFailed) and error.sqlstate.startswith(_GAVE_WAY_SQLSTATES)
+    )
 
 
 class _WatchedSession:
@@ -122,7 +124,7 @@ class _WatchedSession:
         self._instance = instance
         self._conn = conn
         self._watcher = watcher
-        self._pid, self._database_oid = conn.row(_PREPARE, None, instance.after(_ANSWER_WITHIN))
+        self._pid, self._database_oid = conn.row(_PREPARE_SESSION, None, instance.after(_ANSWER_WITHIN))
         self._watch_at = instance.after(_WATCH_EVERY)
 
     def run(self, sql: str, parameters: list[str] | None = None) -> list[connection.Row]:
@@ -138,7 +140,7 @@ class _WatchedSession:
         except ServerError:
             self._cancel()  # the server would not notice that the connection is closed
             raise
-        clock.sleep(Seconds(min(clock.now() - begun, _LONGEST_REST)))
+        clock.sleep(Seconds(min(clock.now() - begun, _LONGEST_PAUSE)))
         return rows
 
     def _give_way(self) -> None:
@@ -150,7 +152,7 @@ class _WatchedSession:
             return
         self._watch_at = instance.after(_WATCH_EVERY)
         deadline = instance.after(_ANSWER_WITHIN)
-        blocks_table, blocks_database = self._watcher.row(_IN_THE_WAY, [self._pid, self._database_oid], deadline)
+        blocks_table, blocks_database = self._watcher.row(_BLOCKS_OTHERS, [self._pid, self._database_oid], deadline)
         if blocks_database:
             raise Postponed("another session needs the database for itself")
         if blocks_table:

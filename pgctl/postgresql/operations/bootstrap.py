@@ -23,14 +23,14 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_FORBIDDEN = frozenset({"pgdata", "nosync", "no-sync", "pwfile", "sync-only", "version"})
-_NOT_PASSED = frozenset({"command", "no_params", "keep_existing_recovery_conf", "recovery_conf", "scope", "datadir"})
-_PASSWORDS = ("local all all md5", "host all all samehost md5")
+_RESERVED_INITDB_OPTIONS = frozenset({"pgdata", "nosync", "no-sync", "pwfile", "sync-only", "version"})
+_KEYS_NOT_PASSED = frozenset({"command", "no_params", "keep_existing_recovery_conf", "recovery_conf", "scope", "datadir"})
+_DEFAULT_HBA = ("local all all md5", "host all all samehost md5")
 """The default pg_hba.conf for a restored cluster, as a server does not start with an empty one."""
-_ROLES = 60.0
+_ROLES_WITHIN = 60.0
 
 
-def method_of(section: BootstrapSection) -> Mapping[str, object] | None:
+def custom_method(section: BootstrapSection) -> Mapping[str, object] | None:
     """The section of the custom method; None for initdb. An unknown method falls back to initdb."""
     method = section.methods.get(section.method)
     return method if section.method != "initdb" and method is not None and method.get("command") else None
@@ -38,87 +38,93 @@ def method_of(section: BootstrapSection) -> Mapping[str, object] | None:
 
 def create_data(instance: Instance, section: BootstrapSection) -> None:
     """Fills the empty data directory, and marks it as unfinished. Raises ServerError."""
-    method = method_of(section)
+    method = custom_method(section)
     data_dir = instance.data_dir
-    outside.clear(data_dir, instance.clock.wall())
+    outside.move_orphans_away(data_dir, instance.clock.wall())
     if method is not None:
         with staging.emptied(data_dir):
-            _restore(instance, section.method, method)
+            _run_custom_method(instance, section.method, method)
         files.write(files.unfinished(data_dir), "")
         return
     with files.writing(data_dir):
         staged = staging.prepare(data_dir, [], 0)
-        _initdb(instance, section, staged)
+        _run_initdb(instance, section, staged)
         files.write(files.unfinished(staged), "")
         staging.put_in_place(staged)
 
 
-def _restore(instance: Instance, name: str, method: Mapping[str, object]) -> None:
-    what = f"the command of the bootstrap method {name}"
-    script.run_command(script.measuring(instance, instance.data_dir), what, custom_command(instance, method), {})
+def _run_custom_method(instance: Instance, name: str, method: Mapping[str, object]) -> None:
+    description = f"the command of the bootstrap method {name}"
+    script.run_command(script.measuring(instance, instance.data_dir), description, custom_command(instance, method), {})
     settings_copy.remove(instance.data_dir)
     dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
-    if _recovery(method):
+    if _recovery_settings(method):
         files.write(instance.data_dir / "recovery.signal", "")  # once: the server removes it when the recovery has ended
 
 
-def _recovery(method: Mapping[str, object]) -> dict[str, str] | None:
+def _recovery_settings(method: Mapping[str, object]) -> dict[str, str] | None:
     """The method's recovery settings; None if it has none, and the cluster's apply."""
     found = {name: parameters.as_text(value) for name, value in json_values.fields(method.get("recovery_conf")).items()}
     return found if found or pg_options.is_on(method, "keep_existing_recovery_conf") else None
 
 
-def _initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -> None:
-    accepted, forbidden = pg_options.arguments(section.initdb, _FORBIDDEN)
+def _run_initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -> None:
+    accepted, forbidden = pg_options.arguments(section.initdb, _RESERVED_INITDB_OPTIONS)
     if forbidden:
         raise ServerError(
             "bootstrap.initdb has options that the agent sets itself", detail=", ".join(forbidden), hint="Remove them."
         )
     role = instance.section.superuser
     with files.memory_file(f"{role.password}\n") as pwfile:
-        words = [instance.program("initdb"), f"--pgdata={data_dir}"]
-        words += [f"--username={role.username}"] if role.username else []
-        words += [f"--pwfile={pwfile}"] if role.password else []
-        done = instance.run(
-            words + accepted,
+        command = [instance.program("initdb"), f"--pgdata={data_dir}"]
+        command += [f"--username={role.username}"] if role.username else []
+        command += [f"--pwfile={pwfile}"] if role.password else []
+        result = instance.run(
+            command + accepted,
             None,
             variables={"LC_MESSAGES": "C"},
             on_line=instance.progress,
             cancelled=instance.cancelled,
             own_locale=True,
         )
-    if not done.ok:
-        full = any("No space left on device" in line for line in done.lines)
-        hint = "Free space on the disk of the data directory." if full else "Check bootstrap.initdb and the data directory."
-        raise ServerError("initdb failed", detail=done.quote, hint=hint)
+    if not result.ok:
+        is_disk_full = any("No space left on device" in line for line in result.lines)
+        hint = (
+            "Free space on the disk of the data directory."
+            if is_disk_full
+            else "Check bootstrap.initdb and the data directory."
+        )
+        raise ServerError("initdb failed", detail=result.quote, hint=hint)
 
 
 def custom_command(instance: Instance, method: Mapping[str, object]) -> list[str]:
     """The method's command and its arguments. Raises ServerError."""
-    words = run.split(str(method["command"]))
+    command = run.split(str(method["command"]))
     if not pg_options.is_on(method, "no_params"):
-        words += [f"--scope={instance.scope}", f"--datadir={Path(instance.section.data_dir)}"]
-    return words + [f"--{key}={value}" for key, value in method.items() if key not in _NOT_PASSED]
+        command += [f"--scope={instance.scope}", f"--datadir={Path(instance.section.data_dir)}"]
+    return command + [f"--{key}={value}" for key, value in method.items() if key not in _KEYS_NOT_PASSED]
 
 
 def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConfig) -> None:
     """Creates the roles, runs the operator's script, and leaves the new server running as configured. Raises ServerError."""
-    method = method_of(section)
+    method = custom_method(section)
     if method is not None:
-        tcp = bool(section.post_bootstrap)
+        needs_tcp = bool(section.post_bootstrap)
         is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()
-        extra = outside_links.NO_WORKERS if is_copy else ()
-        with restored.running_apart(instance, _recovery(method), conf, extra=extra, tcp=tcp) as host:
+        server_arguments = outside_links.NO_WORKERS if is_copy else ()
+        with restored.running_privately(
+            instance, _recovery_settings(method), conf, extra=server_arguments, tcp=needs_tcp
+        ) as host:
             if is_copy:
                 copy_isolation.switch_off(instance, host)
-            _set_up(instance, section, host)
+            _create_roles(instance, section, host)
     _append_hba(instance, section)
     parameter_check.write_files(instance, conf)
     deadline = instance.after(instance.options.pg_ctl_timeout)
     start.start(instance, conf, deadline)
     if method is None:
         host = connection.local_host(instance, socket=instance.options.use_unix_socket)
-        _set_up(instance, section, host)
+        _create_roles(instance, section, host)
 
 
 def _append_hba(instance: Instance, section: BootstrapSection) -> None:
@@ -132,39 +138,39 @@ def _append_hba(instance: Instance, section: BootstrapSection) -> None:
     text = files.read_text(path)
     if text is None:
         text = files.read_text(instance.data_dir / "pg_hba.conf") or ""
-    lines = text.splitlines() or list(_PASSWORDS)
+    lines = text.splitlines() or list(_DEFAULT_HBA)
     lines += [line for line in section.pg_hba if line not in lines]
     files.write_if_changed(path, "".join(f"{line}\n" for line in lines))
 
 
-def _set_up(instance: Instance, section: BootstrapSection, host: str) -> None:
+def _create_roles(instance: Instance, section: BootstrapSection, host: str) -> None:
     """Creates the superuser, runs post_bootstrap, then creates the other roles. Raises ServerError.
 
     The script runs in between because it may create the replication role.
     """
-    deadline = instance.after(_ROLES)
+    deadline = instance.after(_ROLES_WITHIN)
     with connection.local(instance, "bootstrap", deadline, host=host) as conn:
         conn.keep_unlogged(deadline)
-        if method_of(section) is not None:
+        if custom_method(section) is not None:
             roles.create_superuser(conn, instance.section.superuser, deadline)
-        _script(instance, section, host)
-        roles.create_others(conn, instance.section, instance.after(_ROLES))
+        _run_post_bootstrap(instance, section, host)
+        roles.create_others(conn, instance.section, instance.after(_ROLES_WITHIN))
     files.remove_if_there(files.unfinished(instance.data_dir))
 
 
-def _script(instance: Instance, section: BootstrapSection, host: str) -> None:
+def _run_post_bootstrap(instance: Instance, section: BootstrapSection, host: str) -> None:
     if not section.post_bootstrap:
         return
     role = instance.section.superuser
-    target = conninfo.text(
+    connection_string = conninfo.text(
         {"dbname": instance.section.database, "user": role.username, "host": host, "port": instance.section.port}
     )
     hosts = (host or "localhost", connection.local_host(instance, socket=False))
-    with login.files_for([(one, instance.section.port) for one in hosts], role) as environment:
+    with login.files_for([(name, instance.section.port) for name in hosts], role) as environment:
         environment["PGOPTIONS"] = (
             f"-c synchronous_commit=local {own_sessions.options(files.known_major(instance.data_dir))}"
         )
-        command = [*run.split(section.post_bootstrap), target]
+        command = [*run.split(section.post_bootstrap), connection_string]
         script.run_command(instance, "the post_bootstrap script", command, environment)
 
 
@@ -172,6 +178,6 @@ def set_aside(instance: Instance) -> None:
     """Kills the server of a failed bootstrap and renames its data. Errors are only logged, as the first one matters more."""
     try:
         postmasters.kill_tree(instance, postmasters.find(instance))
-        data_removal.set_aside(instance.data_dir)
+        remove_data.set_aside(instance.data_dir)
     except ServerError as error:
         log.error("%s", error)

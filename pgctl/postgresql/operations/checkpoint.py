@@ -16,18 +16,18 @@ log = logging.getLogger(__name__)
 
 def before_stop(instance: Instance, deadline: Instant) -> bool:
     """See `Server.checkpoint`. Clients write much during a long checkpoint, so others follow while they get shorter."""
-    stall = None
+    progress_deadline = None
     try:
         with connection.local(instance, "checkpoint", deadline) as conn:
-            stall = ProgressDeadline(instance, progress.CHECKPOINTER, deadline, holdups.CHECKPOINT_STEP)
-            conn.cancelled = lambda: instance.cancelled() or stall.has_passed()
+            progress_deadline = ProgressDeadline(instance, progress.CHECKPOINTER, deadline, holdups.CHECKPOINT_STEP)
+            conn.cancelled = lambda: instance.cancelled() or progress_deadline.has_passed()
             durations: list[float] = []
             while holdups.is_worth_repeating(durations):
                 begun = instance.clock.now()
                 conn.rows("CHECKPOINT", None, Instant(math.inf))
                 durations.append(instance.clock.now() - begun)
     except ServerError as error:
-        has_stalled = stall is not None and stall.has_passed()
+        has_stalled = progress_deadline is not None and progress_deadline.has_passed()
         log.warning("no checkpoint before the stop: %s", "it makes no progress" if has_stalled else error)
         return not has_stalled
     return True

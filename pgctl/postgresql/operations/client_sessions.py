@@ -24,13 +24,13 @@ _IS_DUE = {
     Closing.JUST_BEGUN: f"{_IS_KEPT_OPEN} AND (state = 'idle' OR xact_start > now() - interval '0.1 s')",
     Closing.ALL: "true",
 }
-_END = """
+_LIST_AND_END_SESSIONS = """
 SELECT pid, client_port, current_setting('port')::int, extract(epoch FROM now() - backend_start)::float,
        extract(epoch FROM now() - xact_start)::float, CASE WHEN {is_due} THEN pg_terminate_backend(pid) END IS NOT NULL
 FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND pg_is_in_recovery() AND application_name !~ '^(pgctl|pgBackRest) '"""
-_ESTABLISHED = "01"
-_LISTENING = "0A"
+_TCP_ESTABLISHED = "01"
+_TCP_LISTENING = "0A"
 
 
 class _Session(NamedTuple):
@@ -51,7 +51,9 @@ def end(instance: Instance, closing: Closing) -> Sessions:
     with connection.local(instance, "drain", deadline) as conn:
 
         def poll() -> list[_Session]:
-            sessions = [_Session(*row) for row in conn.rows(_END.format(is_due=_IS_DUE[closing]), None, deadline)]
+            sessions = [
+                _Session(*row) for row in conn.rows(_LIST_AND_END_SESSIONS.format(is_due=_IS_DUE[closing]), None, deadline)
+            ]
             ended.update((each.pid, each) for each in sessions if each.is_ended and each.pid not in ended)
             if sessions:
                 arrivals.append(instance.clock.now() - min(each.age for each in sessions))
@@ -59,17 +61,17 @@ def end(instance: Instance, closing: Closing) -> Sessions:
 
         left = poll()
         # A query counts as cut if it still runs after two readings without its connection: one reading can skip a line.
-        cut = _without_connection(left)
+        cut = _disconnected_pids(left)
         while (left or closing is Closing.NONE) and instance.clock.now() < polls_until:
             instance.clock.sleep(_POLL_INTERVAL)
             left = poll()
-        cut &= _without_connection([each for each in left if each.pid in cut])
+        cut &= _disconnected_pids([each for each in left if each.pid in cut])
     in_use = (each.transaction_age for each in ended.values() if closing is Closing.ALL)
     interrupted = tuple(age for age in in_use if age is not None)
     return Sessions(len(left), interrupted, tuple(sorted(cut)), max(arrivals, default=None))
 
 
-def _without_connection(sessions: Sequence[_Session]) -> set[int]:
+def _disconnected_pids(sessions: Sequence[_Session]) -> set[int]:
     """Returns the pids of the queries whose TCP connection has ended. The server notices that only when it answers."""
     running = [each for each in sessions if each.transaction_age is not None and (each.client_port or 0) > 0]
     connected = _client_ports(running[0].server_port) if running else None
@@ -86,6 +88,6 @@ def _client_ports(port: int) -> set[int] | None:
         with suppress(OSError):
             rows += (line.split() for line in Path("/proc/net", name).read_text("ascii").splitlines()[1:])
     sockets = [(remote, state) for _, local, remote, state, *_ in rows if local.endswith(f":{port:04X}")]
-    if not any(state == _LISTENING for _, state in sockets):
+    if not any(state == _TCP_LISTENING for _, state in sockets):
         return None
-    return {int(remote.rpartition(":")[2], 16) for remote, state in sockets if state == _ESTABLISHED}
+    return {int(remote.rpartition(":")[2], 16) for remote, state in sockets if state == _TCP_ESTABLISHED}

@@ -31,29 +31,29 @@ from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 
-_OURS = frozenset({
+_RESERVED_OPTIONS = frozenset({
     "pgdata", "format", "wal-method", "xlog-method", "gzip", "version", "dbname", "host", "port", "username", "password",
     "no-password", "write-recovery-conf",
 })  # fmt: skip
-_SLOT_LIMIT = 5.0
-_WAL_SEGMENTS = 2
+_ANSWER_WITHIN = 5.0
+_FEWEST_WAL_SEGMENTS = 2
 """A clone of an idle server has this many."""
-_BACKUP_TARGET = 15
+_FIRST_WITH_TARGET = 15
 """The first major version whose pg_basebackup has --target."""
-_NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
+_KEYS_NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
 
 
-def check_source(instance: Instance, source: Upstream | None, own: str) -> None:
+def check_source(instance: Instance, source: Upstream | None, system_identifier: str) -> None:
     """Raises NotBegun if the source cannot be cloned now, or if the clone could not stream from it.
 
-    `own`: see `timeline_history.identify`.
+    `system_identifier`: see `timeline_history.identify`.
     """
     if source is None:
         return
-    until = instance.after(_SLOT_LIMIT)
+    deadline = instance.after(_ANSWER_WITHIN)
     try:
-        with connection.remote_replication(instance, source, until) as conn:
-            timeline_history.identify(conn, source, own, until)
+        with connection.remote_replication(instance, source, deadline) as conn:
+            timeline_history.identify(conn, source, system_identifier, deadline)
             programs.of_server(instance, version.major_of(conn.server_version))
     except NotBegun:
         raise
@@ -76,14 +76,14 @@ def clone(
     """
     failures: list[ServerError] = []
     instance.failures.clear(Subject.METHOD)
-    instance = _with_programs_of(instance, source)
+    instance = _with_source_binaries(instance, source)
     if make_way is None:
-        outside.clear(instance.data_dir, instance.clock.wall())
+        outside.move_orphans_away(instance.data_dir, instance.clock.wall())
     for method in usable_methods(instance, source, methods):
         if make_way is not None:
             make_way(method)
         try:
-            _attempt(instance, method, source, in_haste)
+            _try_method(instance, method, source, in_haste)
             return
         except ServerError as error:
             if instance.cancelled():
@@ -94,15 +94,15 @@ def clone(
     if not failures:
         raise ServerError("there is no server to clone from", hint="The member tries again once there is a leader.")
     instance.failures.clear(Subject.METHOD)  # the job's own failure has them all
-    last = failures[-1]
-    raise ServerError("could not clone", detail="; ".join(map(str, failures)), hint=last.hint)
+    last_failure = failures[-1]
+    raise ServerError("could not clone", detail="; ".join(map(str, failures)), hint=last_failure.hint)
 
 
 def end_abandoned(instance: Instance) -> None:
     """Ends the copy of an agent that was killed, which would hold the slot and write beside the next. Raises ServerError."""
     data_dir = instance.data_dir
     postmasters.end_programs(
-        instance, (f"\0--pgdata={data_dir / staging.NAME}", f"\0--role=replica\0--datadir={data_dir}\0")
+        instance, (f"\0--pgdata={data_dir / staging.PREFIX}", f"\0--role=replica\0--datadir={data_dir}\0")
     )
 
 
@@ -114,7 +114,7 @@ def usable_methods(instance: Instance, source: Upstream | None, methods: tuple[s
     ]
 
 
-def overwrites(instance: Instance, method: str) -> bool:
+def overwrites_in_place(instance: Instance, method: str) -> bool:
     """Returns whether the method works on the files that are there, and restores only the differences."""
     return pg_options.is_on(instance.options.section.get(method), "keep_data")
 
@@ -123,53 +123,58 @@ def measure(instance: Instance, source: Upstream | None, method: str) -> tuple[l
     """Returns what the method writes to each directory here. Unknown sizes are 0, and come with the reason."""
     data_dir = instance.data_dir
     section = instance.options.section.get(method) if method == "basebackup" else None
-    mapped, arguments = tablespace_mappings(pg_options.arguments(section, _OURS)[0])
-    waldir = [Path(each.partition("=")[2]) for each in arguments if each.startswith("--waldir=")]
-    external_wal = data_removal.wal_elsewhere(data_dir) or staging.wal_place(data_dir)
+    mappings, arguments = tablespace_mappings(pg_options.arguments(section, _RESERVED_OPTIONS)[0])
+    waldir = [Path(argument.partition("=")[2]) for argument in arguments if argument.startswith("--waldir=")]
+    external_wal = remove_data.linked_wal(data_dir) or staging.external_wal(data_dir)
     wal_directories = waldir or [data_dir, *filter(None, [external_wal])]  # the WAL is staged with the data
     if source is None:
         return [Need(path) for path in (data_dir, *wal_directories)], "there is no server to measure"
     try:
         size = source_size.measure(instance, source)
     except ServerError as error:
-        unmeasured = f"the size of {source.name} is not known ({error})"
-        log.info("%s", unmeasured)
-        directories = (data_dir, *wal_directories, *_tablespaces(instance, source, mapped).values())
-        return [Need(path) for path in directories], unmeasured
-    wal = _WAL_SEGMENTS * size.wal_segment
-    needs = [Need(data_dir, size.data, size.data + size.doubtful), *(Need(path, wal, wal) for path in wal_directories)]
+        why_unmeasured = f"the size of {source.name} is not known ({error})"
+        log.info("%s", why_unmeasured)
+        directories = (data_dir, *wal_directories, *_tablespace_locations(instance, source, mappings).values())
+        return [Need(path) for path in directories], why_unmeasured
+    wal_bytes = _FEWEST_WAL_SEGMENTS * size.wal_segment
+    needs = [
+        Need(data_dir, size.data, size.data + size.doubtful),
+        *(Need(path, wal_bytes, wal_bytes) for path in wal_directories),
+    ]
     # The location of an in-place tablespace is relative to the data directory.
-    needs += [Need(data_dir / mapped.get(location, location), used, used) for location, used in size.tablespaces.items()]
+    needs += [Need(data_dir / mappings.get(location, location), used, used) for location, used in size.tablespaces.items()]
     return needs, None
 
 
-def _within_disk_space(instance: Instance, source: Upstream | None, method: str) -> Instance:
+def _guard_disk_space(instance: Instance, source: Upstream | None, method: str) -> Instance:
     """Returns the instance with a guard of the disks that the method writes to. Raises ServerError if the clone cannot fit.
 
     An operator's command is only guarded: it may mount a snapshot, or restore just the differences.
     """
-    is_ours = method == "basebackup" or (method in instance.clone_methods and method not in instance.options.section)
+    is_built_in = method == "basebackup" or (method in instance.clone_methods and method not in instance.options.section)
     with files.writing(instance.data_dir):
         needs, _ = measure(instance, source, method)
-        for left in instance.data_dir.glob(f"{staging.NAME}*"):  # an interrupted clone takes space, and may have a server
-            postmasters.end_all_in(instance, left)
+        for staged in instance.data_dir.glob(
+            f"{staging.PREFIX}*"
+        ):  # an interrupted clone takes space, and may have a server
+            postmasters.end_all_in(instance, staged)
         staging.discard(instance.data_dir, [need.directory for need in needs])
         volumes = disk_space.volumes(needs, {})
-        if is_ours and (refusal := clone_plan.why_too_large(volumes)):
+        if is_built_in and (refusal := clone_plan.why_too_large(volumes)):
             raise clone_plan.refused(refusal)
         return disk_space.guarded(instance, volumes)
 
 
-def _with_programs_of(instance: Instance, source: Upstream | None) -> Instance:
+def _with_source_binaries(instance: Instance, source: Upstream | None) -> Instance:
     """The instance with the binaries of the source's version. Raises NotBegun if they are not installed.
 
     The local data may have another version, or not exist yet.
     """
     if source is None:
         return instance
-    until = instance.after(_SLOT_LIMIT)
+    deadline = instance.after(_ANSWER_WITHIN)
     try:
-        with connection.remote_replication(instance, source, until) as conn:
+        with connection.remote_replication(instance, source, deadline) as conn:
             major = version.major_of(conn.server_version)
     except ServerError as error:
         log.info("the version of %s is not known: %s", source.name, error)
@@ -177,18 +182,18 @@ def _with_programs_of(instance: Instance, source: Upstream | None) -> Instance:
     return programs.of_server(instance, major)
 
 
-def _attempt(instance: Instance, method: str, source: Upstream | None, in_haste: bool) -> None:
+def _try_method(instance: Instance, method: str, source: Upstream | None, in_haste: bool) -> None:
     section = instance.options.section.get(method)
-    guarded = _within_disk_space(instance, source, method)
-    before = frozenset(os.listdir(instance.data_dir)) if instance.data_dir.is_dir() else None
-    wal = staging.wal_place(instance.data_dir)
+    guarded = _guard_disk_space(instance, source, method)
+    entries_before = frozenset(os.listdir(instance.data_dir)) if instance.data_dir.is_dir() else None
+    external_wal = staging.external_wal(instance.data_dir)
     try:
         if method == "basebackup" and source is not None:
-            _base_backup(guarded, section, source, lambda: in_haste and instance.cancelled())
+            _run_base_backup(guarded, section, source, lambda: in_haste and instance.cancelled())
         elif section is None and method in instance.clone_methods:
             instance.clone_methods[method](guarded, source)
         else:
-            _custom(guarded, method, section if isinstance(section, Mapping) else {}, source)
+            _run_custom_method(guarded, method, section if isinstance(section, Mapping) else {}, source)
         if not (instance.data_dir / files.PG_CONTROL).is_file():
             raise ServerError(
                 f"the method {method} made no data directory",
@@ -199,53 +204,55 @@ def _attempt(instance: Instance, method: str, source: Upstream | None, in_haste:
         files.remove_if_there(instance.start_log)
         settings_copy.remove(instance.data_dir)
     except ServerError:
-        if not overwrites(instance, method) and not (in_haste and instance.cancelled()):
-            data_removal.remove_new(instance.data_dir, before)
-            if wal is not None and instance.data_dir.is_dir() and not os.path.ismount(instance.data_dir / "pg_wal"):
-                data_removal.remember_wal(instance.data_dir, wal)
+        if not overwrites_in_place(instance, method) and not (in_haste and instance.cancelled()):
+            remove_data.remove_new_files(instance.data_dir, entries_before)
+            if external_wal is not None and instance.data_dir.is_dir() and not os.path.ismount(instance.data_dir / "pg_wal"):
+                remove_data.remember_wal(instance.data_dir, external_wal)
         raise
 
 
-def _base_backup(instance: Instance, section: object, source: Upstream, leaves_files: Callable[[], bool]) -> None:
-    known = programs.version_of(instance, instance.after(_SLOT_LIMIT), "pg_basebackup")
-    major = version.parse_major(str(version.major_of(known)))
-    extra, left_out = basebackup_arguments(section, major)
+def _run_base_backup(instance: Instance, section: object, source: Upstream, leaves_files: Callable[[], bool]) -> None:
+    program_version = programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup")
+    major = version.parse_major(str(version.major_of(program_version)))
+    arguments, left_out = basebackup_arguments(section, major)
     if left_out:
         log.error("left out options of pg_basebackup that the agent sets itself: %s", ", ".join(left_out))
     if source.slot and not source.remote:
-        physical_slots.create_on_upstream(instance, source, instance.after(_SLOT_LIMIT))
+        physical_slots.create_on_upstream(instance, source, instance.after(_ANSWER_WITHIN))
     if source.slot:
-        extra.append(f"--slot={source.slot}")
-    mapped, extra = tablespace_mappings(extra)
-    places = _tablespaces(instance, source, mapped)
-    spaces = list(places.values())
+        arguments.append(f"--slot={source.slot}")
+    mappings, arguments = tablespace_mappings(arguments)
+    locations = _tablespace_locations(instance, source, mappings)
+    tablespaces = list(locations.values())
     role = _replication_role(instance, source)
-    target = conninfo.text(conninfo.upstream_keywords(source, role, instance.options.krbsrvname, major))
+    connection_string = conninfo.text(conninfo.upstream_keywords(source, role, instance.options.krbsrvname, major))
     with files.writing(instance.data_dir):
-        staged = staging.prepare(instance.data_dir, spaces, major)
-    for old, new in places.items():
-        extra.append(f"--tablespace-mapping={_escaped(old)}={_escaped(staging.of_tablespace(staged, new))}")
-    command = [instance.program("pg_basebackup"), f"--pgdata={staged}", f"--dbname={target}", "-X", "stream"]
+        staged = staging.prepare(instance.data_dir, tablespaces, major)
+    for source_location, local_location in locations.items():
+        arguments.append(
+            f"--tablespace-mapping={_escaped(source_location)}={_escaped(staging.staged_tablespace(staged, local_location))}"
+        )
+    command = [instance.program("pg_basebackup"), f"--pgdata={staged}", f"--dbname={connection_string}", "-X", "stream"]
     try:
         with login.files_for([(source.host, source.port)], role) as environment:
-            done = instance.run(
-                [*command, "--no-password", "--progress", *extra],
+            result = instance.run(
+                [*command, "--no-password", "--progress", *arguments],
                 None,
                 variables=environment,
                 on_line=lambda line: instance.progress(line.strip()),
                 cancelled=instance.cancelled,
             )
-        if not done.ok:
-            raise ServerError(f'pg_basebackup from "{source.name}" failed', detail=done.quote, hint=_hint(done.quote))
+        if not result.ok:
+            raise ServerError(f'pg_basebackup from "{source.name}" failed', detail=result.quote, hint=_hint(result.quote))
         with files.writing(instance.data_dir):
             if source.foreign_configuration:
                 _set_configuration_aside(staged)
-            staging.take_in_tablespaces(staged, spaces)
+            staging.move_in_inner_tablespaces(staged, tablespaces)
             staging.finish(staged)
     finally:
         if not leaves_files():
             with suppress(OSError):
-                staging.discard(instance.data_dir, spaces)
+                staging.discard(instance.data_dir, tablespaces)
 
 
 def _set_configuration_aside(staged: Path) -> None:
@@ -256,13 +263,13 @@ def _set_configuration_aside(staged: Path) -> None:
     (staged / "postgresql.auto.conf").touch(0o600)
 
 
-def read_to_end(instance: Instance, source: Upstream) -> None:
+def check_source_readable(instance: Instance, source: Upstream) -> None:
     """Has the source read its files and verify their checksums as for a clone, and keeps nothing. Raises ServerError."""
-    instance = _with_programs_of(instance, source)
-    major = version.major_of(programs.version_of(instance, instance.after(_SLOT_LIMIT), "pg_basebackup"))
+    instance = _with_source_binaries(instance, source)
+    major = version.major_of(programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup"))
     role = _replication_role(instance, source)
     keywords = conninfo.upstream_keywords(source, role, instance.options.krbsrvname, major)
-    if major >= _BACKUP_TARGET:
+    if major >= _FIRST_WITH_TARGET:
         command = ["pg_basebackup", "--target=blackhole", "--wal-method=none", "--checkpoint=fast", "--no-manifest"]
     else:  # this pg_basebackup cannot discard a backup that has tablespaces
         command = ["psql", "--no-psqlrc", f"--output={os.devnull}", "--command=BASE_BACKUP FAST NOWAIT"]
@@ -273,28 +280,28 @@ def read_to_end(instance: Instance, source: Upstream) -> None:
     instance.progress(f"checking that {source.name} can be read to its end")
     with login.files_for([(source.host, source.port)], role) as environment:
         command += ["--no-password", f"--dbname={conninfo.text(keywords)}"]
-        done = instance.run(command, None, variables=environment, cancelled=instance.cancelled)
-    psql_has_complained = major < _BACKUP_TARGET and any(map(str.strip, done.lines))
-    if not done.ok or psql_has_complained:
-        raise ServerError(f'"{source.name}" cannot be read to its end', detail=done.quote, hint=_hint(done.quote))
+        result = instance.run(command, None, variables=environment, cancelled=instance.cancelled)
+    psql_has_complained = major < _FIRST_WITH_TARGET and any(map(str.strip, result.lines))
+    if not result.ok or psql_has_complained:
+        raise ServerError(f'"{source.name}" cannot be read to its end', detail=result.quote, hint=_hint(result.quote))
 
 
 def _replication_role(instance: Instance, source: Upstream) -> Credentials:
     """The role with the password that the source accepts now. Raises ServerError."""
-    deadline = instance.after(_SLOT_LIMIT)
+    deadline = instance.after(_ANSWER_WITHIN)
     return connection.accepted(instance, source, instance.section.replication, deadline)
 
 
-def _tablespaces(instance: Instance, source: Upstream, mapped: dict[Path, Path]) -> dict[Path, Path]:
-    """The location of each tablespace on the source → its location here. Only the `mapped` ones if the query fails."""
+def _tablespace_locations(instance: Instance, source: Upstream, mappings: dict[Path, Path]) -> dict[Path, Path]:
+    """The location of each tablespace on the source → its location here. Only the `mappings` ones if the query fails."""
     sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
     try:
-        rows = connection.ask(instance, source, sql, None, instance.after(_SLOT_LIMIT))
+        rows = connection.ask(instance, source, sql, None, instance.after(_ANSWER_WITHIN))
     except ServerError as error:
         log.info("the tablespaces of %s are not known: %s", source.name, error)
-        return mapped
+        return mappings
     locations = (Path(str(row[0])) for row in rows if str(row[0]).startswith("/"))
-    return {location: mapped.get(location, location) for location in locations}
+    return {location: mappings.get(location, location) for location in locations}
 
 
 def tablespace_mappings(arguments: list[str]) -> tuple[dict[Path, Path], list[str]]:
@@ -303,16 +310,16 @@ def tablespace_mappings(arguments: list[str]) -> tuple[dict[Path, Path], list[st
     A mapped tablespace is staged like any other, or an interrupted clone would leave files that nothing marks as ours. A
     malformed mapping stays among the arguments, for pg_basebackup to explain.
     """
-    mapped = {}
-    others = []
+    mappings = {}
+    other_arguments = []
     for argument in arguments:
         name, *paths = (part.replace("\\=", "=") for part in re.split(r"(?<!\\)=", argument))
         if name == "--tablespace-mapping" and len(paths) == 2 and all(map(os.path.isabs, paths)):
             old, new = (Path(os.path.normpath(path)) for path in paths)
-            mapped[old] = new
+            mappings[old] = new
         else:
-            others.append(argument)
-    return mapped, others
+            other_arguments.append(argument)
+    return mappings, other_arguments
 
 
 def _escaped(path: Path) -> str:
@@ -321,7 +328,7 @@ def _escaped(path: Path) -> str:
 
 def basebackup_arguments(section: object, major: int) -> tuple[list[str], list[str]]:
     """The arguments, and the names left out. The checkpoint is fast by default, as a spread one takes minutes."""
-    accepted, left_out = pg_options.arguments(section, _OURS)
+    accepted, left_out = pg_options.arguments(section, _RESERVED_OPTIONS)
     for argument in [one for one in accepted if one.startswith("--compress")]:
         if not (argument.startswith("--compress=server") and major >= version.SERVER_COMPRESSION):
             accepted.remove(argument)
@@ -331,39 +338,39 @@ def basebackup_arguments(section: object, major: int) -> tuple[list[str], list[s
     return accepted, left_out
 
 
-def _hint(tail: str) -> str:
-    if "no pg_hba.conf entry" in tail:
+def _hint(error_text: str) -> str:
+    if "no pg_hba.conf entry" in error_text:
         return "Add a line for replication from this host to postgresql.pg_hba."
-    if "replication slot" in tail and "does not exist" in tail:
+    if "replication slot" in error_text and "does not exist" in error_text:
         return "Add the slot that standby_cluster.primary_slot_name names to `slots` of the remote cluster, or name none."
-    if "password authentication failed" in tail or "does not exist" in tail:
+    if "password authentication failed" in error_text or "does not exist" in error_text:
         return "Check postgresql.authentication.replication, and that this role exists on the source."
-    if "No space left" in tail:
+    if "No space left" in error_text:
         return "Free space on the disks of the data directory, its tablespaces and pg_wal."
     return ""
 
 
-def _custom(instance: Instance, method: str, section: Mapping[str, object], source: Upstream | None) -> None:
+def _run_custom_method(instance: Instance, method: str, section: Mapping[str, object], source: Upstream | None) -> None:
     role = instance.section.replication
-    target = ""
+    connection_string = ""
     hosts = []
     if source is not None:
         role = _replication_role(instance, source)
         keywords = conninfo.upstream_keywords(source, role, instance.options.krbsrvname, version.NEWEST_KNOWN)
-        target = conninfo.text(keywords | {"dbname": source.database})
+        connection_string = conninfo.text(keywords | {"dbname": source.database})
         hosts = [(source.host, source.port)]
-    what = f"the command of the method {method}"
+    description = f"the command of the method {method}"
     with staging.emptied(instance.data_dir), login.files_for(hosts, role) as environment:
         measured = script.measuring(instance, instance.data_dir)
-        script.run_command(measured, what, custom_command(instance, method, section, target), environment)
+        script.run_command(measured, description, custom_command(instance, method, section, connection_string), environment)
 
 
-def custom_command(instance: Instance, method: str, section: Mapping[str, object], target: str) -> list[str]:
-    """The method's command and its arguments; without a `target` they say that there is no leader. Raises ServerError."""
-    words = run.split(str(section.get("command") or method))
-    words += [f"--{key}={value}" for key, value in section.items() if key not in _NOT_PASSED]
+def custom_command(instance: Instance, method: str, section: Mapping[str, object], connection_string: str) -> list[str]:
+    """The method's command and its arguments; without a `connection_string` they say that there is no leader. Raises ServerError."""
+    command = run.split(str(section.get("command") or method))
+    command += [f"--{key}={value}" for key, value in section.items() if key not in _KEYS_NOT_PASSED]
     if not pg_options.is_on(section, "no_params"):
-        words += [f"--scope={instance.scope}", "--role=replica", f"--datadir={Path(instance.section.data_dir)}"]
-        words.append(f"--connstring={target}")
-        words += [] if target else ["--no_leader=1"]
-    return words
+        command += [f"--scope={instance.scope}", "--role=replica", f"--datadir={Path(instance.section.data_dir)}"]
+        command.append(f"--connstring={connection_string}")
+        command += [] if connection_string else ["--no_leader=1"]
+    return command

@@ -46,19 +46,19 @@ class _Server:
         self._instance = instance
         self._host = host
 
-    def ask(self, sql: str, database: str = "") -> list[Row]:
+    def rows(self, sql: str, database: str = "") -> list[Row]:
         """No trigger fires: that of pg_cron fails unless its library is preloaded."""
-        until = self._instance.after(_WITHIN)
-        with connection.local(self._instance, "recovery", until, database=database, host=self._host) as conn:
-            conn.rows("SET search_path = pg_catalog", None, until)
-            conn.rows("SET session_replication_role = replica", None, until)
-            conn.rows("SET synchronous_commit = local", None, until)
-            return conn.rows(sql, None, until)
+        deadline = self._instance.after(_WITHIN)
+        with connection.local(self._instance, "recovery", deadline, database=database, host=self._host) as conn:
+            conn.rows("SET search_path = pg_catalog", None, deadline)
+            conn.rows("SET session_replication_role = replica", None, deadline)
+            conn.rows("SET synchronous_commit = local", None, deadline)
+            return conn.rows(sql, None, deadline)
 
     def column(self, sql: str, database: str = "") -> list[str]:
-        return [str(row[0]) for row in self.ask(sql, database)]
+        return [str(row[0]) for row in self.rows(sql, database)]
 
-    def libraries(self) -> list[str]:
+    def preloaded_libraries(self) -> list[str]:
         (setting,) = self.column("SHOW shared_preload_libraries")
         return [PurePath(name.strip(' "')).stem for name in setting.split(",") if name.strip()]
 
@@ -66,31 +66,37 @@ class _Server:
 def find(instance: Instance, host: str = "") -> Links:
     """Reads the catalogs of all databases. `host` is the server's, if it is not the usual one. Raises ServerError."""
     server = _Server(instance, host)
-    active = list(_subscriptions(server))
-    unknown = []
+    active_links = list(_subscriptions(server))
+    unknown_links = []
     for database in server.column(queries.CONNECTABLE_DATABASES):
         extensions = server.column(_EXTENSIONS, database)
         if "pg_cron" in extensions and (jobs := ", ".join(server.column(_CRON_JOBS, database))):
             switch_on = f"UPDATE cron.job SET active = true WHERE jobid IN ({jobs})"
-            active.append(Link(f"the jobs {jobs} of pg_cron in database {database}", switch_on))
+            active_links.append(Link(f"the jobs {jobs} of pg_cron in database {database}", switch_on))
         for name in server.column(_FOREIGN_SERVERS, database):
-            unknown.append(
+            unknown_links.append(
                 f"the foreign server {name} in database {database}: its tables are the original's. "
                 f"To point it elsewhere: ALTER SERVER {name} OPTIONS (SET ...)"
             )
         if "dblink" in extensions:
-            unknown.append(f"dblink in database {database}: functions and triggers that call it connect where they did")
-    for library in server.libraries():
+            unknown_links.append(
+                f"dblink in database {database}: functions and triggers that call it connect where they did"
+            )
+    for library in server.preloaded_libraries():
         if library in _SCHEDULER_PARAMETERS:
             parameter, _ = _SCHEDULER_PARAMETERS[library]
-            active.append(Link(f"the jobs of {library}", f"ALTER SYSTEM RESET {parameter} on each member, and restart it"))
+            active_links.append(
+                Link(f"the jobs of {library}", f"ALTER SYSTEM RESET {parameter} on each member, and restart it")
+            )
         elif library not in _KNOWN_LIBRARIES:
-            unknown.append(f"the library {library}: if it has background workers, take it out of shared_preload_libraries")
-    return Links(tuple(active), tuple(unknown))
+            unknown_links.append(
+                f"the library {library}: if it has background workers, take it out of shared_preload_libraries"
+            )
+    return Links(tuple(active_links), tuple(unknown_links))
 
 
 def _subscriptions(server: _Server) -> Iterator[Link]:
-    for name, database, slot, enabled in server.ask(_SUBSCRIPTIONS):
+    for name, database, slot, enabled in server.rows(_SUBSCRIPTIONS):
         state = "" if enabled else ", which was disabled already"
         yield Link(
             f"the subscription {name} in database {database}{state}; its slot {slot} stays the original's",
@@ -111,19 +117,23 @@ def switch_off(instance: Instance, host: str) -> None:
         report = "".join(f"{line}\n" for line in outside_links.report_on_copy(find(instance, host)))
         files.write(mark, report)
     server = _Server(instance, host)
-    server.ask(_DETACH_SUBSCRIPTIONS)
+    server.rows(_DETACH_SUBSCRIPTIONS)
     for database in server.column(queries.CONNECTABLE_DATABASES):
         if "pg_cron" in server.column(_EXTENSIONS, database):
-            server.ask(_STOP_CRON_JOBS, database)
-    _override(instance, dict(_SCHEDULER_PARAMETERS[name] for name in server.libraries() if name in _SCHEDULER_PARAMETERS))
+            server.rows(_STOP_CRON_JOBS, database)
+    _override_parameters(
+        instance, dict(_SCHEDULER_PARAMETERS[name] for name in server.preloaded_libraries() if name in _SCHEDULER_PARAMETERS)
+    )
     files.write(files.beside(instance.data_dir, outside_links.REPORT_SUFFIX), report)
     for line in report.splitlines():
         log.info("%s", line.strip())
     files.remove_if_there(mark)
 
 
-def _override(instance: Instance, values: dict[str, str]) -> None:
+def _override_parameters(instance: Instance, values: dict[str, str]) -> None:
     """Sets parameters as ALTER SYSTEM does, and takes back an archive that the original was given in that way."""
     path = instance.data_dir / "postgresql.auto.conf"
-    kept, _ = config_text.without_settings(files.read_text(path) or "", {*values, "archive_command", "archive_library"})
-    files.write(path, kept + config_text.assignments(values))
+    other_lines, _ = config_text.without_settings(
+        files.read_text(path) or "", {*values, "archive_command", "archive_library"}
+    )
+    files.write(path, other_lines + config_text.assignments(values))

@@ -31,30 +31,32 @@ class Need(NamedTuple):
     most: int = 0
 
 
-def volumes(needs: Iterable[Need], present: Mapping[Path, list[Path]]) -> list[Volume]:
-    """Adds up the needs for each file system. `present` has the files to be replaced, by directory. Raises OSError."""
+def volumes(needs: Iterable[Need], present_files: Mapping[Path, list[Path]]) -> list[Volume]:
+    """Adds up the needs for each file system. `present_files` has the files to be replaced, by directory. Raises OSError."""
     by_device: dict[int, list[Need]] = defaultdict(list)
     for need in needs:
         by_device[_device(need.directory)].append(need)
     return [
-        _volume(shared, [path for directory, paths in present.items() if _device(directory) == device for path in paths])
+        _measure_volume(
+            shared, [path for directory, paths in present_files.items() if _device(directory) == device for path in paths]
+        )
         for device, shared in by_device.items()
     ]
 
 
-def _volume(needs: Sequence[Need], present: list[Path]) -> Volume:
+def _measure_volume(needs: Sequence[Need], present_files: list[Path]) -> Volume:
     directory = needs[0].directory
-    apparent = 0
-    allocated = 0
-    for status in file_statuses(present):
-        apparent += status.st_size
-        allocated += status.st_blocks * BLOCK
+    apparent_bytes = 0
+    allocated_bytes = 0
+    for status in file_statuses(present_files):
+        apparent_bytes += status.st_size
+        allocated_bytes += status.st_blocks * BLOCK
     # Only the present data show how well a file system compresses. Without them the clone is tried, under its guard.
-    ratio = min(1.0, allocated / (apparent or 1)) if _may_compress(directory) else 1.0
-    least = int(ratio * sum(need.least for need in needs))
-    most = int(ratio * sum(need.most for need in needs))
-    total, _, free = shutil.disk_usage(_existing(directory))
-    return Volume(str(directory), free, total, allocated, least, most)
+    compression_ratio = min(1.0, allocated_bytes / (apparent_bytes or 1)) if _may_compress(directory) else 1.0
+    least = int(compression_ratio * sum(need.least for need in needs))
+    most = int(compression_ratio * sum(need.most for need in needs))
+    total, _, free = shutil.disk_usage(_nearest_existing(directory))
+    return Volume(str(directory), free, total, allocated_bytes, least, most)
 
 
 def file_statuses(paths: Iterable[Path]) -> Iterator[os.stat_result]:
@@ -68,12 +70,12 @@ def file_statuses(paths: Iterable[Path]) -> Iterator[os.stat_result]:
                 yield status
 
 
-def _existing(directory: Path) -> Path:
+def _nearest_existing(directory: Path) -> Path:
     return next(path for path in (directory, *directory.parents) if os.path.exists(path))
 
 
 def _device(directory: Path) -> int:
-    return _existing(directory).stat().st_dev
+    return _nearest_existing(directory).stat().st_dev
 
 
 def _may_compress(directory: Path) -> bool:
@@ -88,29 +90,31 @@ def file_system_type(directory: Path, mounts: str) -> str | None:
     return next((types[path] for path in (directory, *directory.parents) if path in types), None)
 
 
-def guarded(instance: Instance, targets: Sequence[Volume]) -> Instance:
+def guarded(instance: Instance, target_volumes: Sequence[Volume]) -> Instance:
     """Returns an instance whose programs are ended, with a ServerError, when they reach the reserve of one of the volumes.
 
     pg_basebackup is ended at once if it announces more than all of them can take.
     """
     # A method that overwrites data in place may begin with less than the reserve.
-    floors = {Path(volume.path): min(clone_plan.reserve(volume.total), volume.free // 2) for volume in targets}
-    usable = sum(max(0, volume.usable) for volume in targets)
-    size_decides = not any(map(_may_compress, floors))
+    min_free_bytes = {
+        Path(volume.path): min(clone_plan.reserve(volume.total), volume.free // 2) for volume in target_volumes
+    }
+    usable_bytes = sum(max(0, volume.usable) for volume in target_volumes)
+    size_decides = not any(map(_may_compress, min_free_bytes))
 
     def cancelled() -> bool:
         if instance.cancelled():
             return True
-        for directory, floor in floors.items():
+        for directory, min_free in min_free_bytes.items():
             with suppress(FileNotFoundError):  # a method may remove the directory, and make it again
-                if (free := shutil.disk_usage(_existing(directory)).free) < floor:
-                    raise _stopped(f'only {show_bytes(free)} were left in "{directory}"')
+                if (free := shutil.disk_usage(_nearest_existing(directory)).free) < min_free:
+                    raise _disk_full_error(f'only {show_bytes(free)} were left in "{directory}"')
         return False
 
     def progress(line: str) -> None:
         announced = re.match(r"\d+/(\d+) kB \(\d+%\), \d+/\d+ tablespace", line)
-        if announced and size_decides and (size := int(announced[1]) * 1024) > usable:
-            raise _stopped(f"it needs {show_bytes(size)}, and there is space for {show_bytes(usable)}")
+        if announced and size_decides and (size := int(announced[1]) * 1024) > usable_bytes:
+            raise _disk_full_error(f"it needs {show_bytes(size)}, and there is space for {show_bytes(usable_bytes)}")
         instance.progress(line)
 
     return replace(instance, cancelled=cancelled, progress=progress)
@@ -119,8 +123,8 @@ def guarded(instance: Instance, targets: Sequence[Volume]) -> Instance:
 def guarded_in_place(instance: Instance) -> Instance:
     """Returns the instance with a guard of the file systems that its data are on now. Raises ServerError."""
     with files.writing(instance.data_dir):
-        places = (instance.data_dir, instance.wal_dir, *instance.data_dir.glob("pg_tblspc/*"))
-        return guarded(instance, volumes((Need(place.resolve()) for place in places), {}))
+        directories = (instance.data_dir, instance.wal_dir, *instance.data_dir.glob("pg_tblspc/*"))
+        return guarded(instance, volumes((Need(directory.resolve()) for directory in directories), {}))
 
 
 def require_for_wal(wal: Path, directory: Path) -> None:
@@ -137,5 +141,5 @@ def require_for_wal(wal: Path, directory: Path) -> None:
         )
 
 
-def _stopped(detail: str) -> ServerError:
+def _disk_full_error(detail: str) -> ServerError:
     return ServerError("copying was stopped before it filled the disk", detail=detail, hint=clone_plan.HINT)

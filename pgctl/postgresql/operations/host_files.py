@@ -34,8 +34,10 @@ def save(instance: Instance) -> None:
     An earlier copy stays: the files in the data directory may be another host's by now.
     """
     data_dir = instance.data_dir.resolve()
-    saved = _saved_at(instance)
-    names = sorted(set(_inside(data_dir, [*_keys_and_certificates(instance), *_configuration(instance)])))
+    saved = _saved_directory(instance)
+    names = sorted(
+        set(_relative_paths_inside(data_dir, [*_keys_and_certificates(instance), *_operator_config_files(instance)]))
+    )
     if saved.exists() or not names:
         return
     unfinished = saved.with_name(f"{saved.name}.new")
@@ -54,14 +56,14 @@ def remove_links(instance: Instance) -> None:
     pg_rewind sees the source's link as a regular file, and refuses a target where the same name is a link.
     """
     data_dir = instance.data_dir.resolve()
-    for name in list(_inside(data_dir, _keys_and_certificates(instance))):
-        if (data_dir / name).is_symlink() and (_saved_at(instance) / name).is_symlink():
+    for name in list(_relative_paths_inside(data_dir, _keys_and_certificates(instance))):
+        if (data_dir / name).is_symlink() and (_saved_directory(instance) / name).is_symlink():
             files.remove_if_there(data_dir / name)
 
 
 def restore(instance: Instance) -> None:
     """Puts the files that `save` has copied into the data directory, if it has. Raises ServerError."""
-    saved = _saved_at(instance)
+    saved = _saved_directory(instance)
     if not saved.exists():
         return
     with files.writing(instance.data_dir):
@@ -72,9 +74,9 @@ def restore(instance: Instance) -> None:
     log.info("this host's own files are back in the data directory: %s", ", ".join(names))
 
 
-def _saved_at(instance: Instance) -> Path:
-    beside = files.beside(instance.data_dir, "host-files")
-    return beside if os.access(beside.parent, os.W_OK) else instance.pgpass.parent / f".{instance.name}.host-files"
+def _saved_directory(instance: Instance) -> Path:
+    sibling = files.beside(instance.data_dir, "host-files")
+    return sibling if os.access(sibling.parent, os.W_OK) else instance.pgpass.parent / f".{instance.name}.host-files"
 
 
 def _keys_and_certificates(instance: Instance) -> list[Path]:
@@ -87,19 +89,19 @@ def _keys_and_certificates(instance: Instance) -> list[Path]:
     return [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _PARAMETERS if values[name]]
 
 
-def _configuration(instance: Instance) -> list[Path]:
+def _operator_config_files(instance: Instance) -> list[Path]:
     """Returns the configuration files that the operator has named, and that the agent does not write."""
     named = [paths.lines(instance, kind) for kind in ("hba", "ident") if paths.is_operators(instance, kind)]
     return [*named, paths.main(instance).parent / paths.included(instance)] if instance.options.custom_conf else named
 
 
-def _inside(data_dir: Path, named: list[Path]) -> Iterator[Path]:
+def _relative_paths_inside(data_dir: Path, file_paths: list[Path]) -> Iterator[Path]:
     """Yields those files that exist in the data directory, relative to it. A link counts, and so does its target."""
-    for path in filter(os.path.exists, named):
-        links = [step for step in (path, *path.parents) if step.is_symlink()]
-        for each in (path.resolve(), *(link.parent.resolve() / link.name for link in links)):
-            if data_dir in each.parents:
-                yield each.relative_to(data_dir)
+    for path in filter(os.path.exists, file_paths):
+        links = [component for component in (path, *path.parents) if component.is_symlink()]
+        for candidate in (path.resolve(), *(link.parent.resolve() / link.name for link in links)):
+            if data_dir in candidate.parents:
+                yield candidate.relative_to(data_dir)
 
 
 def _copy(source: Path, target: Path) -> None:

@@ -20,10 +20,10 @@ _PER_CYCLE = 0.05
 def find(data_dir: Path) -> Iterator[tuple[Path, ...]]:
     """Yields the paths of each kept copy, its data directory first. Raises OSError and ServerError."""
     failed = files.beside(data_dir, "failed")
-    for directory in (*set_aside.kept(data_dir), *filter(os.path.isdir, [failed])):
+    for directory in (*set_aside.kept_directories(data_dir), *filter(os.path.isdir, [failed])):
         # Only a tablespace with the same suffix has moved along. Any other link may lead to files that are in use.
         yield directory, *(target for target in _link_targets(directory) if target.suffix == directory.suffix)
-    yield from replaced_data.copies(data_dir)
+    yield from replaced_data.kept_copies(data_dir)
 
 
 def _link_targets(directory: Path) -> list[Path]:
@@ -41,13 +41,13 @@ class _Measurement:
         self._counted = 0
         self.size: int | None = None
 
-    def advance(self, clock: Clock, until: Instant) -> None:
+    def advance(self, clock: Clock, deadline: Instant) -> None:
         if self._uncounted is None:
             return
         with suppress(OSError):
             for status in self._uncounted:
                 self._counted += status.st_blocks * disk_space.BLOCK
-                if clock.now() >= until:
+                if clock.now() >= deadline:
                     return
             self.size = self._counted
         self._uncounted = None
@@ -63,7 +63,7 @@ class KeptDataReader:
         """Returns the kept copies. If they cannot be listed now, it returns those that were found last."""
         with suppress(OSError, ServerError):
             self._copies = {paths: self._copies.get(paths) or _Measurement(paths) for paths in find(instance.data_dir)}
-        until = instance.after(_PER_CYCLE)
+        deadline = instance.after(_PER_CYCLE)
         for measurement in self._copies.values():
-            measurement.advance(instance.clock, until)
+            measurement.advance(instance.clock, deadline)
         return tuple(KeptData(tuple(map(str, paths)), measurement.size) for paths, measurement in self._copies.items())

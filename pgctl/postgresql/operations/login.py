@@ -21,9 +21,9 @@ def files_for(hosts: Iterable[tuple[str, int]], role: Credentials) -> Iterator[d
         files.memory_file(conninfo.passfile_text(hosts, role)) as passfile,
         files.memory_file(conninfo.service_text(role)) as service,
     ):
-        found = {"PGPASSFILE": str(passfile)}
+        environment = {"PGPASSFILE": str(passfile)}
         if role.password:  # libpq prefers this variable, and the agent's own may be meant for another role
-            found["PGPASSWORD"] = ""
+            environment["PGPASSWORD"] = ""
         if conninfo.service_text(role):
-            found["PGSERVICEFILE"] = str(service)
-        yield found
+            environment["PGSERVICEFILE"] = str(service)
+        yield environment

@@ -28,7 +28,7 @@ _SYSTEM_IDENTIFIER = slice(24, 32)
 """Its place in the first page of a WAL file. Source: PostgreSQL 15, xlog_internal.h (XLogLongPageHeaderData)."""
 
 
-class Places(NamedTuple):
+class Locations(NamedTuple):
     """`tablespaces` lists this server's directory in each tablespace, with its inode."""
 
     wal: str = ""
@@ -37,15 +37,15 @@ class Places(NamedTuple):
     tablespaces: tuple[tuple[str, int], ...] = ()
 
 
-def note(data_dir: Path) -> None:
+def record_locations(data_dir: Path) -> None:
     """Records the directories that the data directory links to, if they have changed. A failure is only logged.
 
     A recorded tablespace stays while its files exist, as the data directory may be half removed.
     """
     try:
-        found, path = _places(data_dir), _record(data_dir)
-        before = _read(path)
-        left = (each for each in before.tablespaces if each not in found.tablespaces and _is_there(*each))
+        found, path = _current_locations(data_dir), _record_path(data_dir)
+        before = _read_record(path)
+        left = (each for each in before.tablespaces if each not in found.tablespaces and _is_same_directory(*each))
         found = found._replace(tablespaces=(*found.tablespaces, *left))
         if found != before:
             files.write(path, file_versions.dumps({**found._asdict(), "tablespaces": dict(found.tablespaces)}), 0o600)
@@ -53,87 +53,89 @@ def note(data_dir: Path) -> None:
         log.debug("could not record the locations of tablespaces and pg_wal: %s", error)
 
 
-def clear(data_dir: Path, now: Wall) -> None:
+def move_orphans_away(data_dir: Path, now: Wall) -> None:
     """Moves away the external files of the previous data, before new data arrive. Raises ServerError.
 
     A link makes the new data use the same WAL directory.
     """
-    places = _read(_record(data_dir))
+    places = _read_record(_record_path(data_dir))
     with files.writing(data_dir):
-        used = _used(data_dir) if places != Places() else frozenset()
+        used = _directories_in_use(data_dir) if places != Locations() else frozenset()
         for name, inode in places.tablespaces:
-            if _is_there(name, inode) and Path(name).parent not in used:
-                _move(Path(name), now)
+            if _is_same_directory(name, inode) and Path(name).parent not in used:
+                _move_tablespace_away(Path(name), now)
         wal = Path(places.wal)
-        free = places.wal and wal.is_dir() and wal not in used and staging.wal_place(data_dir) is None
-        if free and (_cluster(wal) == places.cluster != "" or not set(os.listdir(wal)) - remove_data.KEPT):
+        free = places.wal and wal.is_dir() and wal not in used and staging.external_wal(data_dir) is None
+        if free and (
+            _wal_system_identifier(wal) == places.cluster != "" or not set(os.listdir(wal)) - remove_data.NEVER_REMOVED
+        ):
             data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             remove_data.remember_wal(data_dir, wal)
-    if (place := staging.wal_place(data_dir)) is not None:
+    if (place := staging.external_wal(data_dir)) is not None:
         set_aside.keep_wal(data_dir, place, now)
 
 
-def _is_there(tablespace: str, inode: int) -> bool:
+def _is_same_directory(tablespace: str, inode: int) -> bool:
     """Whether the very same directory still exists."""
     with suppress(OSError):
         return os.stat(tablespace).st_ino == inode
     return False
 
 
-def _record(data_dir: Path) -> Path:
+def _record_path(data_dir: Path) -> Path:
     return files.beside(data_dir, "places")
 
 
-def _read(path: Path) -> Places:
-    found = json_values.fields(json_values.load(files.read_own(path) or ""))
-    pairs = json_values.fields(found.get("tablespaces")).items()
-    own = tuple((path, inode) for path, inode in pairs if isinstance(inode, int))
-    return Places(str(found.get("wal", "")), str(found.get("cluster", "")), own)
+def _read_record(path: Path) -> Locations:
+    document = json_values.fields(json_values.load(files.read_own(path) or ""))
+    pairs = json_values.fields(document.get("tablespaces")).items()
+    tablespaces = tuple((path, inode) for path, inode in pairs if isinstance(inode, int))
+    return Locations(str(document.get("wal", "")), str(document.get("cluster", "")), tablespaces)
 
 
-def _places(data_dir: Path) -> Places:
-    found = Places()
+def _current_locations(data_dir: Path) -> Locations:
+    found = Locations()
     for link, path in remove_data.linked_directories(data_dir):
         if link.name == "pg_wal":
-            found = found._replace(wal=str(path), cluster=_cluster(path))
+            found = found._replace(wal=str(path), cluster=_wal_system_identifier(path))
         else:
             own = remove_data.own_tablespace_files(data_dir, path)
             found = found._replace(tablespaces=(*found.tablespaces, *((str(one), one.stat().st_ino) for one in own)))
     return found
 
 
-def _cluster(wal: Path) -> str:
+def _wal_system_identifier(wal: Path) -> str:
     """The system identifier in the newest WAL file; empty without one."""
     for name in reversed(segments.names_in(wal)):
         with (wal / name).open("rb") as segment:
-            found = int.from_bytes(segment.read(32)[_SYSTEM_IDENTIFIER], "little")
-        if found:  # a preallocated segment may be empty
-            return str(found)
+            identifier = int.from_bytes(segment.read(32)[_SYSTEM_IDENTIFIER], "little")
+        if identifier:  # a preallocated segment may be empty
+            return str(identifier)
     return ""
 
 
-def _used(data_dir: Path) -> frozenset[Path]:
+def _directories_in_use(data_dir: Path) -> frozenset[Path]:
     """The directories that running servers on this host link to, or data directories that are kept beside this one.
 
     A postmaster's working directory is its data directory.
     """
-    found: set[Path] = set()
+    directories: set[Path] = set()
     servers = (process for process in Path("/proc").glob("[0-9]*/cwd") if os.path.exists(process / "postmaster.pid"))
-    for place in (*servers, *files.all_beside(data_dir, "*")):
+    for other_data_dir in (*servers, *files.all_beside(data_dir, "*")):
         with suppress(OSError):
-            found |= {path for _, path in remove_data.linked_directories(place.resolve())}
-    return frozenset(found)
+            directories |= {path for _, path in remove_data.linked_directories(other_data_dir.resolve())}
+    return frozenset(directories)
 
 
-def _move(path: Path, now: Wall) -> None:
+def _move_tablespace_away(path: Path, now: Wall) -> None:
     """Moves the directory beside its tablespace, or renames it within the tablespace if that is a volume."""
     suffix = files.dated("left", now)
-    beside = path.parent.with_name(f"{path.parent.name}.{suffix}")
+    sibling = path.parent.with_name(f"{path.parent.name}.{suffix}")
     try:
-        beside.mkdir(mode=0o700, exist_ok=True)
-        goal = path.rename(beside / path.name)
+        sibling.mkdir(mode=0o700, exist_ok=True)
+        new_path = path.rename(sibling / path.name)
     except OSError:
         with suppress(OSError):
-            beside.rmdir()
-        goal = path.rename(path.with_name(f"{suffix}.{path.name}"))
-    log.warning('"%s" belonged to data that is gone, and was moved to "%s": delete it if you do not need it', path, goal)
+            sibling.rmdir()
+        new_path = path.rename(path.with_name(f"{suffix}.{path.name}"))
+    log.warning('"%s" belonged to data that is gone, and was moved to "%s": delete it if you do not need it', path, new_path)

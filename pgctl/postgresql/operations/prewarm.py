@@ -32,14 +32,14 @@ _UNAVOIDABLE_TRIGGERS = """
 SELECT evtname FROM pg_event_trigger WHERE evtenabled IN ('A', 'R')
 AND starts_with(evtevent, 'ddl_command') AND coalesce('CREATE FUNCTION' = ANY(evttags), true)"""
 """session_replication_role keeps all others from firing."""
-_DECLARE = """
+_DECLARE_FUNCTION = """
 BEGIN; SET session_replication_role = replica; SET jit = off; SET work_mem = '64MB'; SET enable_sort = off;
 CREATE FUNCTION pg_temp.buffers(
     OUT id int, OUT filenode oid, OUT tablespace oid, OUT database oid, OUT fork int2, OUT block int8, OUT dirty bool,
     OUT usage int2, OUT pins int
 ) RETURNS SETOF record LANGUAGE C AS 'pg_buffercache', 'pg_buffercache_pages'"""
 _SIZES = "SELECT current_setting('block_size')::int, pg_size_bytes(current_setting('segment_size'))"
-_REGIONS = """
+_HOT_REGIONS = """
 SELECT tablespace, database, filenode, fork, byte / {segment}, byte % {segment} / {region},
        bit_or(1::int8 << (byte % {region} / {chunk})::int)
 FROM (
@@ -59,14 +59,14 @@ def list_hot_regions(instance: Instance, within: Seconds, cancelled: Cancelled) 
         if triggers := conn.rows(_UNAVOIDABLE_TRIGGERS, None, deadline):
             raise ServerError(f'listing the hot pages would fire the event trigger "{triggers[0][0]}"')
         try:
-            conn.rows(_DECLARE, None, deadline)
+            conn.rows(_DECLARE_FUNCTION, None, deadline)
         except connection.QueryFailed as error:
             if error.sqlstate != _UNDEFINED_FILE:
                 raise
             hint = "Install PostgreSQL's contrib modules, or set prewarm_timeout to 0."
             raise ServerError("the library pg_buffercache is missing", hint=hint) from error
         block_bytes, segment_bytes = conn.row(_SIZES, None, deadline)
-        query = _REGIONS.format(
+        query = _HOT_REGIONS.format(
             block=block_bytes,
             chunk=CHUNK_BYTES,
             region=REGION_BYTES,

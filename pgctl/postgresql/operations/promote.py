@@ -28,8 +28,8 @@ from pgctl.postgresql.wal import archive_backlog, reserved_timelines, segments
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds, parse_bool
 
-_NUDGE = Seconds(0.02)
-_HELD_UP = Seconds(0.2)
+_WAKE_EVERY = Seconds(0.02)
+_HELD_UP_AFTER = Seconds(0.2)
 """Seconds after which, and between which, `held_up` is called. Most promotions are over by then."""
 _CONNECT_WITHIN = 3.0
 _SIGNAL_FILE = "promote"
@@ -48,34 +48,36 @@ def promote(
 ) -> int:
     """See `Server.promote`. Raises ServerError."""
     postmaster = postmasters.find(instance)
-    before = controldata.read(instance)
-    if postmaster is None or before is None:
+    control = controldata.read(instance)
+    if postmaster is None or control is None:
         raise ServerError("the server does not run any more", detail="it was not promoted")
-    current = before.checkpoint_timeline
-    restore = config_files.restore_command(instance)
-    free = reserved_timelines.free_in_archive(instance, restore, max(timeline, current + 1), deadline)
-    names = reserved_timelines.missing_files(instance, current, free)
-    to_archive = reserved_timelines.missing_in_archive(instance, names, deadline)
+    current_timeline = control.checkpoint_timeline
+    restore_command = config_files.restore_command(instance)
+    free_timeline = reserved_timelines.free_in_archive(
+        instance, restore_command, max(timeline, current_timeline + 1), deadline
+    )
+    placeholders = reserved_timelines.missing_files(instance, current_timeline, free_timeline)
+    to_archive = reserved_timelines.missing_in_archive(instance, placeholders, deadline)
     if not point_of_no_return():
         raise ServerError("the promotion was refused at the last moment", detail="the server was not promoted")
-    reserved_timelines.write_files(instance, names, to_archive)
-    if lsn is not None and _begins_to_archive(instance):
-        archive_backlog.hold_before_promotion(instance, free, lsn)
+    reserved_timelines.write_files(instance, placeholders, to_archive)
+    if lsn is not None and _archives_only_as_primary(instance):
+        archive_backlog.hold_before_promotion(instance, free_timeline, lsn)
     _write_signal_file(instance)
     postmasters.send(postmaster, signal.SIGUSR1)
-    startup = startup_processes(postmaster)
+    startup_pids = startup_processes(postmaster)
     on_signal()
-    _wait(instance, startup, deadline, held_up)
+    _await_end_of_recovery(instance, startup_pids, deadline, held_up)
     on_open()
-    now = segments.newest_timeline(instance) or free
-    archive_backlog.hold(instance, now)
-    if segments.timelines_within(instance, now):
+    new_timeline = segments.newest_timeline(instance) or free_timeline
+    archive_backlog.hold(instance, new_timeline)
+    if segments.timelines_within(instance, new_timeline):
         with suppress(ServerError), connection.local(instance, "promotion", instance.after(_CONNECT_WITHIN)) as conn:
             conn.begin("SELECT pg_switch_wal()")
-    return now
+    return new_timeline
 
 
-def _begins_to_archive(instance: Instance) -> bool:
+def _archives_only_as_primary(instance: Instance) -> bool:
     """Not so with `archive_mode = always`: then the standby has marked as done only what it has archived itself."""
     with suppress(ServerError):
         return bool(parse_bool(config_files.read_parameters(instance).get("archive_mode")))
@@ -89,31 +91,33 @@ def _write_signal_file(instance: Instance) -> None:
         path.touch(files.mode_below(instance.data_dir))
 
 
-def _wait(instance: Instance, startup: list[int], deadline: Instant, held_up: Callable[[], None]) -> None:
-    late = instance.after(_HELD_UP)
-    stall = ProgressDeadline(instance, STARTUP, deadline, "replaying the rest of the WAL")
+def _await_end_of_recovery(
+    instance: Instance, startup_pids: list[int], deadline: Instant, held_up: Callable[[], None]
+) -> None:
+    held_up_at = instance.after(_HELD_UP_AFTER)
+    progress_deadline = ProgressDeadline(instance, STARTUP, deadline, "replaying the rest of the WAL")
     while not controldata.is_in_production(instance):
         if postmasters.find(instance) is None:
             raise ServerError("the server ended while it was being promoted", hint="Read the server log.")
-        if stall.has_passed():
+        if progress_deadline.has_passed():
             raise ServerError(
                 "the server did not leave recovery before the deadline",
                 detail="the promotion was requested: it may still be promoted",
                 hint="Read the server log: replay makes no progress, as when a restore_command hangs.",
             )
-        if instance.clock.now() >= late:
+        if instance.clock.now() >= held_up_at:
             held_up()
-            late = instance.after(_HELD_UP)
-        instance.clock.sleep(_NUDGE)
-        wake(startup)
+            held_up_at = instance.after(_HELD_UP_AFTER)
+        instance.clock.sleep(_WAKE_EVERY)
+        wake(startup_pids)
 
 
 def startup_processes(postmaster: Postmaster | None) -> list[int]:
     return [pid for pid, title in postmasters.titles(postmaster).items() if " startup" in title]
 
 
-def wake(startup: list[int]) -> None:
+def wake(startup_pids: list[int]) -> None:
     """Ends the sleep of a startup process that waits for WAL."""
-    for pid in startup:
+    for pid in startup_pids:
         with suppress(ProcessLookupError):
             os.kill(pid, signal.SIGHUP)

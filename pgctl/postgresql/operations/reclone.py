@@ -29,21 +29,21 @@ def plan(instance: Instance, source: Upstream | None, methods: tuple[str, ...] |
     """Measures the source and this host, and returns the plan for the first usable method. Changes nothing."""
     method = next(iter(clone.usable_methods(instance, source, methods)), "basebackup")
     try:
-        if conflict := _endangers_kept_data(instance, method) or _immovable_tablespace(instance, method):
+        if conflict := _why_method_endangers_kept_data(instance, method) or _why_tablespace_cannot_move(instance, method):
             return ClonePlan(refusal=conflict)
-        present = dict(replaced_data.own_files(instance.data_dir)) if instance.data_dir.exists() else {}
-        needs, unmeasured = clone.measure(instance, source, method)
-        if unmeasured:
-            needs += map(Need, present)
-        volumes = disk_space.volumes(needs, present)
-        obstacle = _method_obstacle(instance, method) if present else None
+        present_files = dict(replaced_data.own_files(instance.data_dir)) if instance.data_dir.exists() else {}
+        needs, why_unmeasured = clone.measure(instance, source, method)
+        if why_unmeasured:
+            needs += map(Need, present_files)
+        volumes = disk_space.volumes(needs, present_files)
+        obstacle = _why_method_cannot_keep_data(instance, method) if present_files else None
     except (OSError, ServerError) as error:
         return ClonePlan(refusal=f"the present data cannot be measured: {error}")
-    return clone_plan.plan(volumes, obstacle, unmeasured=unmeasured, loss_accepted=loss_accepted)
+    return clone_plan.plan(volumes, obstacle, unmeasured=why_unmeasured, loss_accepted=loss_accepted)
 
 
-def _method_obstacle(instance: Instance, method: str) -> str | None:
-    if clone.overwrites(instance, method):
+def _why_method_cannot_keep_data(instance: Instance, method: str) -> str | None:
+    if clone.overwrites_in_place(instance, method):
         return f"the replica method {method} overwrites them in place"
     volume = replaced_data.first_volume(instance.data_dir)
     if volume is not None and _needs_empty_directories(instance, method):
@@ -51,15 +51,15 @@ def _method_obstacle(instance: Instance, method: str) -> str | None:
     return None
 
 
-def _immovable_tablespace(instance: Instance, method: str) -> str | None:
+def _why_tablespace_cannot_move(instance: Instance, method: str) -> str | None:
     """Returns why the data cannot make way: the path of a tablespace leads through a mount point or a link in them."""
-    if clone.overwrites(instance, method):
+    if clone.overwrites_in_place(instance, method):
         return None
-    place = instance.data_dir.resolve()
-    links = (link for link, _ in remove_data.linked_directories(place) if link.name != "pg_wal")
+    data_dir = instance.data_dir.resolve()
+    links = (link for link, _ in remove_data.linked_directories(data_dir) if link.name != "pg_wal")
     for location in (link.parent / link.readlink() for link in links):
         for path in (location, *location.parents):
-            if path.parent.resolve().is_relative_to(place) and (path.is_symlink() or path.is_mount()):
+            if path.parent.resolve().is_relative_to(data_dir) and (path.is_symlink() or path.is_mount()):
                 return (
                     f'the tablespace in "{location}" must first be moved out of the data directory, '
                     f'because "{path}" is a mount point or a link inside it'
@@ -67,7 +67,7 @@ def _immovable_tablespace(instance: Instance, method: str) -> str | None:
     return None
 
 
-def _endangers_kept_data(instance: Instance, method: str) -> str | None:
+def _why_method_endangers_kept_data(instance: Instance, method: str) -> str | None:
     """Returns why the method must not run: it may empty a directory, and a shelter in there with it."""
     shelter = replaced_data.inner_shelter(instance.data_dir)
     if shelter is not None and _needs_empty_directories(instance, method):
@@ -85,7 +85,7 @@ def _needs_empty_directories(instance: Instance, method: str) -> bool:
 
 def reclone(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None, replacing: Replacement) -> None:
     """Replaces the data of a stopped server. Raises ServerError; the data are then back, unless they had to go first."""
-    replacing = _settle_last_clone(instance, replacing)
+    replacing = _free_shelters(instance, replacing)
     host_files.save(instance)
     try:
         clone.clone(instance, source, methods, make_way=_PresentData(instance, source, replacing).make_way)
@@ -95,18 +95,18 @@ def reclone(instance: Instance, source: Upstream | None, methods: tuple[str, ...
     replaced_data.note_complete_clone(instance.data_dir)
 
 
-def _settle_last_clone(instance: Instance, replacing: Replacement) -> Replacement:
+def _free_shelters(instance: Instance, replacing: Replacement) -> Replacement:
     """Frees the shelter without deleting the data in it. Returns how to treat the data that are in place afterwards.
 
     If the last clone has never become consistent, the data before it come back, on the terms on which they were kept.
     """
-    earlier = replaced_data.read(instance.data_dir)
-    if earlier is None:
+    sheltered = replaced_data.read(instance.data_dir)
+    if sheltered is None:
         return replacing
     control = controldata.read_if_possible(instance)
     if (control is not None and control.incomplete) or (instance.data_dir / "backup_label").exists():
         replaced_data.put_back(instance.data_dir)
-        replacing = replacing._replace(wal_end=earlier.wal_end, permission=None)
+        replacing = replacing._replace(wal_end=sheltered.wal_end, permission=None)
     replaced_data.vacate(instance.data_dir, instance.clock.wall())
     return replacing
 
@@ -118,46 +118,46 @@ class _PresentData:
         self._instance = instance
         self._source = source
         self._replacing = replacing
-        self._source_proven = replacing.loss_accepted
-        self._in_place = instance.data_dir.exists()
+        self._is_source_trusted = replacing.loss_accepted
+        self._is_in_place = instance.data_dir.exists()
 
     def make_way(self, method: str) -> None:
         """Frees the place of the data for this method. Raises ServerError, and then no further method is tried."""
         instance = self._instance
-        if self._in_place and (obstacle := self._why_go_first(method)):
+        if self._is_in_place and (obstacle := self._why_remove_first(method)):
             log.warning("the data cannot be kept during the clone: %s", obstacle)
-            self._give_up(method)
-        elif self._in_place:
+            self._give_up_data(method)
+        elif self._is_in_place:
             with explained(f'could not move the data in "{instance.data_dir}" out of the way of the clone'):
                 replaced_data.shelter(instance.data_dir, self._replacing.wal_end, instance.clock.wall())
-            self._note_gone()
-        if conflict := _endangers_kept_data(instance, method):
+            self._note_data_gone()
+        if conflict := _why_method_endangers_kept_data(instance, method):
             raise ServerError(conflict, hint="The agent's log says why the methods before it have failed.")
 
-    def _why_go_first(self, method: str) -> str | None:
+    def _why_remove_first(self, method: str) -> str | None:
         """Measures again, as the server has run since the plan, and this may be a later method."""
         if self._replacing.permission is None:
             return None
-        current = plan(self._instance, self._source, (method,), loss_accepted=self._replacing.loss_accepted)
-        if current.refusal:
-            raise clone_plan.refused(current.refusal)
-        return current.data_go_first
+        current_plan = plan(self._instance, self._source, (method,), loss_accepted=self._replacing.loss_accepted)
+        if current_plan.refusal:
+            raise clone_plan.refused(current_plan.refusal)
+        return current_plan.data_go_first
 
-    def _give_up(self, method: str) -> None:
+    def _give_up_data(self, method: str) -> None:
         permissions.require(self._replacing.permission, Removal.PRESENT_DATA)
-        self._prove_source()
-        if not clone.overwrites(self._instance, method):
+        self._require_readable_source()
+        if not clone.overwrites_in_place(self._instance, method):
             remove_data.remove(self._instance.data_dir, self._replacing.reason, self._replacing.permission)
-            self._note_gone()
+            self._note_data_gone()
 
-    def _note_gone(self) -> None:
-        self._in_place = False
-        outside.clear(self._instance.data_dir, self._instance.clock.wall())
+    def _note_data_gone(self) -> None:
+        self._is_in_place = False
+        outside.move_orphans_away(self._instance.data_dir, self._instance.clock.wall())
 
-    def _prove_source(self) -> None:
-        if self._source_proven:
+    def _require_readable_source(self) -> None:
+        if self._is_source_trusted:
             return
         if self._source is None:
             raise ServerError("the data are not removed, because there is no server that is known to have a copy")
-        clone.read_to_end(self._instance, self._source)
-        self._source_proven = True
+        clone.check_source_readable(self._instance, self._source)
+        self._is_source_trusted = True

@@ -22,22 +22,22 @@ WAL_LINK = ".pg_wal"
 SHELTER = ".pgctl-replaced"
 """On a volume, this directory holds the data that a clone replaces (`replaced_data`)."""
 
-KEPT = frozenset({"lost+found", SHELTER})
+NEVER_REMOVED = frozenset({"lost+found", SHELTER})
 
 
 def linked_directories(data_dir: Path) -> list[tuple[Path, Path]]:
     """Pairs of a symlink and its target directory: pg_wal first, then the tablespaces."""
     links = [data_dir / "pg_wal"]
-    spaces = data_dir / "pg_tblspc"
-    if spaces.is_dir():
-        links += sorted(spaces.iterdir())
+    pg_tblspc = data_dir / "pg_tblspc"
+    if pg_tblspc.is_dir():
+        links += sorted(pg_tblspc.iterdir())
     return [(link, link.resolve()) for link in links if link.is_symlink() and link.resolve().is_dir()]
 
 
-def own_tablespace_files(data_dir: Path, path: Path) -> list[Path]:
+def own_tablespace_files(data_dir: Path, tablespace: Path) -> list[Path]:
     """The files of this server in a tablespace's directory; another major version's may lie beside them."""
     major = files.major_version(data_dir)
-    found = sorted(path.glob(f"PG_{major or '*'}_*"))
+    found = sorted(tablespace.glob(f"PG_{major or '*'}_*"))
     return found if major or len(found) == 1 else []  # a clone that was cut short may not say of what version it is
 
 
@@ -60,10 +60,10 @@ def remove_remains(data_dir: Path, reason: str) -> None:
 def _remove(data_dir: Path, reason: str, keep: str) -> None:
     log.warning('removing the data directory "%s": %s', data_dir, reason)
     try:
-        place = wal_elsewhere(data_dir)
-        remove_outside(data_dir)
+        place = linked_wal(data_dir)
+        remove_linked_files(data_dir)
         if data_dir.is_dir():
-            empty(data_dir.resolve(), keep=KEPT | {WAL_LINK, keep})
+            empty(data_dir.resolve(), keep=NEVER_REMOVED | {WAL_LINK, keep})
             remember_wal(data_dir, place)
     except OSError as error:
         log.error(
@@ -77,46 +77,46 @@ def _remove(data_dir: Path, reason: str, keep: str) -> None:
     rewinding.unmark(data_dir)  # the next pg_control may get the same inode
 
 
-def remove_new(data_dir: Path, before: frozenset[str] | None) -> None:
-    """Removes the entries of `data_dir` that are not in `before`, and its linked files. Raises ServerError.
+def remove_new_files(data_dir: Path, entries_before: frozenset[str] | None) -> None:
+    """Removes the entries of `data_dir` that are not in `entries_before`, and its linked files. Raises ServerError.
 
-    If `before` is None the directory did not exist, and is removed too.
+    If `entries_before` is None the directory did not exist, and is removed too.
     """
     if not data_dir.is_dir():
         return
     with explained(f'could not clean up "{data_dir}"'):
-        remove_outside(data_dir)
-        if before is None:
+        remove_linked_files(data_dir)
+        if entries_before is None:
             shutil.rmtree(data_dir)
         else:
-            empty(data_dir.resolve(), keep=before)
+            empty(data_dir.resolve(), keep=entries_before)
 
 
-def wal_elsewhere(data_dir: Path) -> Path | None:
+def linked_wal(data_dir: Path) -> Path | None:
     """What pg_wal links to, if it is a link."""
     link = data_dir / "pg_wal"
     return link.resolve() if link.is_symlink() and link.is_dir() else None
 
 
-def remember_wal(data_dir: Path, place: Path | None) -> None:
+def remember_wal(data_dir: Path, external_wal: Path | None) -> None:
     """Keeps the place of pg_wal for the next copy. Raises OSError."""
-    if place is not None:
+    if external_wal is not None:
         (data_dir / WAL_LINK).unlink(missing_ok=True)
-        (data_dir / WAL_LINK).symlink_to(place)
+        (data_dir / WAL_LINK).symlink_to(external_wal)
 
 
-def remove_outside(data_dir: Path) -> None:
+def remove_linked_files(data_dir: Path) -> None:
     """Removes this server's files behind the links of a data directory. Raises OSError."""
-    for link, path in linked_directories(data_dir):
-        log.warning('removing the files in "%s", to which the data directory links', path)
+    for link, target in linked_directories(data_dir):
+        log.warning('removing the files in "%s", to which the data directory links', target)
         if link.name == "pg_wal":
-            empty(path)
+            empty(target)
             continue
-        for own in own_tablespace_files(data_dir, path):
-            shutil.rmtree(own)
+        for directory in own_tablespace_files(data_dir, target):
+            shutil.rmtree(directory)
 
 
-def empty(directory: Path, *, keep: frozenset[str] = KEPT) -> None:
+def empty(directory: Path, *, keep: frozenset[str] = NEVER_REMOVED) -> None:
     """Empties a directory but keeps it, as it may be a mount point. The same holds for pg_wal in it. Raises OSError."""
     with os.scandir(directory) as entries:
         for entry in entries:
@@ -138,53 +138,53 @@ def set_aside(data_dir: Path) -> None:
     """
     if not data_dir.exists():
         return
-    place = data_dir.resolve()
-    goal = files.beside(place, "failed")
+    real_dir = data_dir.resolve()
+    failed_dir = files.beside(real_dir, "failed")
     with explained(f'could not rename "{data_dir}"', hint="Move it away by hand, or make its parent directory writable."):
-        if goal.exists():
-            remove_outside(goal)
-            shutil.rmtree(goal)
-        take_along(place, "failed")
-        place.rename(goal)
-    log.warning('renamed "%s" to "%s"', place, goal)
+        if failed_dir.exists():
+            remove_linked_files(failed_dir)
+            shutil.rmtree(failed_dir)
+        move_linked_files(real_dir, "failed")
+        real_dir.rename(failed_dir)
+    log.warning('renamed "%s" to "%s"', real_dir, failed_dir)
 
 
-def take_along(data_dir: Path, suffix: str) -> None:
+def move_linked_files(data_dir: Path, suffix: str) -> None:
     """Moves this server's files out of the directories that it links to, before the data directory is renamed.
 
     The WAL moves into the data directory. The files of each tablespace move to `<tablespace>.<suffix>`, unless they
     lie inside the data directory. Raises OSError.
     """
-    for link, path in reversed(linked_directories(data_dir)):
+    for link, target in reversed(linked_directories(data_dir)):
         if link.name == "pg_wal":
-            _bring_home(link, path)
+            _move_wal_into_data_dir(link, target)
             continue
-        if path.is_relative_to(data_dir):
+        if target.is_relative_to(data_dir):
             link.unlink()
-            link.symlink_to(os.path.relpath(path, link.parent))
+            link.symlink_to(os.path.relpath(target, link.parent))
             continue
-        own = own_tablespace_files(data_dir, path)
-        beside = path.with_name(f"{path.name}.{suffix}")
-        beside.mkdir(mode=0o700, exist_ok=True)
-        for entry in own:
-            entry.rename(beside / entry.name)
+        own_files = own_tablespace_files(data_dir, target)
+        sibling = target.with_name(f"{target.name}.{suffix}")
+        sibling.mkdir(mode=0o700, exist_ok=True)
+        for entry in own_files:
+            entry.rename(sibling / entry.name)
         link.unlink()
-        link.symlink_to(beside)
+        link.symlink_to(sibling)
 
 
-def _bring_home(link: Path, path: Path) -> None:
+def _move_wal_into_data_dir(link: Path, external_wal: Path) -> None:
     """Makes pg_wal a plain directory. The directory that it linked to stays for the next copy."""
-    home = link.with_name("pg_wal.moved")
-    shutil.rmtree(home, ignore_errors=True)
-    copy_wal(path, home)
+    wal_copy = link.with_name("pg_wal.moved")
+    shutil.rmtree(wal_copy, ignore_errors=True)
+    copy_wal(external_wal, wal_copy)
     link.unlink()
-    home.rename(link)
-    empty(path)
+    wal_copy.rename(link)
+    empty(external_wal)
 
 
-def copy_wal(wal: Path, goal: Path) -> None:
+def copy_wal(wal: Path, target: Path) -> None:
     """Copies WAL by hard links if possible. Raises OSError."""
-    shutil.copytree(wal, goal, ignore=shutil.ignore_patterns(*KEPT), copy_function=link_or_copy)
+    shutil.copytree(wal, target, ignore=shutil.ignore_patterns(*NEVER_REMOVED), copy_function=link_or_copy)
     os.sync()
 
 

@@ -36,7 +36,7 @@ log = logging.getLogger(__name__)
 
 _RECORD = "record.json"
 _FILES = REPLACED_FILES
-_KEPT = "kept"
+_KEPT_PREFIX = "kept"
 
 
 class Stage(StrEnum):
@@ -61,24 +61,27 @@ class Record(NamedTuple):
 
 def first_volume(data_dir: Path) -> Path | None:
     """Returns a directory that its shelter would not leave empty, or None if there is none. Raises OSError."""
-    return next((directory for directory, _ in own_files(data_dir) if not _has_place_beside(directory)), None)
+    return next((directory for directory, _ in own_files(data_dir) if not _can_have_sibling(directory)), None)
 
 
-def _has_place_beside(directory: Path) -> bool:
+def _can_have_sibling(directory: Path) -> bool:
     return not os.path.ismount(directory) and os.access(directory.parent, os.W_OK)
 
 
 def inner_shelter(data_dir: Path) -> Path | None:
     """Returns a shelter that holds files and lies inside one of the server's directories, or None if there is none."""
-    record = _read(data_dir)
-    places = [*(record.shelters.values() if record else ()), *(path.parent for paths in copies(data_dir) for path in paths)]
+    record = _read_record(data_dir)
+    places = [
+        *(record.shelters.values() if record else ()),
+        *(path.parent for paths in kept_copies(data_dir) for path in paths),
+    ]
     return next((place for place in places if place.name == remove_data.SHELTER), None)
 
 
 def check_rewind(data_dir: Path) -> None:
     """Raises NotBegun if pg_rewind would delete kept data: it removes every file that its source lacks."""
     with files.writing(data_dir):
-        exposed = [path for paths in copies(data_dir) for path in paths if path.parent.name == remove_data.SHELTER]
+        exposed = [path for paths in kept_copies(data_dir) for path in paths if path.parent.name == remove_data.SHELTER]
     if exposed:
         raise NotBegun(
             f'pg_rewind would delete the data that are kept in "{exposed[0].parent}"',
@@ -88,20 +91,20 @@ def check_rewind(data_dir: Path) -> None:
 
 def own_files(data_dir: Path) -> Iterator[tuple[Path, list[Path]]]:
     """Yields each directory that holds files of this server, with these files. The data directory comes first."""
-    place = data_dir.resolve()
-    wal = place / "pg_wal"
+    real_dir = data_dir.resolve()
+    wal = real_dir / "pg_wal"
     wal_is_volume = os.path.ismount(wal)
-    yield place, [entry for entry in _entries(place) if not (wal_is_volume and entry == wal)]
+    yield real_dir, [entry for entry in _entries(real_dir) if not (wal_is_volume and entry == wal)]
     if wal_is_volume:
         yield wal, _entries(wal)
-    for link, target in remove_data.linked_directories(place):
-        if not target.is_relative_to(place):
-            yield target, _entries(target) if link == wal else remove_data.own_tablespace_files(place, target)
+    for link, target in remove_data.linked_directories(real_dir):
+        if not target.is_relative_to(real_dir):
+            yield target, _entries(target) if link == wal else remove_data.own_tablespace_files(real_dir, target)
 
 
 def _entries(directory: Path) -> list[Path]:
     """Lists a directory. The one with pg_control comes first: without it, the rest is no data directory."""
-    names = (name for name in os.listdir(directory) if name not in remove_data.KEPT)
+    names = (name for name in os.listdir(directory) if name not in remove_data.NEVER_REMOVED)
     return [directory / name for name in sorted(names, key=lambda name: name != "global")]
 
 
@@ -112,41 +115,41 @@ def shelter(data_dir: Path, wal_end: WalEnd | None, now: Wall) -> None:
     """Moves the data into shelters. After an OSError or a ServerError the caller must call `put_back`."""
     staging.discard(data_dir, [])
     present = dict(own_files(data_dir))
-    external_wal = remove_data.wal_elsewhere(data_dir)
+    external_wal = remove_data.linked_wal(data_dir)
     record = Record(Stage.MOVING, {directory: _make_shelter(directory, now) for directory in present}, wal_end)
-    _write(record)
+    _write_record(record)
     for directory, entries in present.items():
         _move(entries, directory, record.shelters[directory] / _FILES)
-    _write(record._replace(stage=Stage.SHELTERED))
+    _write_record(record._replace(stage=Stage.SHELTERED))
     remove_data.remember_wal(data_dir, external_wal)
     log.info('the present data are kept in "%s" until the clone has caught up', _main_shelter(record))
 
 
 def _make_shelter(directory: Path, now: Wall) -> Path:
-    inside, beside = _possible_shelters(directory)
-    place = inside
+    inside, sibling = _possible_shelters(directory)
+    chosen = inside
     inside.mkdir(mode=0o700, exist_ok=True)
-    _prepare_files(inside, now)
-    if _has_place_beside(directory):
+    _make_files_directory(inside, now)
+    if _can_have_sibling(directory):
         with suppress(OSError):  # only the attempt shows that the directory is a bind mount
-            beside.mkdir(mode=0o700, exist_ok=True)
-            _prepare_files(beside, now)
-            (inside / _FILES).rename(beside / _FILES)
-            place = beside
-        unused = inside if place == beside else beside
+            sibling.mkdir(mode=0o700, exist_ok=True)
+            _make_files_directory(sibling, now)
+            (inside / _FILES).rename(sibling / _FILES)
+            chosen = sibling
+        unused = inside if chosen == sibling else sibling
         for path in (unused / _FILES, unused):
             _remove_if_empty(path)
-    files.sync_directory(place)
-    files.sync_directory(place.parent)
-    return place
+    files.sync_directory(chosen)
+    files.sync_directory(chosen.parent)
+    return chosen
 
 
-def _prepare_files(place: Path, now: Wall) -> None:
+def _make_files_directory(shelter_dir: Path, now: Wall) -> None:
     """Makes the empty directory for the files. Files that no readable record names are kept: nothing is known of them."""
-    _remove_if_empty(place / _FILES)
-    if (place / _FILES).exists():
-        (place / _FILES).rename(place / files.dated(_KEPT, now))
-    (place / _FILES).mkdir(mode=0o700)
+    _remove_if_empty(shelter_dir / _FILES)
+    if (shelter_dir / _FILES).exists():
+        (shelter_dir / _FILES).rename(shelter_dir / files.dated(_KEPT_PREFIX, now))
+    (shelter_dir / _FILES).mkdir(mode=0o700)
 
 
 def _remove_if_empty(directory: Path) -> None:
@@ -167,24 +170,24 @@ def _move(entries: list[Path], source: Path, target: Path) -> None:
 
 def note_complete_clone(data_dir: Path) -> None:
     """Records that the clone is complete, so that it outlives a crash. Raises ServerError."""
-    if (record := _read(data_dir)) is not None and record.stage is Stage.SHELTERED:
-        _write(record._replace(stage=Stage.REPLACED))
+    if (record := _read_record(data_dir)) is not None and record.stage is Stage.SHELTERED:
+        _write_record(record._replace(stage=Stage.REPLACED))
 
 
 def put_back(data_dir: Path) -> None:
     """Removes the clone, whose server must not run, and moves the sheltered data back, if any. Raises ServerError."""
-    record = _read(data_dir)
+    record = _read_record(data_dir)
     if record is None or record.stage in (Stage.OBSOLETE, Stage.KEEPING):
         return
     with files.writing(data_dir):
         if record.stage is Stage.REPLACED:
-            _write(record._replace(stage=Stage.SHELTERED))
+            _write_record(record._replace(stage=Stage.SHELTERED))
         if record.stage is not Stage.MOVING:
             _remove_clone(data_dir, record)
-            _write(record._replace(stage=Stage.MOVING))
-        for directory, place in reversed(record.shelters.items()):
-            if (place / _FILES).is_dir():
-                _move(_entries(place / _FILES)[::-1], place / _FILES, directory)
+            _write_record(record._replace(stage=Stage.MOVING))
+        for directory, shelter_dir in reversed(record.shelters.items()):
+            if (shelter_dir / _FILES).is_dir():
+                _move(_entries(shelter_dir / _FILES)[::-1], shelter_dir / _FILES, directory)
         _remove_shelters(record)
     log.warning('the data in "%s" are as they were before the clone', data_dir)
 
@@ -192,11 +195,11 @@ def put_back(data_dir: Path) -> None:
 def _remove_clone(data_dir: Path, record: Record) -> None:
     data_dir.mkdir(mode=0o700, exist_ok=True)
     staging.discard(data_dir, list(record.shelters))
-    remove_data.remove_outside(data_dir)
+    remove_data.remove_linked_files(data_dir)
     remove_data.empty(data_dir.resolve())
-    for directory, place in record.shelters.items():
+    for directory, shelter_dir in record.shelters.items():
         # An interrupted clone may have files there that its data directory does not link to yet.
-        for path in (directory / entry.name for entry in _entries(place / _FILES)):
+        for path in (directory / entry.name for entry in _entries(shelter_dir / _FILES)):
             if path.is_dir():
                 shutil.rmtree(path)
             else:
@@ -205,10 +208,10 @@ def _remove_clone(data_dir: Path, record: Record) -> None:
 
 def recover(data_dir: Path) -> None:
     """Puts the data back if an agent has ended while it replaced them. Raises ServerError."""
-    if (record := _read(data_dir)) is not None and record.stage in (Stage.MOVING, Stage.SHELTERED):
+    if (record := _read_record(data_dir)) is not None and record.stage in (Stage.MOVING, Stage.SHELTERED):
         put_back(data_dir)
     elif record is not None and record.stage is Stage.KEEPING:
-        _keep(record)
+        _keep_permanently(record)
 
 
 # --- after the clone --------------------------------------------------------------------------------------------------
@@ -217,7 +220,7 @@ def recover(data_dir: Path) -> None:
 def read(data_dir: Path) -> ReplacedData | None:
     """Describes the data that a complete clone has replaced, or returns None if none are kept."""
     try:
-        record = _read(data_dir)
+        record = _read_record(data_dir)
     except ServerError:  # what cannot be read is not removed
         return None
     if record is None or record.stage not in (Stage.REPLACED, Stage.OBSOLETE):
@@ -225,13 +228,16 @@ def read(data_dir: Path) -> ReplacedData | None:
     return ReplacedData(str(_main_shelter(record)), record.wal_end)
 
 
-def copies(data_dir: Path) -> Iterator[tuple[Path, ...]]:
+def kept_copies(data_dir: Path) -> Iterator[tuple[Path, ...]]:
     """Yields the paths of each copy that a complete clone has replaced, oldest first. Raises OSError and ServerError."""
-    for place in filter(os.path.isdir, _possible_shelters(data_dir.resolve())):
-        for kept in sorted(place.glob(f"{_KEPT}-*")):
-            yield kept, *(target for _, target in remove_data.linked_directories(kept) if target.name == kept.name)
-    if (record := _read(data_dir)) is not None and record.stage is Stage.REPLACED:
-        yield *(place / _FILES for place in record.shelters.values()), _main_shelter(record) / _RECORD
+    for shelter_dir in filter(os.path.isdir, _possible_shelters(data_dir.resolve())):
+        for kept_dir in sorted(shelter_dir.glob(f"{_KEPT_PREFIX}-*")):
+            yield (
+                kept_dir,
+                *(target for _, target in remove_data.linked_directories(kept_dir) if target.name == kept_dir.name),
+            )
+    if (record := _read_record(data_dir)) is not None and record.stage is Stage.REPLACED:
+        yield *(shelter_dir / _FILES for shelter_dir in record.shelters.values()), _main_shelter(record) / _RECORD
 
 
 def vacate(data_dir: Path, now: Wall) -> None:
@@ -240,29 +246,29 @@ def vacate(data_dir: Path, now: Wall) -> None:
         if record is not None and record.stage is Stage.OBSOLETE:
             _remove_obsolete(data_dir, record)
         elif record is not None and record.stage is Stage.REPLACED:
-            keeping = record._replace(stage=Stage.KEEPING, kept_as=files.dated(_KEPT, now))
-            _write(keeping)
-            _keep(keeping)
+            keeping = record._replace(stage=Stage.KEEPING, kept_as=files.dated(_KEPT_PREFIX, now))
+            _write_record(keeping)
+            _keep_permanently(keeping)
 
 
-def _keep(record: Record) -> None:
+def _keep_permanently(record: Record) -> None:
     """Renames the files, and links them to their own WAL and tablespaces, so that a server can be started on them."""
-    kept = _main_shelter(record) / record.kept_as
-    with files.writing(kept):
-        for place in record.shelters.values():
-            if (place / _FILES).exists():
-                (place / _FILES).rename(place / record.kept_as)
-                files.sync_directory(place)
-        if kept.is_dir():
+    kept_dir = _main_shelter(record) / record.kept_as
+    with files.writing(kept_dir):
+        for shelter_dir in record.shelters.values():
+            if (shelter_dir / _FILES).exists():
+                (shelter_dir / _FILES).rename(shelter_dir / record.kept_as)
+                files.sync_directory(shelter_dir)
+        if kept_dir.is_dir():
             data_dir = next(iter(record.shelters))
-            wal_volume = (kept / "pg_wal", data_dir / "pg_wal")
-            for link, target in (wal_volume, *remove_data.linked_directories(kept)):
+            wal_volume = (kept_dir / "pg_wal", data_dir / "pg_wal")
+            for link, target in (wal_volume, *remove_data.linked_directories(kept_dir)):
                 if target in record.shelters:
-                    _replace_link(link, record.shelters[target] / record.kept_as, scratch=kept / ".link")
-                elif link.name != "pg_wal" and target.is_relative_to(data_dir) and not target.is_relative_to(kept):
-                    _replace_link(link, kept / target.relative_to(data_dir), scratch=kept / ".link")
+                    _replace_link(link, record.shelters[target] / record.kept_as, scratch=kept_dir / ".link")
+                elif link.name != "pg_wal" and target.is_relative_to(data_dir) and not target.is_relative_to(kept_dir):
+                    _replace_link(link, kept_dir / target.relative_to(data_dir), scratch=kept_dir / ".link")
         (_main_shelter(record) / _RECORD).unlink()
-    log.warning('the data from before the last clone are kept in "%s" until you delete them', kept)
+    log.warning('the data from before the last clone are kept in "%s" until you delete them', kept_dir)
 
 
 def _replace_link(link: Path, target: Path, scratch: Path) -> None:
@@ -277,7 +283,7 @@ def remove(data_dir: Path, permission: Permission | None) -> None:
     permissions.require(permission, Removal.REPLACED_DATA)
     with _locked_record(data_dir) as record:
         if record is not None and record.stage in (Stage.REPLACED, Stage.OBSOLETE):
-            _write(record._replace(stage=Stage.OBSOLETE, wal_end=None))
+            _write_record(record._replace(stage=Stage.OBSOLETE, wal_end=None))
             _remove_obsolete(data_dir, record)
 
 
@@ -298,11 +304,11 @@ def _remove_obsolete(data_dir: Path, record: Record) -> None:
 
 def _remove_shelters(record: Record) -> None:
     """Removes the record last, so that an interrupted removal is continued."""
-    for place in reversed(record.shelters.values()):
-        if (place / _FILES).exists():
-            shutil.rmtree(place / _FILES)
-        (place / _RECORD).unlink(missing_ok=True)
-        _remove_if_empty(place)
+    for shelter_dir in reversed(record.shelters.values()):
+        if (shelter_dir / _FILES).exists():
+            shutil.rmtree(shelter_dir / _FILES)
+        (shelter_dir / _RECORD).unlink(missing_ok=True)
+        _remove_if_empty(shelter_dir)
 
 
 # --- the record -------------------------------------------------------------------------------------------------------
@@ -316,35 +322,35 @@ def _main_shelter(record: Record) -> Path:
 def _locked_record(data_dir: Path) -> Iterator[Record | None]:
     """Gives the record once no other thread works on it. A removal runs beside the cycle, and may meet the next clone."""
     with ExitStack() as stack:
-        if (record := _read(data_dir)) is not None:
+        if (record := _read_record(data_dir)) is not None:
             with files.writing(data_dir), suppress(FileNotFoundError):
                 descriptor = os.open(_main_shelter(record), os.O_RDONLY)
                 stack.callback(os.close, descriptor)
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield _read(data_dir)
+        yield _read_record(data_dir)
 
 
-def _write(record: Record) -> None:
-    shelters = {str(directory): str(place) for directory, place in record.shelters.items()}
+def _write_record(record: Record) -> None:
+    shelters = {str(directory): str(shelter_dir) for directory, shelter_dir in record.shelters.items()}
     wal_end = record.wal_end._asdict() if record.wal_end else None
     document = {"stage": str(record.stage), "shelters": shelters, "wal_end": wal_end, "kept_as": record.kept_as}
     files.write(_main_shelter(record) / _RECORD, file_versions.dumps(document), 0o600)
 
 
-def _read(data_dir: Path) -> Record | None:
-    for place in _possible_shelters(data_dir.resolve()):
-        if os.path.exists(place / _RECORD):
-            document = json_values.fields(json_values.load(files.read_own(place / _RECORD) or ""))
-            named = json_values.fields(document.get("shelters"))
-            shelters = {Path(directory): Path(str(path)) for directory, path in named.items()}
+def _read_record(data_dir: Path) -> Record | None:
+    for shelter_dir in _possible_shelters(data_dir.resolve()):
+        if os.path.exists(shelter_dir / _RECORD):
+            document = json_values.fields(json_values.load(files.read_own(shelter_dir / _RECORD) or ""))
+            stored_shelters = json_values.fields(document.get("shelters"))
+            shelters = {Path(directory): Path(str(path)) for directory, path in stored_shelters.items()}
             # A base backup of another member may have brought that member's record along.
-            if document.get("stage") in tuple(Stage) and next(iter(shelters.values()), None) == place:
+            if document.get("stage") in tuple(Stage) and next(iter(shelters.values()), None) == shelter_dir:
                 kept_as = str(document.get("kept_as") or "")
-                return Record(Stage(str(document["stage"])), shelters, _wal_end(document.get("wal_end")), kept_as)
+                return Record(Stage(str(document["stage"])), shelters, _parse_wal_end(document.get("wal_end")), kept_as)
     return None
 
 
-def _wal_end(value: object) -> WalEnd | None:
+def _parse_wal_end(value: object) -> WalEnd | None:
     fields = json_values.fields(value)
     timeline = json_values.timeline(fields.get("timeline"))
     return None if timeline is None else WalEnd(timeline, json_values.position(fields.get("lsn")) or Lsn(0))

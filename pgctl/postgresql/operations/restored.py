@@ -31,16 +31,16 @@ from pgctl.primitives.units import Instant, Seconds
 
 log = logging.getLogger(__name__)
 
-_HBA = "local all all trust\nhost all all samehost md5\n"
+_PRIVATE_HBA = "local all all trust\nhost all all samehost md5\n"
 """`md5` accepts passwords that are stored as SCRAM verifiers too."""
 
-_PREFIX = "pgctl-restore-"
+_SOCKET_DIRECTORY_PREFIX = "pgctl-restore-"
 _ASK_WITHIN = 2.0
-_LOOK_AGAIN = Seconds(0.5)
+_POLL_INTERVAL = Seconds(0.5)
 
 
 @contextmanager
-def running_apart(
+def running_privately(
     instance: Instance,
     recovery: Mapping[str, str] | None,
     conf: ServerConfig,
@@ -55,18 +55,18 @@ def running_apart(
     """
     parameter_check.write_files(instance, conf, recovery)
     pauses = (recovery or {}).get("recovery_target_action", "").strip().lower() == "pause"
-    directory = _private_directory(instance)
+    directory = _make_socket_directory(instance)
     try:
-        files.write(directory / "pg_hba.conf", _HBA, 0o600)
+        files.write(directory / "pg_hba.conf", _PRIVATE_HBA, 0o600)
         start.start(
             instance,
             conf,
             Instant(math.inf),
-            extra=(*arguments(instance, directory, pauses=pauses, tcp=tcp), *extra),
-            recovering=lambda: instance.progress(_replaying(instance)),
+            extra=(*server_arguments(instance, directory, pauses=pauses, tcp=tcp), *extra),
+            recovering=lambda: instance.progress(_describe_replay(instance)),
         )
         if pauses:
-            _await_end(instance, str(directory))
+            _await_resume(instance, str(directory))
         yield str(directory)
         postmasters.stop(instance)
     finally:
@@ -85,41 +85,47 @@ def replay(
 
     `inspect` gets the directory of the socket before the stop.
     """
-    line = recovery["recovery_target_timeline"]
-    if timeline and line.isdigit():
-        reserved_timelines.write_files(instance, reserved_timelines.missing_files(instance, int(line), timeline), ())
-    own = (f"--recovery_target_timeline={line}", *extra)
-    with running_apart(instance, recovery, conf, extra=own) as host:
+    target_timeline = recovery["recovery_target_timeline"]
+    if timeline and target_timeline.isdigit():
+        reserved_timelines.write_files(
+            instance, reserved_timelines.missing_files(instance, int(target_timeline), timeline), ()
+        )
+    arguments = (f"--recovery_target_timeline={target_timeline}", *extra)
+    with running_privately(instance, recovery, conf, extra=arguments) as host:
         inspect(host)
         instance.progress("ending the recovery")
 
 
-def _await_end(instance: Instance, host: str) -> None:
+def _await_resume(instance: Instance, host: str) -> None:
     """Waits until an operator has ended the pause at the target, and so the recovery. Raises ServerError."""
     role = instance.section.superuser.username or "postgres"
     database = instance.section.database
-    how = f"psql -h {host} -p {instance.section.port} -U {role} {database} -c 'SELECT pg_wal_replay_resume()'"
-    told = False
-    while (found := controldata.read(instance)) is None or found.state != "in production":
+    resume_command = f"psql -h {host} -p {instance.section.port} -U {role} {database} -c 'SELECT pg_wal_replay_resume()'"
+    has_warned = False
+    while (control := controldata.read(instance)) is None or control.state != "in production":
         if postmasters.find(instance) is None:
             hint = "Read the server log: the target may not be in the WAL that there is."
             raise ServerError("the restored server ended before its recovery did", hint=hint)
         if instance.cancelled():
             raise ServerError("the restore was cancelled while its recovery paused")
-        until = instance.after(_ASK_WITHIN)
-        with suppress(ServerError), connection.local(instance, "bootstrap", until, host=host) as conn:
-            paused = conn.row("SELECT pg_is_wal_replay_paused()", None, until)[0]
-            instance.progress(f"recovery pauses at its target; to continue: {how}" if paused else _replaying(instance))
-            if paused and not told:
-                log.warning("recovery pauses at its target, as configured: inspect the data, then continue with: %s", how)
-                told = True
-        instance.clock.sleep(_LOOK_AGAIN)
+        deadline = instance.after(_ASK_WITHIN)
+        with suppress(ServerError), connection.local(instance, "bootstrap", deadline, host=host) as conn:
+            paused = conn.row("SELECT pg_is_wal_replay_paused()", None, deadline)[0]
+            instance.progress(
+                f"recovery pauses at its target; to continue: {resume_command}" if paused else _describe_replay(instance)
+            )
+            if paused and not has_warned:
+                log.warning(
+                    "recovery pauses at its target, as configured: inspect the data, then continue with: %s", resume_command
+                )
+                has_warned = True
+        instance.clock.sleep(_POLL_INTERVAL)
 
 
-def arguments(instance: Instance, directory: Path, *, pauses: bool = False, tcp: bool = False) -> tuple[str, ...]:
+def server_arguments(instance: Instance, directory: Path, *, pauses: bool = False, tcp: bool = False) -> tuple[str, ...]:
     """Further arguments for the recovering server. Its limits are never below the backup's."""
-    raised = start.managed_parameters(instance, ServerConfig(standby=True))
-    settings = {name: raised[name] for name in sorted(NOT_BELOW_PRIMARY)} | {
+    standby_parameters = start.managed_parameters(instance, ServerConfig(standby=True))
+    settings = {name: standby_parameters[name] for name in sorted(NOT_BELOW_PRIMARY)} | {
         "hot_standby": "on" if pauses else "off",
         "recovery_target_action": "pause" if pauses else "promote",
         "hba_file": str(directory / "pg_hba.conf"),
@@ -130,37 +136,37 @@ def arguments(instance: Instance, directory: Path, *, pauses: bool = False, tcp:
     return tuple(f"--{name}={value}" for name, value in settings.items())
 
 
-def _private_directory(instance: Instance) -> Path:
+def _make_socket_directory(instance: Instance) -> Path:
     """Makes a directory for the socket. It is a temporary one, as a socket's path is limited to 107 bytes.
 
     Its path is written into bootstrap.unfinished, so that the next agent can remove it after a crash.
     """
-    _remove_former(instance)
+    _remove_former_socket_directory(instance)
     with explained(
         "could not make a directory for the socket of the restored server",
         hint="TMPDIR must name a directory that this user may write.",
     ):
-        directory = Path(tempfile.mkdtemp(prefix=_PREFIX))
+        directory = Path(tempfile.mkdtemp(prefix=_SOCKET_DIRECTORY_PREFIX))
     files.write(files.unfinished(instance.data_dir), f"{directory}\n")
     return directory
 
 
-def _remove_former(instance: Instance) -> None:
+def _remove_former_socket_directory(instance: Instance) -> None:
     former = Path((files.read_own(files.unfinished(instance.data_dir)) or "").strip())
-    if former.name.startswith(_PREFIX):
+    if former.name.startswith(_SOCKET_DIRECTORY_PREFIX):
         shutil.rmtree(former, ignore_errors=True)
 
 
-def give_up(instance: Instance) -> None:
+def remove_unfinished_mark(instance: Instance) -> None:
     """Removes the mark of an unfinished bootstrap or recovery, and its socket directory. Raises ServerError."""
-    _remove_former(instance)
+    _remove_former_socket_directory(instance)
     files.remove_if_there(files.unfinished(instance.data_dir))
 
 
-def _replaying(instance: Instance) -> str:
+def _describe_replay(instance: Instance) -> str:
     """The WAL file that is being replayed, by the title of the startup process."""
     for title in postmasters.titles(postmasters.find(instance)).values():
-        _, startup, does = title.partition(": startup ")
+        _, startup, activity = title.partition(": startup ")
         if startup:
-            return f"replaying WAL: {does}"
+            return f"replaying WAL: {activity}"
     return "replaying WAL"

@@ -17,18 +17,24 @@ from pgctl.postgresql.operations import restored
 from pgctl.postgresql.process import controldata
 from pgctl.postgresql.wal import cluster_timelines
 
-_TARGETS = ("recovery_target", "recovery_target_time", "recovery_target_xid", "recovery_target_lsn", "recovery_target_name")
+_TARGET_PARAMETERS = (
+    "recovery_target",
+    "recovery_target_time",
+    "recovery_target_xid",
+    "recovery_target_lsn",
+    "recovery_target_name",
+)
 
 
-def goal(instance: Instance) -> RestoredBackup | None:
+def configured_recovery(instance: Instance) -> RestoredBackup | None:
     """The recovery that an operator has configured here, if any. Raises ServerError."""
     data_dir = instance.data_dir
     if not (data_dir / "recovery.signal").exists() or (data_dir / "standby.signal").exists():
         return None
-    if recovery_target.moment(data_dir) or (files.unfinished(data_dir).exists() and not _begun(data_dir).exists()):
+    if recovery_target.moment(data_dir) or (files.unfinished(data_dir).exists() and not _begun_mark(data_dir).exists()):
         return None  # ours, or a new cluster's
-    found = _settings(instance)
-    return RestoredBackup(next((f"{name} = '{found[name]}'" for name in _TARGETS if name in found), None))
+    found = _recovery_settings(instance)
+    return RestoredBackup(next((f"{name} = '{found[name]}'" for name in _TARGET_PARAMETERS if name in found), None))
 
 
 def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
@@ -36,25 +42,25 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
 
     Raises ServerError, for example if the archive lacks WAL.
     """
-    recovery = _settings(instance)
+    recovery = _recovery_settings(instance)
     data_dir = instance.data_dir
     recovery.setdefault("restore_command", config_files.restore_command(instance))
     if recovery.setdefault("recovery_target_timeline", "latest") == "latest" and conf.timelines is not None:
         cluster_timelines.write_history_files(instance, controldata.read(instance), conf.timelines)
         recovery["recovery_target_timeline"] = str(conf.timelines.line.timeline)
-    files.write(_begun(data_dir), "")
+    files.write(_begun_mark(data_dir), "")
     restored.replay(instance, recovery, conf, timeline)
-    restored.give_up(instance)
-    files.remove_if_there(_begun(data_dir))
+    restored.remove_unfinished_mark(instance)
+    files.remove_if_there(_begun_mark(data_dir))
 
 
-def _settings(instance: Instance) -> dict[str, str]:
+def _recovery_settings(instance: Instance) -> dict[str, str]:
     """The recovery settings that are in effect, without empty ones. The last file counts."""
-    found = own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
-    found["restore_command"] = cluster_timelines.unguarded(found.get("restore_command", ""))
+    settings = own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
+    settings["restore_command"] = cluster_timelines.unguarded(settings.get("restore_command", ""))
     names = {*parameters.RECOVERY} - {"primary_conninfo", "primary_slot_name"}
-    return {name: value for name, value in found.items() if value and name in names}
+    return {name: value for name, value in settings.items() if value and name in names}
 
 
-def _begun(data_dir: Path) -> Path:
+def _begun_mark(data_dir: Path) -> Path:
     return data_dir / "recovery.begun"

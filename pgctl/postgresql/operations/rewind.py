@@ -27,16 +27,16 @@ from pgctl.primitives.errors import NotBegun, ServerError
 
 log = logging.getLogger(__name__)
 
-_OURS = frozenset({
+_RESERVED_OPTIONS = frozenset({
     "target-pgdata", "source-server", "source-pgdata", "dry-run", "version", "config-file", "restore-target-wal",
     "no-ensure-shutdown", "write-recovery-conf",
 })  # fmt: skip
-_PREPARE = 15.0
+_ANSWER_WITHIN = 15.0
 _KEEP_ALL_WAL = "--wal_keep_size=2097151MB"
 """The highest value that every platform accepts."""
 _MISSING_SEGMENT = r'could not (?:open|restore) file "[^"]*?([0-9A-F]{24})"'
 
-_CAUSES = (
+_HINTS = (
     (r"could not find previous WAL record|could not open file .*pg_wal|could not restore file",
      "The WAL back to the fork is gone: set restore_command, keep more with wal_keep_size, or reinitialize."),
     (r"different systems", "This data directory belongs to another cluster: reinitialize this member."),
@@ -44,7 +44,7 @@ _CAUSES = (
     (r"password authentication failed|no pg_hba.conf entry", "Check postgresql.authentication.rewind and pg_hba."),
     (r"No space left", "Free space on the disk of the data directory."),
 )  # fmt: skip
-_OF_SOURCE = (
+_SOURCE_CONNECTION_ERROR = (
     r"could not connect|connection to server|server closed the connection|terminating connection|could not (send|receive)"
     r"|SSL SYSCALL error|SSL connection has been closed"
     r"|could not (run query|clear search_path|prepare|fetch|translate host name)|error running query"
@@ -55,7 +55,7 @@ _OF_SOURCE = (
 
 def hint_for(text: str) -> str:
     """The hint for an error message of pg_rewind or the server; empty if there is none."""
-    return next((hint for pattern, hint in _CAUSES if re.search(pattern, text)), "")
+    return next((hint for pattern, hint in _HINTS if re.search(pattern, text)), "")
 
 
 def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig, control: ControlData | None) -> None:
@@ -70,20 +70,24 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     config_files.signals(instance, standby=False)
     try:
         with _own_log_kept(instance):
-            if is_untouched and control is not None and (not control.cleanly_stopped or _goes_further(instance, control)):
+            if (
+                is_untouched
+                and control is not None
+                and (not control.cleanly_stopped or _has_wal_to_replay(instance, control))
+            ):
                 _finish_recovery(instance)
             if is_untouched:
                 rewind_undo.prepare(instance, source)
             # The leader of a synchronous cluster chooses the moment itself (`ha.sync.first_checkpoint`).
             rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
-            _run(disk_space.guarded_in_place(instance), source, timeline, conf)
+            _run_pg_rewind(disk_space.guarded_in_place(instance), source, timeline, conf)
     finally:
         config_files.signals(instance, standby=True)
         settings_copy.remove(instance.data_dir)
-    _write_record(instance, source)
+    _write_wal_on_source(instance, source)
 
 
-def _write_record(instance: Instance, source: Upstream) -> None:
+def _write_wal_on_source(instance: Instance, source: Upstream) -> None:
     """Makes the source write a WAL record, so that the rewound server can become consistent.
 
     That needs all WAL up to the source's insert position. At the start of a page or segment this lies behind the header, and
@@ -91,16 +95,16 @@ def _write_record(instance: Instance, source: Upstream) -> None:
     no synchronous standby. Source: PostgreSQL 15, perform_rewind, RecordTransactionCommit.
     """
     try:
-        connection.ask(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_PREPARE))
+        connection.ask(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_ANSWER_WITHIN))
     except ServerError as error:
         log.warning("the rewound server may accept connections only after the next write on %s: %s", source.name, error)
 
 
-def _goes_further(instance: Instance, control: ControlData) -> bool:
+def _has_wal_to_replay(instance: Instance, control: ControlData) -> bool:
     """Whether the data are on a later timeline than the last checkpoint, or a standby has WAL that it did not replay."""
     if control.behind_timeline or control.state != "shut down in recovery":
         return control.behind_timeline
-    end = waldump.read_end(instance, instance.after(_PREPARE))
+    end = waldump.read_end(instance, instance.after(_ANSWER_WITHIN))
     return end is not None and end.lsn > (control.minimum_recovery_lsn or 0)
 
 
@@ -112,61 +116,66 @@ def _finish_recovery(instance: Instance) -> None:
     """
     instance.progress("replaying the WAL since the last checkpoint")
     arguments = [*fallback.former_values(instance), _KEEP_ALL_WAL]  # a changed parameter may keep it from starting
-    words = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
+    single_user = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
     variables = postmasters.stale_lock_environment(instance, ())
-    done = instance.run([*words, *arguments, "template1"], None, variables=variables, cancelled=instance.cancelled)
-    done.require("could not finish the recovery before the rewind")
+    result = instance.run([*single_user, *arguments, "template1"], None, variables=variables, cancelled=instance.cancelled)
+    result.require("could not finish the recovery before the rewind")
 
 
 @contextmanager
 def _own_log_kept(instance: Instance) -> Iterator[None]:
     """Protects the server log, which explains what happened, from being replaced by the source's."""
-    aside = instance.pgpass.parent / f".{instance.name}.server.log"
+    saved_log = instance.pgpass.parent / f".{instance.name}.server.log"
     with suppress(OSError):
-        shutil.move(instance.start_log, aside)
+        shutil.move(instance.start_log, saved_log)
     try:
         yield
     finally:
-        if aside.exists():
+        if saved_log.exists():
             with suppress(OSError):
                 instance.start_log.parent.mkdir(mode=0o700, exist_ok=True)
-                shutil.move(aside, instance.start_log)
+                shutil.move(saved_log, instance.start_log)
 
 
-def _run(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig) -> None:
-    changed = False
+def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig) -> None:
+    has_changed_data = False
 
     def on_line(line: str) -> None:
-        nonlocal changed
+        nonlocal has_changed_data
         if rewinding.BEGINS in line:
             rewinding.mark(instance.data_dir, timeline)
-            changed = True
+            has_changed_data = True
         instance.progress(line.strip())
 
-    until = instance.after(_PREPARE)
-    role = connection.accepted(instance, source, connection.rewind_role(instance), until)
+    deadline = instance.after(_ANSWER_WITHIN)
+    role = connection.accepted(instance, source, connection.rewind_role(instance), deadline)
     is_superuser = role.username == instance.section.superuser.username
     options = own_sessions.options(files.known_major(instance.data_dir), superuser=is_superuser)
     with login.files_for([(source.host, source.port)], role) as environment:
         # The source would take longer to compile pg_rewind's query for its files than to run it.
         environment |= {"PGOPTIONS": f"-c jit=off {options}"}
         environment |= postmasters.stale_lock_environment(instance, ())
-        words = command(instance, source, conf)
+        command_line = command(instance, source, conf)
         while True:
-            done = instance.run(words, None, variables=environment, on_line=on_line, cancelled=instance.cancelled)
-            said = "\n".join(done.lines[-5:])
-            missing = None if done.ok or changed else re.search(_MISSING_SEGMENT, said)
-            if missing is None or not rewind_source.fetch_wal(instance, source, missing[1]):
+            result = instance.run(command_line, None, variables=environment, on_line=on_line, cancelled=instance.cancelled)
+            last_lines = "\n".join(result.lines[-5:])
+            missing_segment = None if result.ok or has_changed_data else re.search(_MISSING_SEGMENT, last_lines)
+            if missing_segment is None or not rewind_source.fetch_wal(instance, source, missing_segment[1]):
                 break
-    is_repeatable = not changed or rewind_undo.is_possible(instance.data_dir)
-    if not done.ok and is_repeatable and re.search(_OF_SOURCE, said) and "No such file" not in said:
+    is_repeatable = not has_changed_data or rewind_undo.is_possible(instance.data_dir)
+    if (
+        not result.ok
+        and is_repeatable
+        and re.search(_SOURCE_CONNECTION_ERROR, last_lines)
+        and "No such file" not in last_lines
+    ):
         # That says nothing of these data, and a clone needs the same source.
-        raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=done.quote, hint=hint_for(said))
-    if not done.ok:
-        raise ServerError(f'pg_rewind from "{source.name}" failed', detail=done.quote, hint=hint_for(said))
+        raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=result.quote, hint=hint_for(last_lines))
+    if not result.ok:
+        raise ServerError(f'pg_rewind from "{source.name}" failed', detail=result.quote, hint=hint_for(last_lines))
     if _syncs_file_systems(instance):
         _sync_file_systems(instance)
-    if changed:
+    if has_changed_data:
         rewinding.unmark(instance.data_dir)
 
 
@@ -187,17 +196,19 @@ def command(instance: Instance, source: Upstream, conf: ServerConfig) -> list[st
     major = version.parse_major(files.major_version(instance.data_dir) or "")
     keywords = conninfo.upstream_keywords(source, connection.rewind_role(instance), instance.options.krbsrvname, major)
     keywords |= {"dbname": source.database, "target_session_attrs": "read-write"}
-    words = [instance.program("pg_rewind"), f"--target-pgdata={instance.data_dir}"]
-    words += [f"--source-server={conninfo.text(keywords)}", "--progress"]
-    inside = paths.main(instance) == instance.data_dir / "postgresql.conf"
-    named = major >= version.REWIND_CONFIG_FILE
-    if not inside and named:
-        words.append(f"--config-file={paths.main(instance)}")
-    if config_text.recovery_settings(instance, conf, major).get("restore_command") and (inside or named):
-        words.append("--restore-target-wal")
+    command_line = [instance.program("pg_rewind"), f"--target-pgdata={instance.data_dir}"]
+    command_line += [f"--source-server={conninfo.text(keywords)}", "--progress"]
+    is_config_in_data_dir = paths.main(instance) == instance.data_dir / "postgresql.conf"
+    can_name_config = major >= version.REWIND_CONFIG_FILE
+    if not is_config_in_data_dir and can_name_config:
+        command_line.append(f"--config-file={paths.main(instance)}")
+    if config_text.recovery_settings(instance, conf, major).get("restore_command") and (
+        is_config_in_data_dir or can_name_config
+    ):
+        command_line.append("--restore-target-wal")
     if _syncs_file_systems(instance):
-        words.append("--no-sync")
-    accepted, left_out = pg_options.arguments(instance.options.rewind, _OURS)
+        command_line.append("--no-sync")
+    accepted, left_out = pg_options.arguments(instance.options.rewind, _RESERVED_OPTIONS)
     if left_out:
         log.error("left out options of pg_rewind that the agent sets itself: %s", ", ".join(left_out))
-    return words + accepted
+    return command_line + accepted

@@ -11,12 +11,12 @@ from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 
 _ANSWER_WITHIN = 15.0
-_ASK_AGAIN = Seconds(0.1)
+_POLL_INTERVAL = Seconds(0.1)
 _FETCHED_AT_ONCE = 1024**3
 """Bytes of WAL. Only pg_rewind knows how far back it must read, and it names one missing segment at a time."""
-_PIECE = 1024**2
+_PIECE_BYTES = 1024**2
 """Bytes of a segment in one query, which is the smallest size of a segment."""
-_TIMELINE = "substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8)"
+_CURRENT_TIMELINE = "substr(pg_walfile_name(pg_current_wal_flush_lsn()), 1, 8)"
 _MAY_CHECKPOINT = """
 SELECT rolsuper OR pg_has_role(to_regrole('pg_checkpoint'), 'USAGE') FROM pg_roles WHERE rolname = current_user"""
 
@@ -33,13 +33,13 @@ def check(instance: Instance, source: Upstream) -> int:
             roles.check_rewind(conn, deadline)
             if conn.row("SELECT pg_is_in_recovery()", None, deadline)[0]:
                 raise ServerError("the server to rewind from is in recovery", hint="Wait until it is promoted.")
-            return int(conn.row(f"SELECT {_TIMELINE}", None, deadline)[0], 16)
+            return int(conn.row(f"SELECT {_CURRENT_TIMELINE}", None, deadline)[0], 16)
     except ServerError as error:
         role = connection.rewind_role(instance)
         if connection.lacks_password(role, error):
             message = f'pg_rewind cannot log in to "{source.name}", because the role {role.username} has no password'
             raise ServerError(message, detail=str(error), hint="Set postgresql.authentication.rewind.") from error
-        raise _unusable(source, error) from error
+        raise _unusable_source_error(source, error) from error
 
 
 def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool) -> None:
@@ -60,9 +60,9 @@ def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool)
             while not _has_checkpoint(instance, conn):
                 if instance.cancelled():
                     raise ServerError("the wait for its checkpoint was cancelled")
-                instance.clock.sleep(_ASK_AGAIN)
+                instance.clock.sleep(_POLL_INTERVAL)
     except ServerError as error:
-        raise _unusable(source, error) from error
+        raise _unusable_source_error(source, error) from error
 
 
 def fetch_wal(instance: Instance, source: Upstream, missing: str) -> bool:
@@ -70,18 +70,18 @@ def fetch_wal(instance: Instance, source: Upstream, missing: str) -> bool:
 
     A checkpoint after the fork has recycled them here. They take no additional space, as pg_rewind would copy them too.
     """
-    size = segments.size(instance)
-    if not size or (instance.wal_dir / missing).exists():
+    segment_size = segments.size(instance)
+    if not segment_size or (instance.wal_dir / missing).exists():
         return False
-    newest = segments.start_of(missing, size)
+    missing_start = segments.start_of(missing, segment_size)
     try:
         with _connect(instance, source) as conn:
-            for start in range(newest, max(0, newest - _FETCHED_AT_ONCE), -size):
-                name = segments.name_of(int(missing[:8], 16), Lsn(start), size)
-                if not _has_space(instance, size) or not _fetch_segment(instance, conn, name, size):
+            for start in range(missing_start, max(0, missing_start - _FETCHED_AT_ONCE), -segment_size):
+                name = segments.name_of(int(missing[:8], 16), Lsn(start), segment_size)
+                if not _has_space(instance, segment_size) or not _fetch_segment(instance, conn, name, segment_size):
                     break
     except ServerError as error:
-        raise _unusable(source, error) from error
+        raise _unusable_source_error(source, error) from error
     return (instance.wal_dir / missing).exists()
 
 
@@ -94,9 +94,9 @@ def _fetch_segment(instance: Instance, conn: Connection, name: str, size: int) -
     """Returns False if the source lacks the segment. Raises ServerError."""
     instance.progress(f"fetching the WAL segment {name}")
     pieces = []
-    for offset in range(0, size, _PIECE):
-        place = [f"pg_wal/{name}", offset, _PIECE]
-        piece = conn.row("SELECT pg_read_binary_file(%s, %s, %s, true)", place, instance.after(_ANSWER_WITHIN))[0]
+    for offset in range(0, size, _PIECE_BYTES):
+        file_range = [f"pg_wal/{name}", offset, _PIECE_BYTES]
+        piece = conn.row("SELECT pg_read_binary_file(%s, %s, %s, true)", file_range, instance.after(_ANSWER_WITHIN))[0]
         if piece is None:
             return False
         pieces.append(piece)
@@ -113,11 +113,11 @@ def _connect(instance: Instance, source: Upstream) -> Connection:
 
 
 def _has_checkpoint(instance: Instance, conn: Connection) -> bool:
-    sql = f"SELECT timeline_id, {_TIMELINE} FROM pg_control_checkpoint()"
+    sql = f"SELECT timeline_id, {_CURRENT_TIMELINE} FROM pg_control_checkpoint()"
     checkpointed, current = conn.row(sql, None, instance.after(_ANSWER_WITHIN))
     return int(checkpointed) == int(current, 16)
 
 
-def _unusable(source: Upstream, error: ServerError) -> NotBegun:
+def _unusable_source_error(source: Upstream, error: ServerError) -> NotBegun:
     hint = error.hint or "Check postgresql.authentication.rewind, and pg_hba on the source."
     return NotBegun(f'"{source.name}" cannot be the source of a rewind now', detail=str(error), hint=hint)

@@ -37,15 +37,15 @@ from pgctl.primitives.units import show_bytes
 
 log = logging.getLogger(__name__)
 
-_MOST_WAL = 1024**3
+_MOST_WAL_BYTES = 1024**3
 _ANSWER_WITHIN = 15.0
-_CHECKPOINT_RECORD = 1024
+_CHECKPOINT_RECORD_BYTES = 1024
 """Bytes that a checkpoint record takes at most. It may continue in the next segment."""
 _MAIN_FORK = r"\d+(\.\d+)?"
-_ORIGIN = "origin.json"
-_SIZES = "sizes"
-_CONTROL = "pg_control"
-_VERSION = "PG_VERSION"
+_ORIGIN_FILE = "origin.json"
+_SIZES_FILE = "sizes"
+_CONTROL_FILE = "pg_control"
+_VERSION_FILE = "PG_VERSION"
 
 
 class _Origin(NamedTuple):
@@ -57,8 +57,8 @@ class _Origin(NamedTuple):
     segment_size: int = 0
 
     def fork_with(self, source: TimelineHistory) -> Lsn | None:
-        stretches = timelines.diverged_ranges(timelines.parse(self.timeline, self.history), source)
-        return stretches[0].begin if stretches else None
+        diverged_ranges = timelines.diverged_ranges(timelines.parse(self.timeline, self.history), source)
+        return diverged_ranges[0].begin if diverged_ranges else None
 
 
 def is_possible(data_dir: Path) -> bool:
@@ -78,7 +78,7 @@ def prepare(instance: Instance, source: Upstream) -> None:
     """Copies what `undo` needs out of data that were shut down cleanly. A failure is only logged."""
     rewinding.remove_undo_files(instance.data_dir)
     try:
-        _keep(instance, _history_of(instance, source))
+        _save_undo_files(instance, _source_history(instance, source))
     except ServerError as error:
         rewinding.remove_undo_files(instance.data_dir)
         log.warning("if this rewind is interrupted, the member may need a clone: %s", error)
@@ -90,18 +90,18 @@ def undo(instance: Instance, source: Upstream) -> None:
     origin = _read_origin(data_dir) if rewinding.cut_short(data_dir) else None
     if origin is None:
         return
-    fork = origin.fork_with(_history_of(instance, source))
+    fork = origin.fork_with(_source_history(instance, source))
     if fork is None or fork > origin.fork:
         raise NotBegun(f'"{source.name}" cannot finish the rewind that was begun with another server')
     instance.progress("undoing the interrupted rewind")
-    kept = rewinding.undo_directory(data_dir)
+    undo_dir = rewinding.undo_directory(data_dir)
     with files.writing(data_dir):
         _remove_added_blocks(data_dir)
         _put_back_wal(instance, origin)
         with open(data_dir / files.PG_CONTROL, "r+b") as control:  # in place, because the mark names its inode
-            control.write((kept / _CONTROL).read_bytes())
+            control.write((undo_dir / _CONTROL_FILE).read_bytes())
         files.remove_if_there(data_dir / "backup_label")
-        _write_record(data_dir, origin._replace(fork=fork))
+        _write_sizes_and_origin(data_dir, origin._replace(fork=fork))
 
 
 def complete_version_files(data_dir: Path) -> None:
@@ -110,43 +110,45 @@ def complete_version_files(data_dir: Path) -> None:
     That needs nothing from `prepare`, because all of them equal the data directory's own, which pg_rewind never touches.
     """
     with files.writing(data_dir):
-        content = (data_dir / _VERSION).read_bytes()
+        content = (data_dir / _VERSION_FILE).read_bytes()
         for directory in _relation_directories(data_dir):
-            path = directory / _VERSION
+            path = directory / _VERSION_FILE
             if path.exists() and path.read_bytes() != content:
                 files.write(path, content)
 
 
-def _history_of(instance: Instance, source: Upstream) -> TimelineHistory:
+def _source_history(instance: Instance, source: Upstream) -> TimelineHistory:
     try:
         return timeline_history.remote(instance, source, controldata.identifier(instance), instance.after(_ANSWER_WITHIN))
     except ServerError as error:
         raise NotBegun(f'could not read the timeline history of "{source.name}"', detail=str(error)) from error
 
 
-def _keep(instance: Instance, source: TimelineHistory) -> None:
+def _save_undo_files(instance: Instance, source: TimelineHistory) -> None:
     control = controldata.read(instance)
-    own = timeline_history.local_if_readable(instance, control.last_timeline) if control else None
-    size = segments.size(instance)
-    if control is None or own is None or not size:
+    local_history = timeline_history.local_if_readable(instance, control.last_timeline) if control else None
+    segment_size = segments.size(instance)
+    if control is None or local_history is None or not segment_size:
         raise ServerError("pg_control or pg_wal is incomplete")
-    origin = _Origin(own.timeline, timelines.show(own), segment_size=size)
+    origin = _Origin(local_history.timeline, timelines.show(local_history), segment_size=segment_size)
     fork = origin.fork_with(source)
     if fork is None:
         return  # pg_rewind will change nothing
-    end = max(control.checkpoint_lsn + _CHECKPOINT_RECORD, control.minimum_recovery_lsn or 0)
-    names = [name for name in segments.names(instance) if fork - size < segments.start_of(name, size) <= end]
+    wal_end = max(control.checkpoint_lsn + _CHECKPOINT_RECORD_BYTES, control.minimum_recovery_lsn or 0)
+    names = [
+        name for name in segments.names(instance) if fork - segment_size < segments.start_of(name, segment_size) <= wal_end
+    ]
     disk = files.disk_room(instance.data_dir)
-    needed = len(names) * size
-    if needed > _MOST_WAL or disk is None or disk.free < 4 * (needed + LITTLE_WAL):
-        raise ServerError(f"its {show_bytes(needed)} of WAL since the fork are too much to keep a copy")
-    kept = rewinding.undo_directory(instance.data_dir)
-    with files.writing(kept):
-        kept.mkdir(mode=0o700)
+    needed_bytes = len(names) * segment_size
+    if needed_bytes > _MOST_WAL_BYTES or disk is None or disk.free < 4 * (needed_bytes + LITTLE_WAL):
+        raise ServerError(f"its {show_bytes(needed_bytes)} of WAL since the fork are too much to keep a copy")
+    undo_dir = rewinding.undo_directory(instance.data_dir)
+    with files.writing(undo_dir):
+        undo_dir.mkdir(mode=0o700)
         for name in names:
-            _copy_durably(instance.wal_dir / name, kept / name)
-        _copy_durably(instance.data_dir / files.PG_CONTROL, kept / _CONTROL)
-        _write_record(instance.data_dir, origin._replace(fork=fork))
+            _copy_durably(instance.wal_dir / name, undo_dir / name)
+        _copy_durably(instance.data_dir / files.PG_CONTROL, undo_dir / _CONTROL_FILE)
+        _write_sizes_and_origin(instance.data_dir, origin._replace(fork=fork))
 
 
 def _copy_durably(source: Path, target: Path) -> None:
@@ -155,14 +157,14 @@ def _copy_durably(source: Path, target: Path) -> None:
         os.fsync(copy.fileno())
 
 
-def _write_record(data_dir: Path, origin: _Origin) -> None:
-    kept = rewinding.undo_directory(data_dir)
-    files.write(kept / _SIZES, "".join(f"{name} {size}\n" for name, size in _relation_files(data_dir)), 0o600)
-    files.write(kept / _ORIGIN, json.dumps(origin._asdict()), 0o600)
+def _write_sizes_and_origin(data_dir: Path, origin: _Origin) -> None:
+    undo_dir = rewinding.undo_directory(data_dir)
+    files.write(undo_dir / _SIZES_FILE, "".join(f"{name} {size}\n" for name, size in _relation_files(data_dir)), 0o600)
+    files.write(undo_dir / _ORIGIN_FILE, json.dumps(origin._asdict()), 0o600)
 
 
 def _read_origin(data_dir: Path) -> _Origin | None:
-    text = files.read_own(rewinding.undo_directory(data_dir) / _ORIGIN)
+    text = files.read_own(rewinding.undo_directory(data_dir) / _ORIGIN_FILE)
     origin = json_codec.read_stored(_Origin, json_values.fields(json_values.load(text or "")))
     return origin if origin.timeline and origin.segment_size else None
 
@@ -183,7 +185,7 @@ def _relation_files(data_dir: Path) -> Iterator[tuple[str, int]]:
 
 
 def _remove_added_blocks(data_dir: Path) -> None:
-    lines = (rewinding.undo_directory(data_dir) / _SIZES).read_text(encoding="utf-8").splitlines()
+    lines = (rewinding.undo_directory(data_dir) / _SIZES_FILE).read_text(encoding="utf-8").splitlines()
     former_sizes = {name: int(size) for name, _, size in (line.rpartition(" ") for line in lines)}
     for name, size in _relation_files(data_dir):
         if name not in former_sizes:
@@ -194,11 +196,11 @@ def _remove_added_blocks(data_dir: Path) -> None:
 
 def _put_back_wal(instance: Instance, origin: _Origin) -> None:
     """Also removes the segments that were copied in part, so that the rewind fetches them if it needs them."""
-    kept = rewinding.undo_directory(instance.data_dir)
+    undo_dir = rewinding.undo_directory(instance.data_dir)
     for name in segments.names(instance):
         if (instance.wal_dir / name).stat().st_size != origin.segment_size:
             (instance.wal_dir / name).unlink()
-    for name in segments.names_in(kept):
-        shutil.copy(kept / name, instance.wal_dir / name)
+    for name in segments.names_in(undo_dir):
+        shutil.copy(undo_dir / name, instance.wal_dir / name)
     if origin.history:
         files.write(instance.wal_dir / f"{origin.timeline:08X}.history", origin.history)

@@ -15,52 +15,52 @@ from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, show_bytes
 
-_SIZES = re.compile(r"\s*(\d+/\d+ kB \(\d+%\))")
+_PROGRESS_LINE = re.compile(r"\s*(\d+/\d+ kB \(\d+%\))")
 
 
 def run_command(
     instance: Instance,
-    what: str,
+    description: str,
     command: Sequence[str],
     environment: Mapping[str, str],
     explain: Callable[[Sequence[str]], str] = lambda _: "",
 ) -> None:
     """Runs the command. Raises ServerError if it fails, with what `explain` makes of its last lines, or else with those."""
     path = instance.pgpass.parent / f"{instance.name}.script.log"
-    instance.progress(f"running {what}")
+    instance.progress(f"running {description}")
     with files.writing(path):
         path.parent.mkdir(parents=True, exist_ok=True)
         path.unlink(missing_ok=True)
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with open(descriptor, "w", encoding="utf-8", buffering=1) as output:
 
-        def keep(line: str) -> None:
+        def log_line(line: str) -> None:
             output.write(f"{line}\n")
-            if (sizes := _SIZES.match(line)) is not None:
+            if (sizes := _PROGRESS_LINE.match(line)) is not None:
                 instance.progress(sizes[1])
 
-        done = instance.run_script(command, None, variables=environment, on_line=keep)
-    if not done.ok:
-        told = (explain(done.lines) or done.quote, f'its output is in "{path}" on its host')
-        raise ServerError(f"{what} ended with status {done.status}", detail="; ".join(filter(None, told)))
+        result = instance.run_script(command, None, variables=environment, on_line=log_line)
+    if not result.ok:
+        details = (explain(result.lines) or result.quote, f'its output is in "{path}" on its host')
+        raise ServerError(f"{description} ended with status {result.status}", detail="; ".join(filter(None, details)))
 
 
-def measuring(instance: Instance, place: Path, expected: int = 0) -> Instance:
-    """Returns the instance for a command that fills `place`. It reports that size as its progress, whenever it changes.
+def measuring(instance: Instance, directory: Path, expected_bytes: int = 0) -> Instance:
+    """Returns the instance for a command that fills `directory`. It reports that size as its progress, whenever it changes.
 
     Measuring takes at most 5% of the time.
     """
     clock = instance.clock
     measure_at = clock.now()
-    reported = 0
+    reported_bytes = 0
 
     def cancelled() -> bool:
-        nonlocal measure_at, reported
+        nonlocal measure_at, reported_bytes
         begun = clock.now()
         if begun >= measure_at:
-            if (size := files.size_of(place)) != reported:
-                instance.progress(describe_progress(size, expected))
-            reported = size
+            if (size := files.size_of(directory)) != reported_bytes:
+                instance.progress(describe_progress(size, expected_bytes))
+            reported_bytes = size
             measure_at = Instant(begun + max(1.0, 20 * (clock.now() - begun)))
         return instance.cancelled()
 
@@ -69,5 +69,5 @@ def measuring(instance: Instance, place: Path, expected: int = 0) -> Instance:
 
 def describe_progress(restored: int, expected: int) -> str:
     """Returns how much has been restored. The expected size, 0 if unknown, is left out once the directory exceeds it."""
-    of_expected = f" of {show_bytes(expected)}" if expected and restored <= expected else ""
-    return f"{show_bytes(restored)}{of_expected} restored"
+    suffix = f" of {show_bytes(expected)}" if expected and restored <= expected else ""
+    return f"{show_bytes(restored)}{suffix} restored"

@@ -16,16 +16,16 @@ from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 
-MOST = 3
+MOST_KEPT = 3
 DIVERGED = "diverged"
 
 
-def kept(data_dir: Path) -> list[Path]:
+def kept_directories(data_dir: Path) -> list[Path]:
     """The directories that were set aside, oldest first."""
     return files.all_beside(data_dir, f"{DIVERGED}-*")
 
 
-def mark(data_dir: Path) -> Path:
+def mark_path(data_dir: Path) -> Path:
     """The file that makes diverged data be set aside instead of rewound.
 
     A leader writes it before it hands over to a member with earlier data. If the handover fails, the file stays until this
@@ -36,26 +36,26 @@ def mark(data_dir: Path) -> Path:
 
 def check(data_dir: Path) -> None:
     """Raises NotBegun if there are too many already, if the directory cannot be renamed, or if its WAL cannot move along."""
-    place = data_dir.resolve()
-    mounted = next((path for path in (place, place / "pg_wal") if os.path.ismount(path)), None)
-    if mounted is not None or not os.access(place.parent, os.W_OK):
+    real_dir = data_dir.resolve()
+    mounted = next((path for path in (real_dir, real_dir / "pg_wal") if os.path.ismount(path)), None)
+    if mounted is not None or not os.access(real_dir.parent, os.W_OK):
         raise NotBegun(
             f'the data directory "{data_dir}" cannot be set aside',
-            detail=f'"{mounted}" is a volume of its own' if mounted else f'"{place.parent}" is not writable',
+            detail=f'"{mounted}" is a volume of its own' if mounted else f'"{real_dir.parent}" is not writable',
             hint="Copy by hand what only this member has, if it is needed, and run `pgctl reinit`.",
         )
-    _check_number(data_dir)
-    with files.writing(place):
-        if (wal := remove_data.wal_elsewhere(place)) is not None:
-            disk_space.require_for_wal(wal, place)
+    _check_count(data_dir)
+    with files.writing(real_dir):
+        if (wal := remove_data.linked_wal(real_dir)) is not None:
+            disk_space.require_for_wal(wal, real_dir)
 
 
-def _check_number(data_dir: Path) -> None:
-    found = kept(data_dir)
-    if len(found) >= MOST:
+def _check_count(data_dir: Path) -> None:
+    directories = kept_directories(data_dir)
+    if len(directories) >= MOST_KEPT:
         raise NotBegun(
-            f"{len(found)} data directories that diverged are kept already, and no more will be",
-            detail=", ".join(map(str, found)),
+            f"{len(directories)} data directories that diverged are kept already, and no more will be",
+            detail=", ".join(map(str, directories)),
             hint="Check whether their data is needed, and delete them; then this member gets a new copy.",
         )
 
@@ -66,46 +66,46 @@ def rename(data_dir: Path, reason: str, now: Wall, name: str = DIVERGED) -> Path
     Raises ServerError.
     """
     check(data_dir)
-    place = data_dir.resolve()
+    real_dir = data_dir.resolve()
     suffix = files.dated(name, now)
-    goal = files.beside(place, suffix)
+    new_path = files.beside(real_dir, suffix)
     hint = "Move it away by hand, or run `pgctl reinit` if you do not need what only this member has."
     with explained(f'could not set the data directory "{data_dir}" aside', hint=hint):
-        mode, wal = place.stat().st_mode & 0o777, remove_data.wal_elsewhere(place)
-        remove_data.take_along(place, suffix)
-        place.rename(goal)
-        place.mkdir(mode=mode)
-        remove_data.remember_wal(place, wal)
-        files.sync_directory(place.parent)
-    only = ", as it may hold what no other member has" if name == DIVERGED else ""
-    log.warning('the data directory is kept as "%s"%s: %s', goal, only, reason)
-    return goal
+        mode, wal = real_dir.stat().st_mode & 0o777, remove_data.linked_wal(real_dir)
+        remove_data.move_linked_files(real_dir, suffix)
+        real_dir.rename(new_path)
+        real_dir.mkdir(mode=mode)
+        remove_data.remember_wal(real_dir, wal)
+        files.sync_directory(real_dir.parent)
+    remark = ", as it may hold what no other member has" if name == DIVERGED else ""
+    log.warning('the data directory is kept as "%s"%s: %s', new_path, remark, reason)
+    return new_path
 
 
 def take_back(data_dir: Path, kept_at: Path) -> None:
     """Moves a kept directory back, replacing the data directory. Raises ServerError."""
-    place = data_dir.resolve()
-    with files.writing(place):
-        if place.exists():
-            shutil.rmtree(place)
-        kept_at.rename(place)
-        for link, target in remove_data.linked_directories(place):
+    real_dir = data_dir.resolve()
+    with files.writing(real_dir):
+        if real_dir.exists():
+            shutil.rmtree(real_dir)
+        kept_at.rename(real_dir)
+        for link, target in remove_data.linked_directories(real_dir):
             if not link.readlink().is_absolute():  # see `take_along`; pg_basebackup cannot map a relative location
                 link.unlink()
                 link.symlink_to(target)
-        files.sync_directory(place.parent)
+        files.sync_directory(real_dir.parent)
 
 
 def keep_wal(data_dir: Path, wal: Path, now: Wall) -> None:
     """Moves WAL whose data directory is gone to `<data_dir>.diverged-<date>`. Raises ServerError."""
-    if not [name for name in os.listdir(wal) if name not in remove_data.KEPT]:
+    if not [name for name in os.listdir(wal) if name not in remove_data.NEVER_REMOVED]:
         return
-    _check_number(data_dir)
-    goal = files.beside(data_dir, files.dated(DIVERGED, now)) / "pg_wal"
+    _check_count(data_dir)
+    kept_wal = files.beside(data_dir, files.dated(DIVERGED, now)) / "pg_wal"
     message = f'there is WAL in "{wal}" without its data directory, and it could not be set aside'
     with explained(message, hint="Move it away by hand, or delete it if you do not need it."):
-        disk_space.require_for_wal(wal, goal)
-        goal.parent.mkdir(mode=0o700)
-        remove_data.copy_wal(wal, goal)
+        disk_space.require_for_wal(wal, kept_wal)
+        kept_wal.parent.mkdir(mode=0o700)
+        remove_data.copy_wal(wal, kept_wal)
         remove_data.empty(wal)
-    log.warning('WAL that was left in "%s" without its data directory is kept in "%s"', wal, goal)
+    log.warning('WAL that was left in "%s" without its data directory is kept in "%s"', wal, kept_wal)

@@ -18,7 +18,7 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 
 _CONNECT_WITHIN = 5.0
-_BATCH = 2000
+_BATCH_SIZE = 2000
 _BATCH_WITHIN = 60.0
 """Seconds for one batch of files. The whole listing has no limit."""
 _DEEPEST = 8
@@ -27,7 +27,7 @@ _NOT_COPIED = frozenset({
     "pg_wal", "pg_dynshmem", "pg_notify", "pg_replslot", "pg_serial", "pg_snapshots", "pg_stat_tmp", "pg_subtrans",
     "lost+found",
 })  # fmt: skip
-_OF_POSTGRESQL = frozenset({"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", "pg_xact"})
+_ALWAYS_COPIED = frozenset({"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", "pg_xact"})
 _TEMPORARY = r"pgsql_tmp.*|t\d+_\d+(_[a-z]+)?(\.\d+)?"
 _RELATION = r"(\d+)(_fsm|_vm)?(\.\d+)?"
 _NAMES = "SELECT pg_ls_dir(%s, true, false)"
@@ -35,14 +35,16 @@ _SIZES = (
     "SELECT name, size, isdir FROM unnest(%s::text[]) name, pg_stat_file(%s || '/' || name, true) WHERE size IS NOT NULL"
 )
 _TABLESPACES = "SELECT oid, pg_tablespace_location(oid) FROM pg_tablespace WHERE pg_tablespace_location(oid) <> ''"
-_SERVER = "SELECT current_setting('server_version_num')::int / 10000, pg_size_bytes(current_setting('wal_segment_size'))"
+_MAJOR_AND_SEGMENT_SIZE = (
+    "SELECT current_setting('server_version_num')::int / 10000, pg_size_bytes(current_setting('wal_segment_size'))"
+)
 
 
 class SourceSize(NamedTuple):
     """Sizes are in bytes."""
 
     data: int
-    doubtful: int
+    maybe_copied: int
     """Other subdirectories, such as `log`. One that is a link is not copied, but SQL does not show which is."""
     tablespaces: dict[Path, int]
     """By their location on the source."""
@@ -53,25 +55,25 @@ def measure(instance: Instance, source: Upstream) -> SourceSize:
     """Returns the sizes of the source's files. Raises ServerError."""
     with connection.remote(instance, source, connection.rewind_role(instance), instance.after(_CONNECT_WITHIN)) as conn:
         listing = _Listing(instance, conn)
-        major, wal_segment = conn.row(_SERVER, None, instance.after(_BATCH_WITHIN))
+        major, wal_segment = conn.row(_MAJOR_AND_SEGMENT_SIZE, None, instance.after(_BATCH_WITHIN))
         data = 0
-        doubtful = 0
+        maybe_copied = 0
         for name, size, is_directory in listing.entries("."):
             if not is_directory:
                 data += size
-            elif name in _OF_POSTGRESQL:
+            elif name in _ALWAYS_COPIED:
                 data += listing.size_of(name)
             elif name != "pg_tblspc":
-                doubtful += listing.size_of(name)
+                maybe_copied += listing.size_of(name)
         tablespaces = {}
         for oid, location in conn.rows(_TABLESPACES, None, instance.after(_BATCH_WITHIN)):
             link = f"pg_tblspc/{oid}"
             versions = [name for name in listing.names(link) if name.startswith(f"PG_{major}_")]
             tablespaces[Path(location)] = sum(listing.size_of(f"{link}/{name}") for name in versions)
-    return SourceSize(data, doubtful, tablespaces, int(wal_segment))
+    return SourceSize(data, maybe_copied, tablespaces, int(wal_segment))
 
 
-def copied(names: list[str]) -> list[str]:
+def copied_names(names: list[str]) -> list[str]:
     """Returns the entries of a directory that a base backup includes."""
     unlogged = {name.removesuffix("_init") for name in names if name.endswith("_init")}
 
@@ -88,13 +90,13 @@ class _Listing(NamedTuple):
     conn: Connection
 
     def names(self, directory: str) -> list[str]:
-        return copied([name for (name,) in self._ask(_NAMES, directory)])
+        return copied_names([name for (name,) in self._query(_NAMES, directory)])
 
     def entries(self, directory: str) -> Iterator[connection.Row]:
         """Yields the name and size of each entry, and whether it is a directory."""
         names = self.names(directory)
-        for start in range(0, len(names), _BATCH):
-            yield from self._ask(_SIZES, names[start : start + _BATCH], directory)
+        for start in range(0, len(names), _BATCH_SIZE):
+            yield from self._query(_SIZES, names[start : start + _BATCH_SIZE], directory)
 
     def size_of(self, directory: str) -> int:
         if directory.count("/") >= _DEEPEST:
@@ -102,7 +104,7 @@ class _Listing(NamedTuple):
         entries = self.entries(directory)
         return sum(self.size_of(f"{directory}/{name}") if is_directory else size for name, size, is_directory in entries)
 
-    def _ask(self, sql: str, *parameters: object) -> list[connection.Row]:
+    def _query(self, sql: str, *parameters: object) -> list[connection.Row]:
         if self.instance.cancelled():
             raise ServerError("measuring the source was cancelled")
         return self.conn.rows(sql, parameters, self.instance.after(_BATCH_WITHIN))

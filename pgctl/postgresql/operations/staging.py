@@ -18,50 +18,52 @@ from pgctl.postgresql import files
 from pgctl.postgresql.operations import disk_space, remove_data
 from pgctl.primitives.errors import ServerError
 
-NAME = ".pgctl-clone"
+PREFIX = ".pgctl-clone"
 
 
 def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
     """The directory to copy to, which does not exist yet. Raises ServerError, and OSError."""
     discard(data_dir, tablespaces)  # first: what `finish` has moved into a tablespace is known by the staged links
-    for space in tablespaces:
-        found = sorted(space.glob(f"PG_{major}_*"))
-        if found:
+    for tablespace in tablespaces:
+        version_directories = sorted(tablespace.glob(f"PG_{major}_*"))
+        if version_directories:
             raise ServerError(
-                f'the directory of a tablespace holds files of a server of this version: "{found[0]}"',
+                f'the directory of a tablespace holds files of a server of this version: "{version_directories[0]}"',
                 hint="Delete them if no server on this host uses them; else map the tablespace to another directory, with "
                 "tablespace-mapping in postgresql.basebackup.",
             )
     if not data_dir.exists():
         data_dir.mkdir(mode=0o700, parents=True)
-    staged = Path(tempfile.mkdtemp(prefix=f"{NAME}-", dir=data_dir))
+    staged = Path(tempfile.mkdtemp(prefix=f"{PREFIX}-", dir=data_dir))
     staged.rmdir()  # pg_basebackup makes it with the mode that the source's has
     return staged
 
 
-def of_tablespace(staged: Path, space: Path) -> Path:
+def staged_tablespace(staged: Path, tablespace: Path) -> Path:
     """Returns the directory to copy a tablespace to. One inside the data directory is staged beside the other data."""
-    inner = _inner_path(staged.parent, space)
-    return space / staged.name if inner is None else _inner_tablespaces(staged) / inner / staged.name
+    inner_path = _inner_path(staged.parent, tablespace)
+    return tablespace / staged.name if inner_path is None else _inner_tablespaces(staged) / inner_path / staged.name
 
 
-def take_in_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
+def move_in_inner_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
     """Moves the tablespaces that belong inside the data directory into the staged copy of that. Raises OSError."""
     links = {target: link for link, target in remove_data.linked_directories(staged)}
-    for space in tablespaces:
-        inner = _inner_path(staged.parent, space)
-        copy = of_tablespace(staged, space).resolve()
-        if inner is None or copy not in links:
+    for tablespace in tablespaces:
+        inner_path = _inner_path(staged.parent, tablespace)
+        copy = staged_tablespace(staged, tablespace).resolve()
+        if inner_path is None or copy not in links:
             continue
-        place = staged / inner
-        place.mkdir(mode=0o700, parents=True, exist_ok=True)
+        destination = staged / inner_path
+        destination.mkdir(mode=0o700, parents=True, exist_ok=True)
         for entry in copy.iterdir():
-            if (place / entry.name).exists():  # the source sends it twice if it knows its data directory by another path
-                shutil.rmtree(place / entry.name)
-            entry.rename(place / entry.name)
-        files.sync_directory(place)
+            if (
+                destination / entry.name
+            ).exists():  # the source sends it twice if it knows its data directory by another path
+                shutil.rmtree(destination / entry.name)
+            entry.rename(destination / entry.name)
+        files.sync_directory(destination)
         links[copy].unlink()
-        links[copy].symlink_to(space)
+        links[copy].symlink_to(tablespace)
     shutil.rmtree(_inner_tablespaces(staged), ignore_errors=True)
 
 
@@ -69,18 +71,18 @@ def _inner_tablespaces(staged: Path) -> Path:
     return staged.with_name(f"{staged.name}.tablespaces")
 
 
-def _inner_path(data_dir: Path, space: Path) -> Path | None:
+def _inner_path(data_dir: Path, tablespace: Path) -> Path | None:
     """Returns the path of a tablespace relative to the data directory, or None if it lies outside."""
-    place = data_dir.resolve()
-    return space.resolve().relative_to(place) if space.resolve().is_relative_to(place) else None
+    real_dir = data_dir.resolve()
+    return tablespace.resolve().relative_to(real_dir) if tablespace.resolve().is_relative_to(real_dir) else None
 
 
 def discard(data_dir: Path, tablespaces: list[Path]) -> None:
     """Removes what an interrupted copy left. Raises OSError."""
-    for staged in data_dir.glob(f"{NAME}*"):
-        remove_data.remove_outside(staged)
+    for staged in data_dir.glob(f"{PREFIX}*"):
+        remove_data.remove_linked_files(staged)
         shutil.rmtree(staged)
-    for path in (path for space in tablespaces for path in space.glob(f"{NAME}*")):
+    for path in (path for space in tablespaces for path in space.glob(f"{PREFIX}*")):
         shutil.rmtree(path)
 
 
@@ -104,7 +106,7 @@ def finish(staged: Path) -> None:
 def put_in_place(staged: Path) -> None:
     """Moves complete data to their place; pg_control comes last, and makes it a data directory. Raises OSError."""
     data_dir = staged.parent
-    put_wal(staged, wal_place(data_dir), data_dir)
+    move_wal_out(staged, external_wal(data_dir), data_dir)
     for name in sorted(os.listdir(staged), key=lambda name: name == "global"):
         if name == "global":
             files.sync_directory(data_dir)  # a power cut must not leave pg_control without the rest
@@ -115,7 +117,7 @@ def put_in_place(staged: Path) -> None:
     files.sync_directory(data_dir)
 
 
-def wal_place(data_dir: Path) -> Path | None:
+def external_wal(data_dir: Path) -> Path | None:
     """The location of an external pg_wal: the volume that is mounted there, or the remembered directory."""
     if os.path.ismount(data_dir / "pg_wal"):
         return data_dir / "pg_wal"
@@ -129,23 +131,23 @@ def emptied(data_dir: Path) -> Iterator[None]:
 
     After the block, the new pg_wal is moved to its external location.
     """
-    place = wal_place(data_dir)
+    wal_directory = external_wal(data_dir)
     with files.writing(data_dir):
         discard(data_dir, [])
         (data_dir / remove_data.WAL_LINK).unlink(missing_ok=True)
         yield
-        put_wal(data_dir, place, data_dir)
+        move_wal_out(data_dir, wal_directory, data_dir)
 
 
-def put_wal(copy: Path, place: Path | None, data_dir: Path) -> None:
-    """Moves the WAL of a new clone to `place`, and leaves a link in the clone. Raises OSError and ServerError."""
-    wal = copy / "pg_wal"
-    if place is None or wal.is_symlink() or place == wal:
+def move_wal_out(clone_dir: Path, wal_directory: Path | None, data_dir: Path) -> None:
+    """Moves the WAL of a new clone to `wal_directory`, and leaves a link in the clone. Raises OSError and ServerError."""
+    wal = clone_dir / "pg_wal"
+    if wal_directory is None or wal.is_symlink() or wal_directory == wal:
         return
-    disk_space.require_for_wal(wal, place)
+    disk_space.require_for_wal(wal, wal_directory)
     for entry in wal.iterdir():
-        shutil.move(entry, place / entry.name)
+        shutil.move(entry, wal_directory / entry.name)
     os.sync()  # it may have come from another file system
     wal.rmdir()
-    if place != data_dir / "pg_wal":
-        wal.symlink_to(place)
+    if wal_directory != data_dir / "pg_wal":
+        wal.symlink_to(wal_directory)

@@ -21,7 +21,7 @@ def put_aside(data_dir: Path) -> None:
     """Renames this server's directory in each tablespace, and lists the new names. Raises OSError, ServerError."""
     kept = [
         own.rename(own.with_name(_FORMER + own.name))
-        for _, space in _linked(data_dir)
+        for _, space in _tablespace_links(data_dir)
         for own in remove_data.own_tablespace_files(data_dir, space)
     ]
     if kept:
@@ -31,33 +31,33 @@ def put_aside(data_dir: Path) -> None:
 def remove(data_dir: Path, permission: Permission | None) -> None:
     """Removes the tablespaces that were put aside, before the current data are removed. Raises OSError, ServerError."""
     permissions.require(permission, Removal.PRESENT_DATA)
-    if kept := _listed(data_dir):
+    if renamed := _listed_directories(data_dir):
         (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # without them it is no data directory
-        for link, _ in list(_linked(data_dir)):
+        for link, _ in list(_tablespace_links(data_dir)):
             link.unlink()
-        for path in filter(Path.exists, kept):
+        for path in filter(Path.exists, renamed):
             shutil.rmtree(path)
 
 
 def take_back(data_dir: Path) -> bool:
     """Renames the tablespaces back, replacing what was restored. Returns whether none was lost. Raises OSError."""
-    whole = all(map(Path.exists, _listed(data_dir)))
-    if whole:
+    is_complete = all(map(Path.exists, _listed_directories(data_dir)))
+    if is_complete:
         (data_dir / _LIST).unlink(missing_ok=True)  # first, or after a crash a renamed one would count as lost
     else:
         (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # without them it is no data directory
-    for _, space in _linked(data_dir):
-        for kept in space.glob(f"{_FORMER}PG_*"):
-            place = kept.with_name(kept.name.removeprefix(_FORMER))
-            if place.exists():
-                shutil.rmtree(place)
-            kept.rename(place)
-    return whole
+    for _, tablespace in _tablespace_links(data_dir):
+        for renamed in tablespace.glob(f"{_FORMER}PG_*"):
+            original = renamed.with_name(renamed.name.removeprefix(_FORMER))
+            if original.exists():
+                shutil.rmtree(original)
+            renamed.rename(original)
+    return is_complete
 
 
-def _listed(data_dir: Path) -> list[Path]:
+def _listed_directories(data_dir: Path) -> list[Path]:
     return [Path(path) for path in json.loads(files.read_own(data_dir / _LIST) or "[]")]
 
 
-def _linked(data_dir: Path) -> Iterator[tuple[Path, Path]]:
+def _tablespace_links(data_dir: Path) -> Iterator[tuple[Path, Path]]:
     return (pair for pair in remove_data.linked_directories(data_dir) if pair[0].name != "pg_wal")

@@ -23,13 +23,13 @@ from pgctl.primitives.units import Instant, Seconds
 
 _WITHIN = Seconds(2.0)
 _TOO_MANY_CONNECTIONS = "53300"
-_PASSING = ("57", "40", "55P03", "53")
+_TRANSIENT = ("57", "40", "55P03", "53")
 """SQLSTATEs: the server starts or stops, or a query was cancelled, met recovery or a lock, or ran out of resources."""
-_GONE = ("3D000", "55000")
+_DATABASE_GONE = ("3D000", "55000")
 """SQLSTATEs: the database has just been dropped or closed."""
 _READ_ONLY = "25006"
 _LOGIN_REFUSED = "28000"
-_OF_OWN_SESSION = ("28", "42501", "0A000", "22021", "22P05", _READ_ONLY)
+_ONLY_AGENT_AFFECTED = ("28", "42501", "0A000", "22021", "22P05", _READ_ONLY)
 """SQLSTATEs that say nothing of other clients: the agent's role is kept out, or names cannot be converted to UTF-8."""
 _DATABASE_WITHIN = Seconds(10.0)
 _MOST_LIBRARIES = 200
@@ -37,7 +37,7 @@ _LIBRARIES = f"""
 SELECT probin FROM pg_proc WHERE oid >= 16384 AND prolang = (SELECT oid FROM pg_language WHERE lanname = 'c')
 UNION SELECT plugin::text FROM pg_replication_slots WHERE database = current_database()
 ORDER BY 1 LIMIT {_MOST_LIBRARIES}"""
-_LIBRARY_PLACES = "SELECT setting, current_setting('dynamic_library_path') FROM pg_config WHERE name = 'PKGLIBDIR'"
+_LIBRARY_PATHS = "SELECT setting, current_setting('dynamic_library_path') FROM pg_config WHERE name = 'PKGLIBDIR'"
 _EXPIRED = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname = ANY (%s)"
 
 
@@ -56,25 +56,27 @@ def try_database(
             )
             return observations.read_database(conn, deadline), tuple(_missing_libraries(instance, conn, name, deadline))
     except (SessionRefused, QueryFailed) as error:
-        if error.sqlstate.startswith(_GONE):
+        if error.sqlstate.startswith(_DATABASE_GONE):
             return None, ()
-        if error.sqlstate.startswith(_PASSING):
+        if error.sqlstate.startswith(_TRANSIENT):
             raise
-        trial = Trial.SKIPPED if error.sqlstate.startswith(_OF_OWN_SESSION) else Trial.DATABASE
-        return None, (FailedTrial(trial, name, _said(error), error.sqlstate),)
+        trial = Trial.SKIPPED if error.sqlstate.startswith(_ONLY_AGENT_AFFECTED) else Trial.DATABASE
+        return None, (FailedTrial(trial, name, _error_text(error), error.sqlstate),)
 
 
 def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[FailedTrial]:
     libraries = [str(name) for (name,) in conn.rows(_LIBRARIES, None, deadline)]
     if not libraries:
         return
-    library_dir, path = conn.row(_LIBRARY_PLACES, None, deadline)
+    library_dir, path = conn.row(_LIBRARY_PATHS, None, deadline)
     searches_path = version.major_of(conn.server_version) >= version.LIBDIR_IS_SEARCHED
     for library in libraries:
         name = library.removeprefix("$libdir/") if searches_path and library.count("/") == 1 else library
         if not requirements.is_installed(name, path.split(":"), library_dir):
-            place = Path(library.replace("$libdir", library_dir)) if "/" in name else f"{name} in {path}"
-            yield FailedTrial(Trial.LIBRARY, library, f'the database "{database}" needs it, and there is no file {place}')
+            expected_at = Path(library.replace("$libdir", library_dir)) if "/" in name else f"{name} in {path}"
+            yield FailedTrial(
+                Trial.LIBRARY, library, f'the database "{database}" needs it, and there is no file {expected_at}'
+            )
 
 
 def try_replication(instance: Instance, upstream: Upstream) -> FailedTrial | None:
@@ -82,10 +84,12 @@ def try_replication(instance: Instance, upstream: Upstream) -> FailedTrial | Non
     try:
         connection.remote_replication(instance, upstream, instance.after(_WITHIN)).close()
     except ServerError as error:
-        if not _is_failure(error, upstream) and _sqlstate(error) != _TOO_MANY_CONNECTIONS:  # here: no free WAL sender
+        if (
+            not _is_lasting_failure(error, upstream) and _sqlstate(error) != _TOO_MANY_CONNECTIONS
+        ):  # here: no free WAL sender
             raise
         return FailedTrial(
-            Trial.REPLICATION, upstream.name, _said(error), _sqlstate(error), instance.section.replication.username
+            Trial.REPLICATION, upstream.name, _error_text(error), _sqlstate(error), instance.section.replication.username
         )
     return None
 
@@ -106,12 +110,12 @@ def try_rewind(instance: Instance, upstream: Upstream) -> FailedTrial | None:
     except ServerError as error:
         if _sqlstate(error) == _READ_ONLY:
             return None
-        if not _is_failure(error, upstream):
+        if not _is_lasting_failure(error, upstream):
             raise
         if connection.lacks_password(role, error):
-            return FailedTrial(Trial.NO_REWIND, upstream.name, _said(error), _LOGIN_REFUSED, role.username)
+            return FailedTrial(Trial.NO_REWIND, upstream.name, _error_text(error), _LOGIN_REFUSED, role.username)
         hint = "" if _sqlstate(error) else error.hint
-        return FailedTrial(Trial.REWIND, upstream.name, _said(error), _sqlstate(error), role.username, hint)
+        return FailedTrial(Trial.REWIND, upstream.name, _error_text(error), _sqlstate(error), role.username, hint)
     return None
 
 
@@ -122,18 +126,18 @@ def expired_roles(instance: Instance, names: list[str]) -> set[str]:
         return {name for (name,) in conn.rows(_EXPIRED, [names], deadline)}
 
 
-def _is_failure(error: ServerError, upstream: Upstream) -> bool:
+def _is_lasting_failure(error: ServerError, upstream: Upstream) -> bool:
     """A server that accepts a connection and does not answer in time is busy. Otherwise the packets are being dropped."""
     if isinstance(error, NoAnswer):
         return not net.accepts(upstream.host, upstream.port, _WITHIN)
-    return not _sqlstate(error).startswith(_PASSING)
+    return not _sqlstate(error).startswith(_TRANSIENT)
 
 
 def _sqlstate(error: ServerError) -> str:
     return error.sqlstate if isinstance(error, SessionRefused | QueryFailed) else ""
 
 
-def _said(error: ServerError) -> str:
+def _error_text(error: ServerError) -> str:
     """Returns the error with the server's detail and hint, and without libpq's account of the address."""
     message = str(error)
     if isinstance(error, SessionRefused):

@@ -396,9 +396,9 @@ class Server:
         try:
             host_files.restore(self._instance)
             if conf.standby:
-                restored.give_up(self._instance)  # another member has made the cluster
+                restored.remove_unfinished_mark(self._instance)  # another member has made the cluster
             else:
-                files.remove_if_there(set_aside.mark(self._instance.data_dir))
+                files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
             self.write_conf(conf, reload=False)
             physical_slots.try_create_on_upstream(self.configured(), conf.upstream)
             if archive_first:
@@ -561,7 +561,7 @@ class Server:
         def commit_to_promotion() -> bool:
             if not point_of_no_return():
                 return False
-            files.remove_if_there(set_aside.mark(self._instance.data_dir))
+            files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
             if recovery_target.forget(self._instance.data_dir):
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
@@ -589,7 +589,7 @@ class Server:
         Raises ServerError; the data directory is then stopped and renamed to `<data_dir>.failed`.
         """
         is_resumed = files.unfinished(self._instance.data_dir).exists()
-        has_custom_method = bootstrap.method_of(section) is not None
+        has_custom_method = bootstrap.custom_method(section) is not None
         if not is_resumed:
             self.require(Operation.BOOTSTRAP)
         self._configuration.check_parameters(conf, again=True)
@@ -694,7 +694,7 @@ class Server:
 
         The mark is removed if this server becomes the primary again. Raises ServerError.
         """
-        files.write(set_aside.mark(self._instance.data_dir), "")
+        files.write(set_aside.mark_path(self._instance.data_dir), "")
 
     def set_data_aside(self, reason: str, *, required: bool, former: bool = False) -> str:
         """Renames the data directory, which may hold data that no other member has. Returns its new path.

@@ -71,7 +71,7 @@ class NotesReader:
         # Kept copies are measured over several cycles, and are removed from directories that are not watched.
         if self._notes is None or not is_current or self._notes.kept_data or self._notes.replaced_data:
             self._watched = _paths_to_watch(instance.data_dir)
-            outside.note(instance.data_dir)
+            outside.record_locations(instance.data_dir)
             self._notes = self._read_files(instance, server)
             self._read_at = now
         return self._notes
@@ -86,7 +86,7 @@ class NotesReader:
             names=dcs_copies.read_names(data_dir, instance.scope),
             restored_to=recovery_target.moment(data_dir),
             last_run=last_run.read(instance),
-            is_marked_to_set_aside=set_aside.mark(data_dir).exists(),
+            is_marked_to_set_aside=set_aside.mark_path(data_dir).exists(),
             kept_data=self._kept_data.read(instance),
             replaced_data=replaced_data.read(data_dir),
         )

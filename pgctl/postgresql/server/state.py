@@ -85,7 +85,7 @@ class StateReader:
             last_promotion=notes.last_promotion,
             kept_names=notes.names,
             restored_to=notes.restored_to,
-            to_recover=restored_by_hand.goal(instance),
+            to_recover=restored_by_hand.configured_recovery(instance),
             history=timeline_history.local_if_readable(instance, timeline),
             kept_data=notes.kept_data,
             replaced_data=notes.replaced_data,

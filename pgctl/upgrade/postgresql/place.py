@@ -101,7 +101,7 @@ def tablespaces(resolved_dir: Path) -> list[Path]:
 
 def new_wal_dir(data_dir: Path, major: int) -> Path | None:
     """Returns the directory for the new version's WAL, beside the present one; None if WAL is in the data directory."""
-    present = remove_data.wal_elsewhere(data_dir)
+    present = remove_data.linked_wal(data_dir)
     return None if present is None else present.with_name(f"{re.sub(r'[.]pg[0-9]+$', '', present.name)}.pg{major}")
 
 
@@ -113,7 +113,7 @@ def prepared_identifier(data_dir: Path) -> str:
 def begin_copy(data_dir: Path) -> None:
     """Makes a place for a copy of another server's data. Raises ServerError, and OSError."""
     work = work_dir(data_dir)
-    wal = remove_data.wal_elsewhere(data_dir)
+    wal = remove_data.linked_wal(data_dir)
     work.mkdir(mode=0o700)
     mark(data_dir, COPY, _UNFINISHED)
     new_data(data_dir).mkdir(mode=0o700)
@@ -222,7 +222,7 @@ def discard(data_dir: Path) -> None:
     staging.discard(new, tablespaces(data_dir.resolve()))
     if (new / "PG_VERSION").exists():
         major = files.known_major(new)
-        remove_data.remove_outside(new)
+        remove_data.remove_linked_files(new)
         for path in tablespaces(data_dir.resolve()):
             for own in path.glob(f"PG_{major}_*"):
                 shutil.rmtree(own)
@@ -241,7 +241,7 @@ def former_data_dirs(data_dir: Path) -> list[Path]:
 def remove(path: Path) -> None:
     """Removes a former version's data, with their files elsewhere. Raises ServerError."""
     try:
-        remove_data.remove_outside(path)
+        remove_data.remove_linked_files(path)
         moved = [place for _, place in remove_data.linked_directories(path) if place.name.endswith(path.suffix)]
         for place in moved:  # a tablespace's files, which were set aside with the data
             place.rmdir()

@@ -35,7 +35,7 @@ def test_the_nearest_and_latest_mount_gives_the_type():
 
 def test_what_a_base_backup_leaves_out_is_not_counted():
     copied = ["12", "12.1", "12_vm", "1_init", "a.dump"]
-    assert source_size.copied([*copied, "1", "1.2", "1_fsm", "t3_99", "t3_99.1", "pgsql_tmp", "pg_wal"]) == copied
+    assert source_size.copied_names([*copied, "1", "1.2", "1_fsm", "t3_99", "t3_99.1", "pgsql_tmp", "pg_wal"]) == copied
 
 
 def test_the_guard_ends_a_copy_at_the_reserve_or_when_it_announces_too_much(instance, monkeypatch):

@@ -98,11 +98,11 @@ def test_removal_takes_what_belongs_to_it_and_no_more(data: Path, caplog: pytest
 
 def test_what_was_there_before_stays(data: Path) -> None:
     (data / ".keep").touch()
-    data_removal.remove_new(data, frozenset({".keep"}))
+    data_removal.remove_new_files(data, frozenset({".keep"}))
     assert os.listdir(data) == [".keep"]
-    data_removal.remove_new(data, None)
+    data_removal.remove_new_files(data, None)
     assert not data.exists()
-    data_removal.remove_new(data, None)
+    data_removal.remove_new_files(data, None)
 
 
 def test_setting_aside_takes_the_links_targets_along(data: Path) -> None:

@@ -44,7 +44,7 @@ def test_unchanged_files_are_not_read_again_while_the_same_server_runs(cycles):
 
 def test_a_new_file_an_edit_in_place_and_a_kept_copy_show_at_once(cycles):
     cycles.at_rest()
-    set_aside.mark(cycles.data_dir).touch()
+    set_aside.mark_path(cycles.data_dir).touch()
     assert cycles.read(0).is_marked_to_set_aside
     cycles.at_rest()
     (cycles.data_dir / "patroni.dynamic.json").write_text('{"ttl": 120}')

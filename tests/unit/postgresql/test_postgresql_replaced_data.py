@@ -56,7 +56,7 @@ def top(request, tmp_path, monkeypatch):
 def test_the_clone_finds_the_places_empty_and_the_old_data_go_last(top):
     data = write_data(top, "old")
     replaced_data.shelter(data, END, NOW)
-    assert files.is_empty(data) and staging.wal_place(data) == top / "wal" and not list(top.glob("space/PG_15*"))
+    assert files.is_empty(data) and staging.external_wal(data) == top / "wal" and not list(top.glob("space/PG_15*"))
     assert replaced_data.read(data) is None
     (data / ".pg_wal").unlink()
     write_data(top, "new")

@@ -24,7 +24,7 @@ def test_all_that_belongs_to_it_comes_along(data):
 
 
 def test_there_is_a_bound_and_the_data_stays(data):
-    for day in range(set_aside.MOST):
+    for day in range(set_aside.MOST_KEPT):
         (data / "global").mkdir(exist_ok=True)
         set_aside.rename(data, "it has diverged", Wall(NOW + day))
     (data / "global").mkdir()
@@ -58,7 +58,7 @@ def test_wal_without_its_data_is_kept(data):
     kept = data.parent / "data.diverged-20261218T140500" / "pg_wal"
     assert (kept / "000000010000000000000001").read_text() == "a record" and os.listdir(wal) == ["lost+found"]
     set_aside.keep_wal(data, wal, Wall(NOW + 1))
-    assert set_aside.kept(data) == [kept.parent]
+    assert set_aside.kept_directories(data) == [kept.parent]
 
 
 def test_another_versions_files_are_not_removed(data):

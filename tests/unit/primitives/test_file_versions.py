@@ -52,8 +52,11 @@ READ = {
     ),
     "data/patroni.dynamic.json": (lambda at: settings_copy.read(at / "data"), {"ttl": 30}),
     "data/patroni.dynamic.since": (lambda at: settings_copy.written_at(at / "data"), 1767323045),
-    "data/pgctl.tablespaces.json": (lambda at: tablespaces._listed(at / "data"), [Path("/space/former.PG_15_1")]),
-    "data.places": (lambda at: outside._read(at / "data.places"), ("/wal", "7001", (("/space/PG_15_1", 12),))),
+    "data/pgctl.tablespaces.json": (
+        lambda at: tablespaces._listed_directories(at / "data"),
+        [Path("/space/former.PG_15_1")],
+    ),
+    "data.places": (lambda at: outside._read_record(at / "data.places"), ("/wal", "7001", (("/space/PG_15_1", 12),))),
     "data.rewinding": (lambda at: rewinding._read_marker(at / "data"), ["34", "5"]),
 }
 """File → how it is read from the folder of a release, and what it says."""
@@ -77,9 +80,9 @@ LATER = {
     "fence": ("pgfence3", lambda at: Fence(str(at), str(at / "data")).adopt()),
     "promise": ("pgpromi3", promise),
     "data/recovery.target": (OBJECT, lambda at: recovery_target.moment(at / "data")),
-    "data/bootstrap.unfinished": (LINE, lambda at: restored.give_up(instance(at))),
+    "data/bootstrap.unfinished": (LINE, lambda at: restored.remove_unfinished_mark(instance(at))),
     "data/pgctl.tablespaces.json": (OBJECT, lambda at: tablespaces.take_back(at / "data")),
-    "data.places": (OBJECT, lambda at: outside.clear(at / "data", 0)),
+    "data.places": (OBJECT, lambda at: outside.move_orphans_away(at / "data", 0)),
     "data.rewinding": (LINE, lambda at: rewinding.check(at / "data")),
 }
 

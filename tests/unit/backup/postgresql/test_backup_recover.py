@@ -64,10 +64,10 @@ def test_todays_data_come_back_where_a_crash_kept_the_restored_ones_from_their_p
         if moved == 2:
             (staged / "PG_VERSION").rename(data / "PG_VERSION")
     recover_beside.clean_up_after_crash(instance)
-    assert (data / "global/pg_control").read_text("utf-8") == "today" and set_aside.kept(data) == []
+    assert (data / "global/pg_control").read_text("utf-8") == "today" and set_aside.kept_directories(data) == []
     set_aside.rename(data, "it diverged", instance.clock.wall())
     recover_beside.clean_up_after_crash(instance)
-    assert len(set_aside.kept(data)) == 1, "what was set aside for another reason stays there"
+    assert len(set_aside.kept_directories(data)) == 1, "what was set aside for another reason stays there"
 
 
 def test_a_size_is_that_of_all_files(tmp_path):
