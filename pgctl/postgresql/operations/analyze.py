@@ -28,13 +28,13 @@ _LONGEST_PAUSE = 0.25
 _GAVE_WAY_SQLSTATES = ("55P03", "57014", "40")
 """SQLSTATEs and their classes: a lock timeout, a cancellation, a deadlock."""
 _TRANSIENT_SQLSTATES = (*_GAVE_WAY_SQLSTATES, "57", "53", "08")
-"""The others are a shutdown, a lack of resources, and a lost connection."""
+"""After these errors a table is tried again. The added classes are a shutdown, a lack of resources and a lost connection."""
 
 _AUTOVACUUM_RUNS = "SELECT current_setting('autovacuum')::bool AND current_setting('track_counts')::bool"
 _HAS_FREE_CONNECTIONS = """
 SELECT count(*) + 2 <= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
 FROM pg_stat_activity WHERE backend_type = 'client backend'"""
-"""The reserved ones are for the agent's probes and for an operator."""
+"""The connections that are reserved for superusers must stay free for the agent's probes and for an operator."""
 _PREPARE_SESSION = """
 SET synchronous_commit = local; SET lock_timeout = '100ms'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 100;
 SET vacuum_cost_page_hit = 1; SET vacuum_cost_page_miss = 10; SET vacuum_cost_page_dirty = 20;
@@ -48,18 +48,25 @@ WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid <> 'pg_statistic'::
   AND greatest(pg_stat_get_last_analyze_time(oid), pg_stat_get_last_autoanalyze_time(oid), '-infinity')
       <= (SELECT coalesce(modification + '1s', '-infinity') FROM pg_stat_file(%s, true))
 ORDER BY file.size, oid"""
-"""pg_relation_size would wait for locks. A file's time is rounded down to seconds. OIDs below 16384 are the catalogs'."""
+"""Lists the tables that were not analyzed since the given history file was written, the smallest first.
+
+The size is that of the file, because pg_relation_size would wait for locks. A second is added because a file's time is
+rounded down. OIDs below 16384 belong to the catalogs.
+"""
 _BLOCKS_OTHERS = """
 WITH locks AS (SELECT * FROM pg_locks)
 SELECT EXISTS (SELECT FROM locks held JOIN locks wanted USING (database, relation)
                WHERE held.pid = %s AND held.granted AND NOT wanted.granted),
        EXISTS (SELECT FROM locks WHERE classid = 'pg_database'::regclass AND objid = %s
                AND mode IN ('ShareLock', 'AccessExclusiveLock'))"""
-"""The second column is for a statement that drops, renames or copies the database. It fails unless all sessions leave."""
+"""Returns whether another session waits for a table that a pid has locked, and whether one needs the whole database.
+
+A statement that drops, renames or copies a database fails unless all sessions leave that database.
+"""
 
 
 class Analysis:
-    """The work after one promotion. `analyzed` counts the tables that are done."""
+    """Tracks the tables and databases that were analyzed after one promotion. `analyzed` counts the tables."""
 
     def __init__(self, timeline: int) -> None:
         self.analyzed = 0
@@ -67,13 +74,15 @@ class Analysis:
         self._finished_databases: set[str] = set()
 
     def proceed(self, instance: Instance) -> None:
-        """Does all that can be done now, until `instance.cancelled`. If work is left, raises Postponed or ServerError."""
+        """Analyzes the remaining tables until `instance.cancelled`. Raises Postponed or ServerError if some are left."""
         problems: dict[str, ServerError] = {}
         with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN)) as watcher:
             if not watcher.row(_AUTOVACUUM_RUNS, None, instance.after(_ANSWER_WITHIN))[0]:
                 return
             databases = observations.databases(watcher, instance.after(_ANSWER_WITHIN))
-            for database in (each for each in databases if each not in self._finished_databases):
+            for database in databases:
+                if database in self._finished_databases:
+                    continue
                 if not watcher.row(_HAS_FREE_CONNECTIONS, None, instance.after(_ANSWER_WITHIN))[0]:
                     raise Postponed("nearly all of max_connections are in use")
                 try:
@@ -105,7 +114,7 @@ class Analysis:
 
 
 def _most_serious(problems: Mapping[str, ServerError]) -> ServerError:
-    """Returns the first failure with its place, or Postponed if the work has only given way to other sessions."""
+    """Returns the first real failure, or Postponed if the work has only given way. The keys are tables or databases."""
     location = min(problems, key=lambda location: _has_given_way(problems[location]))
     error_type = Postponed if _has_given_way(problems[location]) else ServerError
     return error_type(f"{location}: {problems[location]}")
@@ -128,7 +137,7 @@ class _WatchedSession:
         self._watch_at = instance.after(_WATCH_EVERY)
 
     def run(self, sql: str, parameters: list[str] | None = None) -> list[connection.Row]:
-        """Runs a statement, and rests, because the costs do not count processor time. Raises ServerError."""
+        """Runs a statement, and then pauses, because vacuum_cost_delay does not count processor time. Raises ServerError."""
         clock = self._instance.clock
         self._give_way()
         begun = clock.now()

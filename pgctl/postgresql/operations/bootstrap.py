@@ -16,7 +16,7 @@ from pgctl.postgresql import conninfo, files, pg_options, run
 from pgctl.postgresql.config import dcs_copies, parameters, paths, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import copy_isolation, login, outside, restored, script, staging
-from pgctl.postgresql.operations import remove_data as data_removal
+from pgctl.postgresql.operations import remove_data
 from pgctl.postgresql.process import parameter_check, postmasters, start
 from pgctl.postgresql.sql import connection, roles
 from pgctl.primitives.errors import ServerError
@@ -31,9 +31,11 @@ _ROLES_WITHIN = 60.0
 
 
 def custom_method(section: BootstrapSection) -> Mapping[str, object] | None:
-    """The section of the custom method; None for initdb. An unknown method falls back to initdb."""
+    """Returns the settings of the operator's bootstrap method, or None for initdb. An unknown method means initdb too."""
     method = section.methods.get(section.method)
-    return method if section.method != "initdb" and method is not None and method.get("command") else None
+    if section.method == "initdb" or method is None or not method.get("command"):
+        return None
+    return method
 
 
 def create_data(instance: Instance, section: BootstrapSection) -> None:
@@ -47,7 +49,7 @@ def create_data(instance: Instance, section: BootstrapSection) -> None:
         files.write(files.unfinished(data_dir), "")
         return
     with files.writing(data_dir):
-        staged = staging.prepare(data_dir, [], 0)
+        staged = staging.prepare(data_dir, tablespaces=[], major=0)
         _run_initdb(instance, section, staged)
         files.write(files.unfinished(staged), "")
         staging.put_in_place(staged)
@@ -59,13 +61,16 @@ def _run_custom_method(instance: Instance, name: str, method: Mapping[str, objec
     settings_copy.remove(instance.data_dir)
     dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
     if _recovery_settings(method):
-        files.write(instance.data_dir / "recovery.signal", "")  # once: the server removes it when the recovery has ended
+        files.write(instance.data_dir / "recovery.signal", "")  # only now: the server removes it when recovery ends
 
 
 def _recovery_settings(method: Mapping[str, object]) -> dict[str, str] | None:
-    """The method's recovery settings; None if it has none, and the cluster's apply."""
-    found = {name: parameters.as_text(value) for name, value in json_values.fields(method.get("recovery_conf")).items()}
-    return found if found or pg_options.is_on(method, "keep_existing_recovery_conf") else None
+    """Returns the method's recovery settings, or None if it has none, so that those of the cluster apply."""
+    configured = json_values.fields(method.get("recovery_conf"))
+    settings = {name: parameters.as_text(value) for name, value in configured.items()}
+    if settings or pg_options.is_on(method, "keep_existing_recovery_conf"):
+        return settings
+    return None
 
 
 def _run_initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -> None:
@@ -98,7 +103,7 @@ def _run_initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -
 
 
 def custom_command(instance: Instance, method: Mapping[str, object]) -> list[str]:
-    """The method's command and its arguments. Raises ServerError."""
+    """Returns the command line of the operator's bootstrap method. Raises ServerError."""
     command = run.split(str(method["command"]))
     if not pg_options.is_on(method, "no_params"):
         command += [f"--scope={instance.scope}", f"--datadir={Path(instance.section.data_dir)}"]
@@ -130,7 +135,7 @@ def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConf
 def _append_hba(instance: Instance, section: BootstrapSection) -> None:
     """Adds the lines of bootstrap.pg_hba to the file in use, or to that of the data directory.
 
-    They count only if postgresql.pg_hba and hba_file do not.
+    They are ignored if the operator has set postgresql.pg_hba or hba_file.
     """
     if instance.options.pg_hba or paths.is_operators(instance, "hba"):
         return
@@ -175,7 +180,7 @@ def _run_post_bootstrap(instance: Instance, section: BootstrapSection, host: str
 
 
 def set_aside(instance: Instance) -> None:
-    """Kills the server of a failed bootstrap and renames its data. Errors are only logged, as the first one matters more."""
+    """Kills the server of a failed bootstrap and renames its data. Errors are only logged: the bootstrap's matters more."""
     try:
         postmasters.kill_tree(instance, postmasters.find(instance))
         remove_data.set_aside(instance.data_dir)

@@ -15,7 +15,10 @@ log = logging.getLogger(__name__)
 
 
 def before_stop(instance: Instance, deadline: Instant) -> bool:
-    """See `Server.checkpoint`. Clients write much during a long checkpoint, so others follow while they get shorter."""
+    """Runs checkpoints, and returns False if one makes no progress by the deadline. Any other failure is only logged.
+
+    Clients write much during a long checkpoint, so further checkpoints follow for as long as they get shorter.
+    """
     progress_deadline = None
     try:
         with connection.local(instance, "checkpoint", deadline) as conn:

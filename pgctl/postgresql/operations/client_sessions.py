@@ -1,4 +1,4 @@
-"""Ends the sessions of a drained standby's clients, so that they connect to another server before the host goes down.
+"""Ends the client sessions of a drained standby, so that the clients connect to another server before the host goes down.
 
 PostgreSQL cannot be told to close a session after its transaction, so the sessions are polled for that moment.
 """
@@ -24,6 +24,7 @@ _IS_DUE = {
     Closing.JUST_BEGUN: f"{_IS_KEPT_OPEN} AND (state = 'idle' OR xact_start > now() - interval '0.1 s')",
     Closing.ALL: "true",
 }
+"""For each way of closing, this is the SQL condition under which a session is ended."""
 _LIST_AND_END_SESSIONS = """
 SELECT pid, client_port, current_setting('port')::int, extract(epoch FROM now() - backend_start)::float,
        extract(epoch FROM now() - xact_start)::float, CASE WHEN {is_due} THEN pg_terminate_backend(pid) END IS NOT NULL
@@ -34,6 +35,8 @@ _TCP_LISTENING = "0A"
 
 
 class _Session(NamedTuple):
+    """A row of `_LIST_AND_END_SESSIONS`. The ages are in seconds."""
+
     pid: int
     client_port: int | None
     server_port: int
@@ -43,39 +46,47 @@ class _Session(NamedTuple):
 
 
 def end(instance: Instance, closing: Closing) -> Sessions:
-    """Ends the sessions that are due within a second. A primary's are never touched. Raises ServerError."""
+    """Polls the sessions for up to a second, and ends each one as soon as `closing` allows it. Raises ServerError.
+
+    The sessions of a primary are never ended.
+    """
     deadline = instance.after(_ANSWER_WITHIN)
     polls_until = instance.after(_POLL_FOR)
     ended: dict[int, _Session] = {}
-    arrivals = []
+    newest_start_times = []
     with connection.local(instance, "drain", deadline) as conn:
 
         def poll() -> list[_Session]:
-            sessions = [
-                _Session(*row) for row in conn.rows(_LIST_AND_END_SESSIONS.format(is_due=_IS_DUE[closing]), None, deadline)
-            ]
-            ended.update((each.pid, each) for each in sessions if each.is_ended and each.pid not in ended)
+            """Ends the sessions that are due, and returns the others."""
+            rows = conn.rows(_LIST_AND_END_SESSIONS.format(is_due=_IS_DUE[closing]), None, deadline)
+            sessions = [_Session(*row) for row in rows]
+            for session in sessions:
+                if session.is_ended:
+                    ended.setdefault(session.pid, session)
             if sessions:
-                arrivals.append(instance.clock.now() - min(each.age for each in sessions))
-            return [each for each in sessions if each.pid not in ended]
+                newest_start_times.append(instance.clock.now() - min(session.age for session in sessions))
+            return [session for session in sessions if session.pid not in ended]
 
-        left = poll()
-        # A query counts as cut if it still runs after two readings without its connection: one reading can skip a line.
-        cut = _disconnected_pids(left)
-        while (left or closing is Closing.NONE) and instance.clock.now() < polls_until:
+        remaining = poll()
+        # A query counts as disconnected only if two readings lack its connection: a reading of /proc can skip a line.
+        disconnected = _disconnected_pids(remaining)
+        while (remaining or closing is Closing.NONE) and instance.clock.now() < polls_until:
             instance.clock.sleep(_POLL_INTERVAL)
-            left = poll()
-        cut &= _disconnected_pids([each for each in left if each.pid in cut])
-    in_use = (each.transaction_age for each in ended.values() if closing is Closing.ALL)
-    interrupted = tuple(age for age in in_use if age is not None)
-    return Sessions(len(left), interrupted, tuple(sorted(cut)), max(arrivals, default=None))
+            remaining = poll()
+        disconnected &= _disconnected_pids([session for session in remaining if session.pid in disconnected])
+    transaction_ages = [session.transaction_age for session in ended.values() if session.transaction_age is not None]
+    interrupted = tuple(transaction_ages) if closing is Closing.ALL else ()
+    return Sessions(len(remaining), interrupted, tuple(sorted(disconnected)), max(newest_start_times, default=None))
 
 
 def _disconnected_pids(sessions: Sequence[_Session]) -> set[int]:
     """Returns the pids of the queries whose TCP connection has ended. The server notices that only when it answers."""
-    running = [each for each in sessions if each.transaction_age is not None and (each.client_port or 0) > 0]
-    connected = _client_ports(running[0].server_port) if running else None
-    return set() if connected is None else {each.pid for each in running if each.client_port not in connected}
+    over_tcp = [session for session in sessions if (session.client_port or 0) > 0]
+    running = [session for session in over_tcp if session.transaction_age is not None]
+    connected_ports = _client_ports(running[0].server_port) if running else None
+    if connected_ports is None:
+        return set()
+    return {session.pid for session in running if session.client_port not in connected_ports}
 
 
 def _client_ports(port: int) -> set[int] | None:

@@ -1,4 +1,7 @@
-"""Fills an empty data directory with a clone of another server: pg_basebackup, or the operator's methods in turn.
+"""Fills an empty data directory with a clone of another server, the *source*.
+
+The replica methods of `create_replica_methods` are tried in turn. A method is pg_basebackup, a method that a feature of
+pgctl provides (`Instance.clone_methods`), or an operator's command.
 
 The directory must be empty, or its data are to be replaced: `reclone` says what becomes of those. After a failure only the
 new files are removed.
@@ -21,7 +24,7 @@ from pgctl.postgresql import conninfo, files, pg_options, programs, run, version
 from pgctl.postgresql.config import config_files, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, outside, script, source_size, staging
-from pgctl.postgresql.operations import remove_data as data_removal
+from pgctl.postgresql.operations import remove_data
 from pgctl.postgresql.operations.disk_space import Need
 from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.slots import physical_slots
@@ -35,9 +38,10 @@ _RESERVED_OPTIONS = frozenset({
     "pgdata", "format", "wal-method", "xlog-method", "gzip", "version", "dbname", "host", "port", "username", "password",
     "no-password", "write-recovery-conf",
 })  # fmt: skip
+"""The operator cannot pass these options to pg_basebackup, because the agent sets them or relies on their defaults."""
 _ANSWER_WITHIN = 5.0
 _FEWEST_WAL_SEGMENTS = 2
-"""A clone of an idle server has this many."""
+"""Even a clone of an idle server has this many WAL segments."""
 _FIRST_WITH_TARGET = 15
 """The first major version whose pg_basebackup has --target."""
 _KEYS_NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
@@ -46,7 +50,7 @@ _KEYS_NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
 def check_source(instance: Instance, source: Upstream | None, system_identifier: str) -> None:
     """Raises NotBegun if the source cannot be cloned now, or if the clone could not stream from it.
 
-    `system_identifier`: see `timeline_history.identify`.
+    The source must have this `system_identifier`, unless that is empty.
     """
     if source is None:
         return
@@ -69,10 +73,11 @@ def clone(
     in_haste: bool = False,
     make_way: Callable[[str], None] | None = None,
 ) -> None:
-    """See `Server.clone`. `methods` defaults to the configured ones. Raises ServerError with the failure of each method.
+    """Tries the replica methods in turn, until one has filled the data directory. Raises ServerError if all fail.
 
-    With `in_haste` a cancelled clone leaves its files to be removed later, so that the caller need not wait.
-    If there are data to replace, `make_way` is called with the name of each method before that is tried.
+    `methods` defaults to the configured ones. With `in_haste` a cancelled clone leaves its files to be removed later, so
+    that the caller need not wait. If there are data to replace, `make_way` is called with the name of each method before
+    that method is tried.
     """
     failures: list[ServerError] = []
     instance.failures.clear(Subject.METHOD)
@@ -93,13 +98,16 @@ def clone(
             failures.append(error)
     if not failures:
         raise ServerError("there is no server to clone from", hint="The member tries again once there is a leader.")
-    instance.failures.clear(Subject.METHOD)  # the job's own failure has them all
+    instance.failures.clear(Subject.METHOD)  # the error below repeats each method's failure
     last_failure = failures[-1]
     raise ServerError("could not clone", detail="; ".join(map(str, failures)), hint=last_failure.hint)
 
 
 def end_abandoned(instance: Instance) -> None:
-    """Ends the copy of an agent that was killed, which would hold the slot and write beside the next. Raises ServerError."""
+    """Ends the clone that a killed agent has left running. Raises ServerError.
+
+    That clone would hold the replication slot, and write to the data directory along with the next one.
+    """
     data_dir = instance.data_dir
     postmasters.end_programs(
         instance, (f"\0--pgdata={data_dir / staging.PREFIX}", f"\0--role=replica\0--datadir={data_dir}\0")
@@ -120,13 +128,12 @@ def overwrites_in_place(instance: Instance, method: str) -> bool:
 
 
 def measure(instance: Instance, source: Upstream | None, method: str) -> tuple[list[Need], str | None]:
-    """Returns what the method writes to each directory here. Unknown sizes are 0, and come with the reason."""
+    """Returns how much the method would write to each local directory. Unknown sizes are 0, and come with the reason."""
     data_dir = instance.data_dir
     section = instance.options.section.get(method) if method == "basebackup" else None
-    mappings, arguments = tablespace_mappings(pg_options.arguments(section, _RESERVED_OPTIONS)[0])
-    waldir = [Path(argument.partition("=")[2]) for argument in arguments if argument.startswith("--waldir=")]
-    external_wal = remove_data.linked_wal(data_dir) or staging.external_wal(data_dir)
-    wal_directories = waldir or [data_dir, *filter(None, [external_wal])]  # the WAL is staged with the data
+    options, _ = pg_options.arguments(section, _RESERVED_OPTIONS)
+    mappings, arguments = tablespace_mappings(options)
+    wal_directories = _wal_directories(data_dir, arguments)
     if source is None:
         return [Need(path) for path in (data_dir, *wal_directories)], "there is no server to measure"
     try:
@@ -137,26 +144,33 @@ def measure(instance: Instance, source: Upstream | None, method: str) -> tuple[l
         directories = (data_dir, *wal_directories, *_tablespace_locations(instance, source, mappings).values())
         return [Need(path) for path in directories], why_unmeasured
     wal_bytes = _FEWEST_WAL_SEGMENTS * size.wal_segment
-    needs = [
-        Need(data_dir, size.data, size.data + size.doubtful),
-        *(Need(path, wal_bytes, wal_bytes) for path in wal_directories),
-    ]
-    # The location of an in-place tablespace is relative to the data directory.
-    needs += [Need(data_dir / mappings.get(location, location), used, used) for location, used in size.tablespaces.items()]
+    needs = [Need(data_dir, least=size.data, most=size.data + size.maybe_copied)]
+    needs += [Need(path, least=wal_bytes, most=wal_bytes) for path in wal_directories]
+    for location, tablespace_bytes in size.tablespaces.items():
+        # The location of an in-place tablespace is relative to the data directory.
+        needs.append(Need(data_dir / mappings.get(location, location), least=tablespace_bytes, most=tablespace_bytes))
     return needs, None
+
+
+def _wal_directories(data_dir: Path, arguments: list[str]) -> list[Path]:
+    """Returns the directories that get the clone's WAL. Without --waldir, the WAL is first staged with the data."""
+    configured = [Path(argument.partition("=")[2]) for argument in arguments if argument.startswith("--waldir=")]
+    external_wal = remove_data.linked_wal(data_dir) or staging.external_wal(data_dir)
+    if configured:
+        return configured
+    return [data_dir, external_wal] if external_wal else [data_dir]
 
 
 def _guard_disk_space(instance: Instance, source: Upstream | None, method: str) -> Instance:
     """Returns the instance with a guard of the disks that the method writes to. Raises ServerError if the clone cannot fit.
 
-    An operator's command is only guarded: it may mount a snapshot, or restore just the differences.
+    An operator's command is never refused beforehand: it may mount a snapshot, or restore just the differences.
     """
     is_built_in = method == "basebackup" or (method in instance.clone_methods and method not in instance.options.section)
     with files.writing(instance.data_dir):
         needs, _ = measure(instance, source, method)
-        for staged in instance.data_dir.glob(
-            f"{staging.PREFIX}*"
-        ):  # an interrupted clone takes space, and may have a server
+        # An interrupted clone takes disk space, and a server may still run in it.
+        for staged in instance.data_dir.glob(f"{staging.PREFIX}*"):
             postmasters.end_all_in(instance, staged)
         staging.discard(instance.data_dir, [need.directory for need in needs])
         volumes = disk_space.volumes(needs, {})
@@ -166,7 +180,7 @@ def _guard_disk_space(instance: Instance, source: Upstream | None, method: str) 
 
 
 def _with_source_binaries(instance: Instance, source: Upstream | None) -> Instance:
-    """The instance with the binaries of the source's version. Raises NotBegun if they are not installed.
+    """Returns the instance with the binaries of the source's version. Raises NotBegun if they are not installed.
 
     The local data may have another version, or not exist yet.
     """
@@ -183,13 +197,18 @@ def _with_source_binaries(instance: Instance, source: Upstream | None) -> Instan
 
 
 def _try_method(instance: Instance, method: str, source: Upstream | None, in_haste: bool) -> None:
+    """Clones by one method, and removes the new files if that fails. Raises ServerError."""
     section = instance.options.section.get(method)
     guarded = _guard_disk_space(instance, source, method)
     entries_before = frozenset(os.listdir(instance.data_dir)) if instance.data_dir.is_dir() else None
     external_wal = staging.external_wal(instance.data_dir)
+
+    def leaves_files() -> bool:
+        return in_haste and instance.cancelled()
+
     try:
         if method == "basebackup" and source is not None:
-            _run_base_backup(guarded, section, source, lambda: in_haste and instance.cancelled())
+            _run_base_backup(guarded, section, source, leaves_files)
         elif section is None and method in instance.clone_methods:
             instance.clone_methods[method](guarded, source)
         else:
@@ -204,7 +223,7 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, in_has
         files.remove_if_there(instance.start_log)
         settings_copy.remove(instance.data_dir)
     except ServerError:
-        if not overwrites_in_place(instance, method) and not (in_haste and instance.cancelled()):
+        if not overwrites_in_place(instance, method) and not leaves_files():
             remove_data.remove_new_files(instance.data_dir, entries_before)
             if external_wal is not None and instance.data_dir.is_dir() and not os.path.ismount(instance.data_dir / "pg_wal"):
                 remove_data.remember_wal(instance.data_dir, external_wal)
@@ -212,6 +231,10 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, in_has
 
 
 def _run_base_backup(instance: Instance, section: object, source: Upstream, leaves_files: Callable[[], bool]) -> None:
+    """Runs pg_basebackup into a staging directory, and moves the result into place. Raises ServerError.
+
+    The staging directory is removed at the end, unless `leaves_files` returns True.
+    """
     program_version = programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup")
     major = version.parse_major(str(version.major_of(program_version)))
     arguments, left_out = basebackup_arguments(section, major)
@@ -256,7 +279,7 @@ def _run_base_backup(instance: Instance, section: object, source: Upstream, leav
 
 
 def _set_configuration_aside(staged: Path) -> None:
-    """Renames the source's files, whose archive_command, for one, would write into that server's archive."""
+    """Renames the source's configuration files. Their archive_command, for one, would write into the source's archive."""
     for name in ("postgresql.conf", "postgresql.base.conf", "postgresql.auto.conf"):
         with suppress(FileNotFoundError):
             (staged / name).rename(staged / f"{name}.source")
@@ -264,7 +287,10 @@ def _set_configuration_aside(staged: Path) -> None:
 
 
 def check_source_readable(instance: Instance, source: Upstream) -> None:
-    """Has the source read its files and verify their checksums as for a clone, and keeps nothing. Raises ServerError."""
+    """Makes the source read all its files and verify their checksums, by a base backup that is discarded.
+
+    Raises ServerError if that backup fails.
+    """
     instance = _with_source_binaries(instance, source)
     major = version.major_of(programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup"))
     role = _replication_role(instance, source)
@@ -287,13 +313,13 @@ def check_source_readable(instance: Instance, source: Upstream) -> None:
 
 
 def _replication_role(instance: Instance, source: Upstream) -> Credentials:
-    """The role with the password that the source accepts now. Raises ServerError."""
+    """Returns the replication role, with the password that the source accepts now. Raises ServerError."""
     deadline = instance.after(_ANSWER_WITHIN)
     return connection.accepted(instance, source, instance.section.replication, deadline)
 
 
 def _tablespace_locations(instance: Instance, source: Upstream, mappings: dict[Path, Path]) -> dict[Path, Path]:
-    """The location of each tablespace on the source → its location here. Only the `mappings` ones if the query fails."""
+    """Maps each tablespace's location on the source to its local one. Returns only `mappings` if the query fails."""
     sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
     try:
         rows = connection.ask(instance, source, sql, None, instance.after(_ANSWER_WITHIN))
@@ -305,7 +331,7 @@ def _tablespace_locations(instance: Instance, source: Upstream, mappings: dict[P
 
 
 def tablespace_mappings(arguments: list[str]) -> tuple[dict[Path, Path], list[str]]:
-    """The operator's mappings of tablespaces, and the other arguments.
+    """Splits pg_basebackup's arguments into the operator's --tablespace-mapping options and the others.
 
     A mapped tablespace is staged like any other, or an interrupted clone would leave files that nothing marks as ours. A
     malformed mapping stays among the arguments, for pg_basebackup to explain.
@@ -313,6 +339,7 @@ def tablespace_mappings(arguments: list[str]) -> tuple[dict[Path, Path], list[st
     mappings = {}
     other_arguments = []
     for argument in arguments:
+        # In `--tablespace-mapping=OLD=NEW`, a backslash escapes an equals sign that is part of a path.
         name, *paths = (part.replace("\\=", "=") for part in re.split(r"(?<!\\)=", argument))
         if name == "--tablespace-mapping" and len(paths) == 2 and all(map(os.path.isabs, paths)):
             old, new = (Path(os.path.normpath(path)) for path in paths)
@@ -327,13 +354,18 @@ def _escaped(path: Path) -> str:
 
 
 def basebackup_arguments(section: object, major: int) -> tuple[list[str], list[str]]:
-    """The arguments, and the names left out. The checkpoint is fast by default, as a spread one takes minutes."""
+    """Returns the operator's arguments for pg_basebackup, and the names of the options that were left out.
+
+    Only compression on the server is accepted. The checkpoint is fast by default, as a spread one takes minutes.
+    """
     accepted, left_out = pg_options.arguments(section, _RESERVED_OPTIONS)
-    for argument in [one for one in accepted if one.startswith("--compress")]:
-        if not (argument.startswith("--compress=server") and major >= version.SERVER_COMPRESSION):
+    compression_arguments = [argument for argument in accepted if argument.startswith("--compress")]
+    for argument in compression_arguments:
+        is_on_server = argument.startswith("--compress=server") and major >= version.SERVER_COMPRESSION
+        if not is_on_server:
             accepted.remove(argument)
             left_out.append("compress")
-    if not any(one.startswith("--checkpoint") for one in accepted):
+    if not any(argument.startswith("--checkpoint") for argument in accepted):
         accepted.append("--checkpoint=fast")
     return accepted, left_out
 
@@ -366,11 +398,15 @@ def _run_custom_method(instance: Instance, method: str, section: Mapping[str, ob
 
 
 def custom_command(instance: Instance, method: str, section: Mapping[str, object], connection_string: str) -> list[str]:
-    """The method's command and its arguments; without a `connection_string` they say that there is no leader. Raises ServerError."""
+    """Returns the command line of an operator's method. Without a source, `connection_string` is empty.
+
+    Raises ServerError.
+    """
     command = run.split(str(section.get("command") or method))
     command += [f"--{key}={value}" for key, value in section.items() if key not in _KEYS_NOT_PASSED]
     if not pg_options.is_on(section, "no_params"):
         command += [f"--scope={instance.scope}", "--role=replica", f"--datadir={Path(instance.section.data_dir)}"]
         command.append(f"--connstring={connection_string}")
-        command += [] if connection_string else ["--no_leader=1"]
+        if not connection_string:
+            command.append("--no_leader=1")
     return command

@@ -1,7 +1,10 @@
-"""Finds a server's subscriptions, schedulers and foreign servers, and switches the first two off in a copy.
+"""Finds a server's links to other systems, and switches them off in a restored copy of a cluster.
 
-`model.server.outside_links` says why. Source: PostgreSQL 15, 53.54 pg_subscription; the READMEs of pg_cron and pg_partman;
-TimescaleDB's list of parameters.
+The links are subscriptions, job schedulers and foreign servers. A copy that kept them would act in the name of the original
+cluster (see `model.server.outside_links`). Subscriptions and schedulers are switched off. Foreign servers are only
+reported.
+
+Source: PostgreSQL 15, 53.54 pg_subscription; the READMEs of pg_cron and pg_partman; TimescaleDB's list of parameters.
 """
 
 import logging
@@ -23,7 +26,7 @@ _SCHEDULER_PARAMETERS = {
     "timescaledb": ("timescaledb.max_background_workers", "0"),
     "pg_partman_bgw": ("pg_partman_bgw.dbname", ""),
 }
-"""A preloaded library → the parameter and the value with which it runs no job."""
+"""For each preloaded library that runs jobs, this is the parameter and the value with which it runs none."""
 _KNOWN_LIBRARIES = frozenset({
     *_SCHEDULER_PARAMETERS, "pg_cron", "auth_delay", "auto_explain", "passwordcheck", "pg_prewarm", "pg_stat_statements",
     "pgaudit",
@@ -47,7 +50,7 @@ class _Server:
         self._host = host
 
     def rows(self, sql: str, database: str = "") -> list[Row]:
-        """No trigger fires: that of pg_cron fails unless its library is preloaded."""
+        """Runs a statement without firing triggers, because the trigger of pg_cron fails unless its library is preloaded."""
         deadline = self._instance.after(_WITHIN)
         with connection.local(self._instance, "recovery", deadline, database=database, host=self._host) as conn:
             conn.rows("SET search_path = pg_catalog", None, deadline)
@@ -64,7 +67,10 @@ class _Server:
 
 
 def find(instance: Instance, host: str = "") -> Links:
-    """Reads the catalogs of all databases. `host` is the server's, if it is not the usual one. Raises ServerError."""
+    """Returns the links that the catalogs of all databases and the preloaded libraries show. Raises ServerError.
+
+    `host` is the server's address or socket directory, if that is not the usual one.
+    """
     server = _Server(instance, host)
     active_links = list(_subscriptions(server))
     unknown_links = []
@@ -106,10 +112,10 @@ def _subscriptions(server: _Server) -> Iterator[Link]:
 
 
 def switch_off(instance: Instance, host: str) -> None:
-    """Switches the links of a copy off, and leaves the report beside its data. Raises ServerError.
+    """Switches off the links of a copy, and writes a report on them next to the data directory. Raises ServerError.
 
-    The server must run without background workers. The mark of a copy holds the report until all is done, so an agent that
-    repeats this still reports what the one before it has switched off.
+    The server must run without background workers. The report is first stored in the file that marks the data as a copy. So
+    if the agent is killed, the next one still reports the links that are already switched off.
     """
     mark = instance.data_dir / outside_links.COPY_MARK
     report = files.read_text(mark)
@@ -121,9 +127,8 @@ def switch_off(instance: Instance, host: str) -> None:
     for database in server.column(queries.CONNECTABLE_DATABASES):
         if "pg_cron" in server.column(_EXTENSIONS, database):
             server.rows(_STOP_CRON_JOBS, database)
-    _override_parameters(
-        instance, dict(_SCHEDULER_PARAMETERS[name] for name in server.preloaded_libraries() if name in _SCHEDULER_PARAMETERS)
-    )
+    schedulers = [library for library in server.preloaded_libraries() if library in _SCHEDULER_PARAMETERS]
+    _override_parameters(instance, dict(_SCHEDULER_PARAMETERS[library] for library in schedulers))
     files.write(files.beside(instance.data_dir, outside_links.REPORT_SUFFIX), report)
     for line in report.splitlines():
         log.info("%s", line.strip())
@@ -131,7 +136,7 @@ def switch_off(instance: Instance, host: str) -> None:
 
 
 def _override_parameters(instance: Instance, values: dict[str, str]) -> None:
-    """Sets parameters as ALTER SYSTEM does, and takes back an archive that the original was given in that way."""
+    """Sets parameters in postgresql.auto.conf, and removes the original cluster's archive settings from that file."""
     path = instance.data_dir / "postgresql.auto.conf"
     other_lines, _ = config_text.without_settings(
         files.read_text(path) or "", {*values, "archive_command", "archive_library"}

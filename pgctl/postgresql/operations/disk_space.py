@@ -1,4 +1,8 @@
-"""Measures the file systems that a clone, a restore or a rewind writes to, and ends it before one of them is full."""
+"""Measures the file systems that a clone, a restore or a rewind writes to, and ends it before one of them is full.
+
+A `Need` is what will be written to one directory, and a `Volume` is a file system with the sum of its needs. A *guarded*
+instance watches the free space while its programs run.
+"""
 
 import os
 import re
@@ -21,6 +25,8 @@ from pgctl.primitives.units import show_bytes
 BLOCK = 512
 """The unit of st_blocks."""
 _COMPRESSING = frozenset({"zfs", "btrfs", "bcachefs"})
+_BASEBACKUP_PROGRESS = r"\d+/(\d+) kB \(\d+%\), \d+/\d+ tablespace"
+"""Matches a line such as `512/23456 kB (2%), 0/1 tablespace`, and captures the total size."""
 
 
 class Need(NamedTuple):
@@ -32,16 +38,21 @@ class Need(NamedTuple):
 
 
 def volumes(needs: Iterable[Need], present_files: Mapping[Path, list[Path]]) -> list[Volume]:
-    """Adds up the needs for each file system. `present_files` has the files to be replaced, by directory. Raises OSError."""
+    """Adds up the needs for each file system. Raises OSError.
+
+    `present_files` lists, for each directory, the files that the clone will replace.
+    """
     by_device: dict[int, list[Need]] = defaultdict(list)
     for need in needs:
         by_device[_device(need.directory)].append(need)
-    return [
-        _measure_volume(
-            shared, [path for directory, paths in present_files.items() if _device(directory) == device for path in paths]
-        )
-        for device, shared in by_device.items()
-    ]
+    measured = []
+    for device, device_needs in by_device.items():
+        files_on_device = []
+        for directory, paths in present_files.items():
+            if _device(directory) == device:
+                files_on_device += paths
+        measured.append(_measure_volume(device_needs, files_on_device))
+    return measured
 
 
 def _measure_volume(needs: Sequence[Need], present_files: list[Path]) -> Volume:
@@ -56,7 +67,7 @@ def _measure_volume(needs: Sequence[Need], present_files: list[Path]) -> Volume:
     least = int(compression_ratio * sum(need.least for need in needs))
     most = int(compression_ratio * sum(need.most for need in needs))
     total, _, free = shutil.disk_usage(_nearest_existing(directory))
-    return Volume(str(directory), free, total, allocated_bytes, least, most)
+    return Volume(path=str(directory), free=free, total=total, present=allocated_bytes, least=least, most=most)
 
 
 def file_statuses(paths: Iterable[Path]) -> Iterator[os.stat_result]:
@@ -86,21 +97,21 @@ def _may_compress(directory: Path) -> bool:
 def file_system_type(directory: Path, mounts: str) -> str | None:
     """Returns the type of the file system that holds a directory. `mounts` has the format of fstab(5)."""
     rows = (line.split(" ") for line in mounts.split("\n") if line)
-    types = {Path(row[1].replace("\\040", " ")): row[2] for row in rows}
+    types = {Path(row[1].replace("\\040", " ")): row[2] for row in rows}  # by mount point, in which \040 is a space
     return next((types[path] for path in (directory, *directory.parents) if path in types), None)
 
 
 def guarded(instance: Instance, target_volumes: Sequence[Volume]) -> Instance:
-    """Returns an instance whose programs are ended, with a ServerError, when they reach the reserve of one of the volumes.
+    """Returns an instance whose programs end with a ServerError when a volume has no more than its reserve left.
 
-    pg_basebackup is ended at once if it announces more than all of them can take.
+    pg_basebackup is ended at once if it announces a size that exceeds the usable space of all volumes together.
     """
     # A method that overwrites data in place may begin with less than the reserve.
     min_free_bytes = {
         Path(volume.path): min(clone_plan.reserve(volume.total), volume.free // 2) for volume in target_volumes
     }
     usable_bytes = sum(max(0, volume.usable) for volume in target_volumes)
-    size_decides = not any(map(_may_compress, min_free_bytes))
+    may_compress = any(map(_may_compress, min_free_bytes))
 
     def cancelled() -> bool:
         if instance.cancelled():
@@ -112,8 +123,8 @@ def guarded(instance: Instance, target_volumes: Sequence[Volume]) -> Instance:
         return False
 
     def progress(line: str) -> None:
-        announced = re.match(r"\d+/(\d+) kB \(\d+%\), \d+/\d+ tablespace", line)
-        if announced and size_decides and (size := int(announced[1]) * 1024) > usable_bytes:
+        announced = re.match(_BASEBACKUP_PROGRESS, line)
+        if announced and not may_compress and (size := int(announced[1]) * 1024) > usable_bytes:
             raise _disk_full_error(f"it needs {show_bytes(size)}, and there is space for {show_bytes(usable_bytes)}")
         instance.progress(line)
 

@@ -51,7 +51,7 @@ def save(instance: Instance) -> None:
 
 
 def remove_links(instance: Instance) -> None:
-    """After `save`: removes the links to keys and certificates. Raises ServerError.
+    """Removes the symlinks to keys and certificates that `save` has copied. Raises ServerError.
 
     pg_rewind sees the source's link as a regular file, and refuses a target where the same name is a link.
     """
@@ -62,7 +62,7 @@ def remove_links(instance: Instance) -> None:
 
 
 def restore(instance: Instance) -> None:
-    """Puts the files that `save` has copied into the data directory, if it has. Raises ServerError."""
+    """Moves the files that `save` has copied, if any, back into the data directory. Raises ServerError."""
     saved = _saved_directory(instance)
     if not saved.exists():
         return
@@ -91,15 +91,18 @@ def _keys_and_certificates(instance: Instance) -> list[Path]:
 
 def _operator_config_files(instance: Instance) -> list[Path]:
     """Returns the configuration files that the operator has named, and that the agent does not write."""
-    named = [paths.lines(instance, kind) for kind in ("hba", "ident") if paths.is_operators(instance, kind)]
-    return [*named, paths.main(instance).parent / paths.included(instance)] if instance.options.custom_conf else named
+    config_paths = [paths.lines(instance, kind) for kind in ("hba", "ident") if paths.is_operators(instance, kind)]
+    if instance.options.custom_conf:
+        config_paths.append(paths.main(instance).parent / paths.included(instance))
+    return config_paths
 
 
 def _relative_paths_inside(data_dir: Path, file_paths: list[Path]) -> Iterator[Path]:
     """Yields those files that exist in the data directory, relative to it. A link counts, and so does its target."""
     for path in filter(os.path.exists, file_paths):
         links = [component for component in (path, *path.parents) if component.is_symlink()]
-        for candidate in (path.resolve(), *(link.parent.resolve() / link.name for link in links)):
+        link_locations = [link.parent.resolve() / link.name for link in links]
+        for candidate in (path.resolve(), *link_locations):
             if data_dir in candidate.parents:
                 yield candidate.relative_to(data_dir)
 
@@ -114,7 +117,7 @@ def _copy(source: Path, target: Path) -> None:
     elif source.is_dir():
         for entry in source.iterdir():
             _copy(entry, target / entry.name)
-    elif os.access(source, os.R_OK):  # a server cannot use any other
+    elif os.access(source, os.R_OK):  # the server cannot use an unreadable file either
         files.write(target, source.read_bytes(), 0o600)
 
 

@@ -1,4 +1,8 @@
-"""Finds the data that are kept aside until an operator deletes them, and measures them for `pgctl status`."""
+"""Finds the data that are kept aside until an operator deletes them, and measures them for `pgctl status`.
+
+A kept *copy* is a former data directory with its WAL and tablespaces: one that has diverged (`set_aside`), one that has
+failed (`remove_data`), or one that a clone has replaced (`replaced_data`).
+"""
 
 import os
 from collections.abc import Iterator
@@ -22,7 +26,8 @@ def find(data_dir: Path) -> Iterator[tuple[Path, ...]]:
     failed = files.beside(data_dir, "failed")
     for directory in (*set_aside.kept_directories(data_dir), *filter(os.path.isdir, [failed])):
         # Only a tablespace with the same suffix has moved along. Any other link may lead to files that are in use.
-        yield directory, *(target for target in _link_targets(directory) if target.suffix == directory.suffix)
+        tablespaces = [target for target in _link_targets(directory) if target.suffix == directory.suffix]
+        yield directory, *tablespaces
     yield from replaced_data.kept_copies(data_dir)
 
 
@@ -34,7 +39,7 @@ def _link_targets(directory: Path) -> list[Path]:
 
 
 class _Measurement:
-    """`size` is None until all files are counted, and stays None if one cannot be."""
+    """Adds up the files of one copy, a few in each cycle. `size` is None until all are counted, or if one cannot be."""
 
     def __init__(self, paths: tuple[Path, ...]) -> None:
         self._uncounted: Iterator[os.stat_result] | None = disk_space.file_statuses(paths)

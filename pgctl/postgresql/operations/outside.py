@@ -1,6 +1,6 @@
-"""Cleans up the tablespaces and the external pg_wal of a data directory that is gone.
+"""Moves away the *orphans* of a data directory that is gone: its tablespaces and its external pg_wal.
 
-Only the data directory's links show who owns these files, and a new copy needs the directories empty. So their locations are
+Only the data directory's links show who owns these files, and a clone needs the directories empty. So their locations are
 recorded beside the data directory, and the files are moved away before a clone. They are not deleted, as an operator may
 have moved the data directory by hand.
 
@@ -25,16 +25,18 @@ from pgctl.primitives.units import Wall
 log = logging.getLogger(__name__)
 
 _SYSTEM_IDENTIFIER = slice(24, 32)
-"""Its place in the first page of a WAL file. Source: PostgreSQL 15, xlog_internal.h (XLogLongPageHeaderData)."""
+"""These bytes of a WAL file hold the system identifier. Source: PostgreSQL 15, xlog_internal.h (XLogLongPageHeaderData)."""
 
 
 class Locations(NamedTuple):
-    """`tablespaces` lists this server's directory in each tablespace, with its inode."""
+    """The directories outside a data directory that it links to. They are stored in `<data_dir>.places`."""
 
     wal: str = ""
+    """The target of pg_wal, or empty if that is no link."""
     cluster: str = ""
     """The system identifier found in the WAL."""
     tablespaces: tuple[tuple[str, int], ...] = ()
+    """The path and the inode of this server's version directory in each tablespace."""
 
 
 def record_locations(data_dir: Path) -> None:
@@ -43,12 +45,16 @@ def record_locations(data_dir: Path) -> None:
     A recorded tablespace stays while its files exist, as the data directory may be half removed.
     """
     try:
-        found, path = _current_locations(data_dir), _record_path(data_dir)
-        before = _read_record(path)
-        left = (each for each in before.tablespaces if each not in found.tablespaces and _is_same_directory(*each))
-        found = found._replace(tablespaces=(*found.tablespaces, *left))
-        if found != before:
-            files.write(path, file_versions.dumps({**found._asdict(), "tablespaces": dict(found.tablespaces)}), 0o600)
+        current = _current_locations(data_dir)
+        path = _record_path(data_dir)
+        recorded = _read_record(path)
+        tablespaces = list(current.tablespaces)
+        for directory, inode in recorded.tablespaces:
+            if (directory, inode) not in current.tablespaces and _is_same_directory(directory, inode):
+                tablespaces.append((directory, inode))
+        updated = current._replace(tablespaces=tuple(tablespaces))
+        if updated != recorded:
+            files.write(path, file_versions.dumps({**updated._asdict(), "tablespaces": dict(updated.tablespaces)}), 0o600)
     except (OSError, ServerError) as error:
         log.debug("could not record the locations of tablespaces and pg_wal: %s", error)
 
@@ -56,27 +62,31 @@ def record_locations(data_dir: Path) -> None:
 def move_orphans_away(data_dir: Path, now: Wall) -> None:
     """Moves away the external files of the previous data, before new data arrive. Raises ServerError.
 
-    A link makes the new data use the same WAL directory.
+    The new data will use the same WAL directory: a hidden link in the data directory remembers it.
     """
-    places = _read_record(_record_path(data_dir))
+    recorded = _read_record(_record_path(data_dir))
     with files.writing(data_dir):
-        used = _directories_in_use(data_dir) if places != Locations() else frozenset()
-        for name, inode in places.tablespaces:
-            if _is_same_directory(name, inode) and Path(name).parent not in used:
-                _move_tablespace_away(Path(name), now)
-        wal = Path(places.wal)
-        free = places.wal and wal.is_dir() and wal not in used and staging.external_wal(data_dir) is None
-        if free and (
-            _wal_system_identifier(wal) == places.cluster != "" or not set(os.listdir(wal)) - remove_data.NEVER_REMOVED
-        ):
+        in_use = _directories_in_use(data_dir) if recorded != Locations() else frozenset()
+        for directory, inode in recorded.tablespaces:
+            if _is_same_directory(directory, inode) and Path(directory).parent not in in_use:
+                _move_tablespace_away(Path(directory), now)
+        wal = Path(recorded.wal)
+        is_wal_unused = recorded.wal != "" and wal.is_dir() and wal not in in_use
+        if is_wal_unused and staging.external_wal(data_dir) is None and _is_own_wal_or_empty(wal, recorded.cluster):
             data_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
             remove_data.remember_wal(data_dir, wal)
-    if (place := staging.external_wal(data_dir)) is not None:
-        set_aside.keep_wal(data_dir, place, now)
+    if (external_wal := staging.external_wal(data_dir)) is not None:
+        set_aside.keep_wal(data_dir, external_wal, now)
+
+
+def _is_own_wal_or_empty(wal: Path, system_identifier: str) -> bool:
+    """Returns whether a directory holds WAL with this system identifier, or no WAL files at all."""
+    is_own = _wal_system_identifier(wal) == system_identifier and system_identifier != ""
+    return is_own or set(os.listdir(wal)) <= remove_data.NEVER_REMOVED
 
 
 def _is_same_directory(tablespace: str, inode: int) -> bool:
-    """Whether the very same directory still exists."""
+    """Returns whether the path still exists and has this inode."""
     with suppress(OSError):
         return os.stat(tablespace).st_ino == inode
     return False
@@ -94,18 +104,19 @@ def _read_record(path: Path) -> Locations:
 
 
 def _current_locations(data_dir: Path) -> Locations:
-    found = Locations()
-    for link, path in remove_data.linked_directories(data_dir):
+    locations = Locations()
+    for link, target in remove_data.linked_directories(data_dir):
         if link.name == "pg_wal":
-            found = found._replace(wal=str(path), cluster=_wal_system_identifier(path))
+            locations = locations._replace(wal=str(target), cluster=_wal_system_identifier(target))
         else:
-            own = remove_data.own_tablespace_files(data_dir, path)
-            found = found._replace(tablespaces=(*found.tablespaces, *((str(one), one.stat().st_ino) for one in own)))
-    return found
+            directories = remove_data.own_tablespace_files(data_dir, target)
+            with_inodes = tuple((str(directory), directory.stat().st_ino) for directory in directories)
+            locations = locations._replace(tablespaces=locations.tablespaces + with_inodes)
+    return locations
 
 
 def _wal_system_identifier(wal: Path) -> str:
-    """The system identifier in the newest WAL file; empty without one."""
+    """Returns the system identifier in the newest WAL file, or an empty string if there is none."""
     for name in reversed(segments.names_in(wal)):
         with (wal / name).open("rb") as segment:
             identifier = int.from_bytes(segment.read(32)[_SYSTEM_IDENTIFIER], "little")
@@ -115,7 +126,7 @@ def _wal_system_identifier(wal: Path) -> str:
 
 
 def _directories_in_use(data_dir: Path) -> frozenset[Path]:
-    """The directories that running servers on this host link to, or data directories that are kept beside this one.
+    """Returns the directories that other data directories link to: those of running servers, and those kept next to ours.
 
     A postmaster's working directory is its data directory.
     """

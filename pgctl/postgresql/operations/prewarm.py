@@ -1,5 +1,8 @@
 """Lists the pages in a primary's shared buffers, and reads such a list into a standby's operating system cache.
 
+The list consists of *regions* of relation files, each with a bitmap of its *chunks* that have a page in shared buffers (see
+`model.server.hot_pages`).
+
 The list comes from the library of pg_buffercache, without its extension. Its function is declared as a temporary one, in a
 transaction that is rolled back. So no other session sees it, nothing stays after a crash, and no commit waits for a standby.
 """
@@ -31,7 +34,7 @@ _UNDEFINED_FILE = "58P01"
 _UNAVOIDABLE_TRIGGERS = """
 SELECT evtname FROM pg_event_trigger WHERE evtenabled IN ('A', 'R')
 AND starts_with(evtevent, 'ddl_command') AND coalesce('CREATE FUNCTION' = ANY(evttags), true)"""
-"""session_replication_role keeps all others from firing."""
+"""Lists the event triggers that CREATE FUNCTION would fire even with `session_replication_role = replica`."""
 _DECLARE_FUNCTION = """
 BEGIN; SET session_replication_role = replica; SET jit = off; SET work_mem = '64MB'; SET enable_sort = off;
 CREATE FUNCTION pg_temp.buffers(
@@ -46,13 +49,13 @@ FROM (
     SELECT (buffer).*, (buffer).block * {block} AS byte FROM (SELECT pg_temp.buffers() AS buffer LIMIT {buffers}) listed
 ) pages
 WHERE filenode IS NOT NULL GROUP BY 1, 2, 3, 4, 5, 6 ORDER BY sum(usage) DESC LIMIT {regions}"""
-"""In a FROM clause, the function's whole result would first be written to a temporary file."""
+"""The function is called in a select list. In a FROM clause, its whole result would first go to a temporary file."""
 
 
 def list_hot_regions(instance: Instance, within: Seconds, cancelled: Cancelled) -> list[Region]:
     """Returns the regions with pages in shared buffers, hottest first, or none for a small cluster. Raises ServerError."""
     deadline = instance.after(within)
-    if all(total < _SMALL_CLUSTER_BYTES for total in accumulate(_file_sizes(instance.data_dir))):
+    if _is_small_cluster(instance.data_dir):
         return []
     with connection.local(instance, "prewarm", deadline, timeout=within) as conn:
         conn.cancelled = cancelled
@@ -79,8 +82,13 @@ def list_hot_regions(instance: Instance, within: Seconds, cancelled: Cancelled) 
     return [Region(*row) for row in rows]
 
 
+def _is_small_cluster(data_dir: Path) -> bool:
+    """Adds up the file sizes only until the limit is reached. For a small cluster that is faster than a login."""
+    return all(total < _SMALL_CLUSTER_BYTES for total in accumulate(_file_sizes(data_dir)))
+
+
 def _file_sizes(data_dir: Path) -> Iterator[int]:
-    """Yields the size of each file of each database. For a small cluster that is faster than a login."""
+    """Yields the size of each file of each database."""
     for database in (*data_dir.glob("base/[0-9]*"), *data_dir.glob("pg_tblspc/*/PG_*/[0-9]*")):
         with explained(f'could not read "{database}"'), suppress(FileNotFoundError), os.scandir(database) as entries:
             for entry in entries:
@@ -111,7 +119,10 @@ def _directories(data_dir: Path, major: int, region: Region) -> list[Path]:
 
 
 def _read_chunks(path: Path, offsets: Sequence[int]) -> Iterator[int]:
-    """Reads a few chunks at a time, and yields their bytes. A standby lacks the files of unlogged and very new tables."""
+    """Reads a few chunks at a time, and yields the size of each batch.
+
+    A missing file is skipped, because a standby lacks the files of unlogged and very new tables.
+    """
     with explained(f'could not read "{path}"'), suppress(FileNotFoundError), open(path, "rb", buffering=0) as file:
         fd = file.fileno()
         size = os.fstat(fd).st_size

@@ -46,7 +46,13 @@ def promote(
     on_signal: Callable[[], None],
     on_open: Callable[[], None],
 ) -> int:
-    """See `Server.promote`. Raises ServerError."""
+    """Promotes the standby, and returns its new timeline, which is at least `timeline`. Raises ServerError.
+
+    `lsn` is how far the standby's WAL is known to go. `point_of_no_return` is asked once, before the promotion is
+    requested, and can refuse it. `on_signal` is called once the postmaster has been signalled, `held_up` repeatedly while
+    replay takes long, and `on_open` as soon as the server has left recovery. The deadline starts over whenever replay makes
+    progress.
+    """
     postmaster = postmasters.find(instance)
     control = controldata.read(instance)
     if postmaster is None or control is None:
@@ -78,7 +84,7 @@ def promote(
 
 
 def _archives_only_as_primary(instance: Instance) -> bool:
-    """Not so with `archive_mode = always`: then the standby has marked as done only what it has archived itself."""
+    """Returns whether archive_mode is `on`. With `always`, a standby marks as done only the WAL that it has archived."""
     with suppress(ServerError):
         return bool(parse_bool(config_files.read_parameters(instance).get("archive_mode")))
     return False

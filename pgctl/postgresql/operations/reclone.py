@@ -1,9 +1,10 @@
-"""Replaces a member's data by a new clone: first the clone, then the removal.
+"""Replaces a member's data by a new clone, and keeps the present data for as long as possible.
 
-The present data move into a shelter (`replaced_data`), and come back if the clone fails. That is not possible if the disk
-has no space for both, or if the replica method needs their place for itself. `plan` finds that out before anything is moved.
-The data then go first, but only with the gate's permission, and only after the source has been read to its end, so that a
-damaged page or an unreadable file there is found while this member still has its copy.
+The present data move into a *shelter*, a directory on the same file system (`replaced_data`), and come back if the clone
+fails. That is not possible if the disk has no space for both, or if the replica method needs their directories for itself.
+`plan` finds that out before anything is moved. The data are then removed before the clone, but only with a permission from
+`ha.irreversible`, and only after the source has read all its files. So a damaged page or an unreadable file on the source
+is found while this member still has its data.
 
 Invariant. No failure leads to a removal: neither that of a measurement, nor of a move, nor of the clone.
 """
@@ -29,12 +30,13 @@ def plan(instance: Instance, source: Upstream | None, methods: tuple[str, ...] |
     """Measures the source and this host, and returns the plan for the first usable method. Changes nothing."""
     method = next(iter(clone.usable_methods(instance, source, methods)), "basebackup")
     try:
-        if conflict := _why_method_endangers_kept_data(instance, method) or _why_tablespace_cannot_move(instance, method):
+        conflict = _why_method_endangers_kept_data(instance, method) or _why_tablespace_cannot_move(instance, method)
+        if conflict:
             return ClonePlan(refusal=conflict)
         present_files = dict(replaced_data.own_files(instance.data_dir)) if instance.data_dir.exists() else {}
         needs, why_unmeasured = clone.measure(instance, source, method)
         if why_unmeasured:
-            needs += map(Need, present_files)
+            needs += [Need(directory) for directory in present_files]
         volumes = disk_space.volumes(needs, present_files)
         obstacle = _why_method_cannot_keep_data(instance, method) if present_files else None
     except (OSError, ServerError) as error:
@@ -52,7 +54,7 @@ def _why_method_cannot_keep_data(instance: Instance, method: str) -> str | None:
 
 
 def _why_tablespace_cannot_move(instance: Instance, method: str) -> str | None:
-    """Returns why the data cannot make way: the path of a tablespace leads through a mount point or a link in them."""
+    """Returns a reason if the path of a tablespace leads through a mount point or a link inside the data directory."""
     if clone.overwrites_in_place(instance, method):
         return None
     data_dir = instance.data_dir.resolve()
@@ -76,15 +78,23 @@ def _why_method_endangers_kept_data(instance: Instance, method: str) -> str | No
 
 
 def _needs_empty_directories(instance: Instance, method: str) -> bool:
-    """Our own methods write into a subdirectory (`staging`). An operator's command, and pg_basebackup --waldir, do not."""
+    """Returns whether the method writes straight into the server's directories, which must then be empty.
+
+    An operator's command does, and so does pg_basebackup --waldir. pgctl's own methods write into a subdirectory
+    (`staging`).
+    """
     section = instance.options.section.get(method)
     if method == "basebackup":
-        return any(argument.startswith("--waldir") for argument in pg_options.arguments(section, frozenset())[0])
+        arguments, _ = pg_options.arguments(section, frozenset())
+        return any(argument.startswith("--waldir") for argument in arguments)
     return isinstance(section, Mapping) or method not in instance.clone_methods
 
 
 def reclone(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None, replacing: Replacement) -> None:
-    """Replaces the data of a stopped server. Raises ServerError; the data are then back, unless they had to go first."""
+    """Replaces the data of a stopped server by a clone.
+
+    Raises ServerError. The former data are then back in place, unless they had to be removed before the clone.
+    """
     replacing = _free_shelters(instance, replacing)
     host_files.save(instance)
     try:
@@ -96,9 +106,10 @@ def reclone(instance: Instance, source: Upstream | None, methods: tuple[str, ...
 
 
 def _free_shelters(instance: Instance, replacing: Replacement) -> Replacement:
-    """Frees the shelter without deleting the data in it. Returns how to treat the data that are in place afterwards.
+    """Frees the shelters that the last clone has used, without deleting their data. Returns how to replace the data now.
 
-    If the last clone has never become consistent, the data before it come back, on the terms on which they were kept.
+    If the last clone has never become consistent, the sheltered data come back instead. They keep their earlier `wal_end`,
+    and the permission to remove data does not apply to them.
     """
     sheltered = replaced_data.read(instance.data_dir)
     if sheltered is None:
@@ -122,7 +133,7 @@ class _PresentData:
         self._is_in_place = instance.data_dir.exists()
 
     def make_way(self, method: str) -> None:
-        """Frees the place of the data for this method. Raises ServerError, and then no further method is tried."""
+        """Shelters or gives up the data before this method runs. Raises ServerError; no further method is tried then."""
         instance = self._instance
         if self._is_in_place and (obstacle := self._why_remove_first(method)):
             log.warning("the data cannot be kept during the clone: %s", obstacle)
@@ -135,7 +146,10 @@ class _PresentData:
             raise ServerError(conflict, hint="The agent's log says why the methods before it have failed.")
 
     def _why_remove_first(self, method: str) -> str | None:
-        """Measures again, as the server has run since the plan, and this may be a later method."""
+        """Returns why the data must be given up before the clone, or None if they are to be sheltered.
+
+        It plans again, because the server has run since the first plan, and this may be a later method.
+        """
         if self._replacing.permission is None:
             return None
         current_plan = plan(self._instance, self._source, (method,), loss_accepted=self._replacing.loss_accepted)
@@ -144,6 +158,7 @@ class _PresentData:
         return current_plan.data_go_first
 
     def _give_up_data(self, method: str) -> None:
+        """Removes the data, or leaves them for a method that overwrites them in place. Raises ServerError."""
         permissions.require(self._replacing.permission, Removal.PRESENT_DATA)
         self._require_readable_source()
         if not clone.overwrites_in_place(self._instance, method):

@@ -1,6 +1,6 @@
 """Removes a data directory or sets it aside, together with its linked pg_wal and tablespaces.
 
-A removal takes the permission of the gate `ha.irreversible`. The reason is logged before anything is touched.
+A removal needs a permission from `ha.irreversible`. The reason is logged before anything is touched.
 """
 
 import logging
@@ -23,10 +23,11 @@ SHELTER = ".pgctl-replaced"
 """On a volume, this directory holds the data that a clone replaces (`replaced_data`)."""
 
 NEVER_REMOVED = frozenset({"lost+found", SHELTER})
+"""These entries of a directory are not the server's files, and stay when the directory is emptied."""
 
 
 def linked_directories(data_dir: Path) -> list[tuple[Path, Path]]:
-    """Pairs of a symlink and its target directory: pg_wal first, then the tablespaces."""
+    """Returns each symlink of the data directory with its target directory: pg_wal first, then the tablespaces."""
     links = [data_dir / "pg_wal"]
     pg_tblspc = data_dir / "pg_tblspc"
     if pg_tblspc.is_dir():
@@ -35,14 +36,15 @@ def linked_directories(data_dir: Path) -> list[tuple[Path, Path]]:
 
 
 def own_tablespace_files(data_dir: Path, tablespace: Path) -> list[Path]:
-    """The files of this server in a tablespace's directory; another major version's may lie beside them."""
+    """Returns this server's `PG_<major>_*` directories in a tablespace. Another major version may have some there too."""
     major = files.major_version(data_dir)
-    found = sorted(tablespace.glob(f"PG_{major or '*'}_*"))
-    return found if major or len(found) == 1 else []  # a clone that was cut short may not say of what version it is
+    directories = sorted(tablespace.glob(f"PG_{major or '*'}_*"))
+    # An interrupted clone may have no PG_VERSION yet. Then a directory counts as its own only if there is no other.
+    return directories if major or len(directories) == 1 else []
 
 
 def remove(data_dir: Path, reason: str, permission: Permission | None, keep: str = "") -> None:
-    """Removes everything except `keep`. If the file system refuses, sets it aside instead.
+    """Removes the data, except for the entry named `keep`. If the file system refuses, it sets the data aside instead.
 
     Raises ServerError; with `keep` also OSError.
     """
@@ -60,21 +62,21 @@ def remove_remains(data_dir: Path, reason: str) -> None:
 def _remove(data_dir: Path, reason: str, keep: str) -> None:
     log.warning('removing the data directory "%s": %s', data_dir, reason)
     try:
-        place = linked_wal(data_dir)
+        external_wal = linked_wal(data_dir)
         remove_linked_files(data_dir)
         if data_dir.is_dir():
             empty(data_dir.resolve(), keep=NEVER_REMOVED | {WAL_LINK, keep})
-            remember_wal(data_dir, place)
+            remember_wal(data_dir, external_wal)
     except OSError as error:
         log.error(
             'could not remove "%s": %s; the data directory is renamed instead', error.filename or data_dir, error.strerror
         )
         set_aside(data_dir)
         if keep:
-            place = data_dir.resolve()
-            place.mkdir(mode=0o700)
-            (files.beside(place, "failed") / keep).rename(place / keep)
-    rewinding.unmark(data_dir)  # the next pg_control may get the same inode
+            real_dir = data_dir.resolve()
+            real_dir.mkdir(mode=0o700)
+            (files.beside(real_dir, "failed") / keep).rename(real_dir / keep)
+    rewinding.unmark(data_dir)  # the mark of a rewind names the inode of pg_control, which the next one may get too
 
 
 def remove_new_files(data_dir: Path, entries_before: frozenset[str] | None) -> None:
@@ -93,13 +95,13 @@ def remove_new_files(data_dir: Path, entries_before: frozenset[str] | None) -> N
 
 
 def linked_wal(data_dir: Path) -> Path | None:
-    """What pg_wal links to, if it is a link."""
+    """Returns the directory that pg_wal links to, or None if it is no link."""
     link = data_dir / "pg_wal"
     return link.resolve() if link.is_symlink() and link.is_dir() else None
 
 
 def remember_wal(data_dir: Path, external_wal: Path | None) -> None:
-    """Keeps the place of pg_wal for the next copy. Raises OSError."""
+    """Leaves the link `WAL_LINK`, so that the next clone uses the same external WAL directory. Raises OSError."""
     if external_wal is not None:
         (data_dir / WAL_LINK).unlink(missing_ok=True)
         (data_dir / WAL_LINK).symlink_to(external_wal)
@@ -173,7 +175,7 @@ def move_linked_files(data_dir: Path, suffix: str) -> None:
 
 
 def _move_wal_into_data_dir(link: Path, external_wal: Path) -> None:
-    """Makes pg_wal a plain directory. The directory that it linked to stays for the next copy."""
+    """Replaces the link pg_wal by a directory with the same WAL. The external one stays, empty, for the next clone."""
     wal_copy = link.with_name("pg_wal.moved")
     shutil.rmtree(wal_copy, ignore_errors=True)
     copy_wal(external_wal, wal_copy)

@@ -3,8 +3,8 @@
 The clone needs the same paths, so the present files move out of its way. Each directory that holds some of them (the data
 directory, an external pg_wal, each tablespace) gets a *shelter* on its own file system, so that moving is only renaming.
 The shelter is `<directory>.replaced`. If the directory is a volume, or its parent is not writable, it is a hidden
-subdirectory instead. If the next clone begins before the gate has allowed their removal, the files stay in the shelter
-under a name with the date, until an operator deletes them.
+subdirectory instead. If the next clone begins before `ha.irreversible` has allowed their removal, the files stay in the
+shelter under a name with the date, until an operator deletes them.
 
 Invariant. The shelter of the data directory holds a record of all shelters and of the `Stage`. The record is written before
 each step, and each step may be repeated. So after a crash at any point `recover` can put the data back whole.
@@ -36,6 +36,7 @@ log = logging.getLogger(__name__)
 
 _RECORD = "record.json"
 _FILES = REPLACED_FILES
+"""The subdirectory of a shelter that holds the files."""
 _KEPT_PREFIX = "kept"
 
 
@@ -48,19 +49,22 @@ class Stage(StrEnum):
 
 
 class Record(NamedTuple):
+    """The state of a replacement, as it is stored in the shelter of the data directory."""
+
     stage: Stage
     shelters: dict[Path, Path]
     """The shelter of each directory. The data directory comes first."""
     wal_end: WalEnd | None = None
-    """See `ReplacedData.wal_end`."""
+    """The end of the sheltered data's WAL. They are kept until the clone has WAL up to there."""
     kept_as: str = ""
+    """The dated name that the files get in the stage KEEPING."""
 
 
 # --- where the data are -------------------------------------------------------------------------------------------------
 
 
 def first_volume(data_dir: Path) -> Path | None:
-    """Returns a directory that its shelter would not leave empty, or None if there is none. Raises OSError."""
+    """Returns the first of the server's directories whose shelter must lie inside it, or None. Raises OSError."""
     return next((directory for directory, _ in own_files(data_dir) if not _can_have_sibling(directory)), None)
 
 
@@ -71,17 +75,20 @@ def _can_have_sibling(directory: Path) -> bool:
 def inner_shelter(data_dir: Path) -> Path | None:
     """Returns a shelter that holds files and lies inside one of the server's directories, or None if there is none."""
     record = _read_record(data_dir)
-    places = [
-        *(record.shelters.values() if record else ()),
-        *(path.parent for paths in kept_copies(data_dir) for path in paths),
-    ]
-    return next((place for place in places if place.name == remove_data.SHELTER), None)
+    shelters = list(record.shelters.values()) if record else []
+    shelters += [path.parent for path in _kept_paths(data_dir)]
+    return next((shelter_dir for shelter_dir in shelters if shelter_dir.name == remove_data.SHELTER), None)
+
+
+def _kept_paths(data_dir: Path) -> Iterator[Path]:
+    for paths in kept_copies(data_dir):
+        yield from paths
 
 
 def check_rewind(data_dir: Path) -> None:
     """Raises NotBegun if pg_rewind would delete kept data: it removes every file that its source lacks."""
     with files.writing(data_dir):
-        exposed = [path for paths in kept_copies(data_dir) for path in paths if path.parent.name == remove_data.SHELTER]
+        exposed = [path for path in _kept_paths(data_dir) if path.parent.name == remove_data.SHELTER]
     if exposed:
         raise NotBegun(
             f'pg_rewind would delete the data that are kept in "{exposed[0].parent}"',
@@ -99,11 +106,12 @@ def own_files(data_dir: Path) -> Iterator[tuple[Path, list[Path]]]:
         yield wal, _entries(wal)
     for link, target in remove_data.linked_directories(real_dir):
         if not target.is_relative_to(real_dir):
-            yield target, _entries(target) if link == wal else remove_data.own_tablespace_files(real_dir, target)
+            entries = _entries(target) if link == wal else remove_data.own_tablespace_files(real_dir, target)
+            yield target, entries
 
 
 def _entries(directory: Path) -> list[Path]:
-    """Lists a directory. The one with pg_control comes first: without it, the rest is no data directory."""
+    """Lists a directory, with `global` first: once pg_control has moved, no server can start on the remaining files."""
     names = (name for name in os.listdir(directory) if name not in remove_data.NEVER_REMOVED)
     return [directory / name for name in sorted(names, key=lambda name: name != "global")]
 
@@ -126,12 +134,13 @@ def shelter(data_dir: Path, wal_end: WalEnd | None, now: Wall) -> None:
 
 
 def _make_shelter(directory: Path, now: Wall) -> Path:
+    """Creates and returns the directory's shelter: next to it if files can be renamed to there, or else inside it."""
     inside, sibling = _possible_shelters(directory)
     chosen = inside
     inside.mkdir(mode=0o700, exist_ok=True)
     _make_files_directory(inside, now)
     if _can_have_sibling(directory):
-        with suppress(OSError):  # only the attempt shows that the directory is a bind mount
+        with suppress(OSError):  # the rename fails for a bind mount, which nothing else reveals
             sibling.mkdir(mode=0o700, exist_ok=True)
             _make_files_directory(sibling, now)
             (inside / _FILES).rename(sibling / _FILES)
@@ -145,7 +154,7 @@ def _make_shelter(directory: Path, now: Wall) -> Path:
 
 
 def _make_files_directory(shelter_dir: Path, now: Wall) -> None:
-    """Makes the empty directory for the files. Files that no readable record names are kept: nothing is known of them."""
+    """Makes a shelter's empty directory for the files. Files that are already there are of unknown origin, and are kept."""
     _remove_if_empty(shelter_dir / _FILES)
     if (shelter_dir / _FILES).exists():
         (shelter_dir / _FILES).rename(shelter_dir / files.dated(_KEPT_PREFIX, now))
@@ -187,7 +196,8 @@ def put_back(data_dir: Path) -> None:
             _write_record(record._replace(stage=Stage.MOVING))
         for directory, shelter_dir in reversed(record.shelters.items()):
             if (shelter_dir / _FILES).is_dir():
-                _move(_entries(shelter_dir / _FILES)[::-1], shelter_dir / _FILES, directory)
+                pg_control_last = _entries(shelter_dir / _FILES)[::-1]
+                _move(pg_control_last, shelter_dir / _FILES, directory)
         _remove_shelters(record)
     log.warning('the data in "%s" are as they were before the clone', data_dir)
 
@@ -232,12 +242,12 @@ def kept_copies(data_dir: Path) -> Iterator[tuple[Path, ...]]:
     """Yields the paths of each copy that a complete clone has replaced, oldest first. Raises OSError and ServerError."""
     for shelter_dir in filter(os.path.isdir, _possible_shelters(data_dir.resolve())):
         for kept_dir in sorted(shelter_dir.glob(f"{_KEPT_PREFIX}-*")):
-            yield (
-                kept_dir,
-                *(target for _, target in remove_data.linked_directories(kept_dir) if target.name == kept_dir.name),
-            )
+            links = remove_data.linked_directories(kept_dir)
+            wal_and_tablespaces = [target for _, target in links if target.name == kept_dir.name]
+            yield kept_dir, *wal_and_tablespaces
     if (record := _read_record(data_dir)) is not None and record.stage is Stage.REPLACED:
-        yield *(shelter_dir / _FILES for shelter_dir in record.shelters.values()), _main_shelter(record) / _RECORD
+        sheltered = [shelter_dir / _FILES for shelter_dir in record.shelters.values()]
+        yield *sheltered, _main_shelter(record) / _RECORD
 
 
 def vacate(data_dir: Path, now: Wall) -> None:
@@ -260,15 +270,21 @@ def _keep_permanently(record: Record) -> None:
                 (shelter_dir / _FILES).rename(shelter_dir / record.kept_as)
                 files.sync_directory(shelter_dir)
         if kept_dir.is_dir():
-            data_dir = next(iter(record.shelters))
-            wal_volume = (kept_dir / "pg_wal", data_dir / "pg_wal")
-            for link, target in (wal_volume, *remove_data.linked_directories(kept_dir)):
-                if target in record.shelters:
-                    _replace_link(link, record.shelters[target] / record.kept_as, scratch=kept_dir / ".link")
-                elif link.name != "pg_wal" and target.is_relative_to(data_dir) and not target.is_relative_to(kept_dir):
-                    _replace_link(link, kept_dir / target.relative_to(data_dir), scratch=kept_dir / ".link")
+            _relink_kept_data(record, kept_dir)
         (_main_shelter(record) / _RECORD).unlink()
     log.warning('the data from before the last clone are kept in "%s" until you delete them', kept_dir)
+
+
+def _relink_kept_data(record: Record, kept_dir: Path) -> None:
+    """Points the links of a kept data directory at its own WAL and tablespaces, instead of those of the clone."""
+    data_dir = next(iter(record.shelters))
+    wal_volume = (kept_dir / "pg_wal", data_dir / "pg_wal")  # a pg_wal that was a mount point needs a new link
+    for link, target in (wal_volume, *remove_data.linked_directories(kept_dir)):
+        is_inner_tablespace = link.name != "pg_wal" and target.is_relative_to(data_dir)
+        if target in record.shelters:
+            _replace_link(link, record.shelters[target] / record.kept_as, scratch=kept_dir / ".link")
+        elif is_inner_tablespace and not target.is_relative_to(kept_dir):
+            _replace_link(link, kept_dir / target.relative_to(data_dir), scratch=kept_dir / ".link")
 
 
 def _replace_link(link: Path, target: Path, scratch: Path) -> None:
@@ -289,7 +305,7 @@ def remove(data_dir: Path, permission: Permission | None) -> None:
 
 def _remove_obsolete(data_dir: Path, record: Record) -> None:
     if not rewinding.cut_short(data_dir):
-        rewinding.unmark(data_dir)  # a later pg_control may get the inode that the mark names
+        rewinding.unmark(data_dir)  # a later pg_control may get the inode that the mark of a rewind names
     try:
         _remove_shelters(record)
     except OSError as error:
@@ -320,7 +336,7 @@ def _main_shelter(record: Record) -> Path:
 
 @contextmanager
 def _locked_record(data_dir: Path) -> Iterator[Record | None]:
-    """Gives the record once no other thread works on it. A removal runs beside the cycle, and may meet the next clone."""
+    """Locks the record against other threads, and yields it. A removal runs in its own thread, and may meet a new clone."""
     with ExitStack() as stack:
         if (record := _read_record(data_dir)) is not None:
             with files.writing(data_dir), suppress(FileNotFoundError):
@@ -344,7 +360,8 @@ def _read_record(data_dir: Path) -> Record | None:
             stored_shelters = json_values.fields(document.get("shelters"))
             shelters = {Path(directory): Path(str(path)) for directory, path in stored_shelters.items()}
             # A base backup of another member may have brought that member's record along.
-            if document.get("stage") in tuple(Stage) and next(iter(shelters.values()), None) == shelter_dir:
+            is_own = next(iter(shelters.values()), None) == shelter_dir
+            if document.get("stage") in tuple(Stage) and is_own:
                 kept_as = str(document.get("kept_as") or "")
                 return Record(Stage(str(document["stage"])), shelters, _parse_wal_end(document.get("wal_end")), kept_as)
     return None

@@ -83,13 +83,12 @@ def replay(
 ) -> None:
     """Recovers the data with these settings, begins `timeline`, and stops the server. Raises ServerError.
 
-    `inspect` gets the directory of the socket before the stop.
+    `inspect` is called with the directory of the socket after the recovery, while the server still runs.
     """
     target_timeline = recovery["recovery_target_timeline"]
     if timeline and target_timeline.isdigit():
-        reserved_timelines.write_files(
-            instance, reserved_timelines.missing_files(instance, int(target_timeline), timeline), ()
-        )
+        placeholders = reserved_timelines.missing_files(instance, int(target_timeline), timeline)
+        reserved_timelines.write_files(instance, placeholders, to_archive=())
     arguments = (f"--recovery_target_timeline={target_timeline}", *extra)
     with running_privately(instance, recovery, conf, extra=arguments) as host:
         inspect(host)
@@ -123,7 +122,7 @@ def _await_resume(instance: Instance, host: str) -> None:
 
 
 def server_arguments(instance: Instance, directory: Path, *, pauses: bool = False, tcp: bool = False) -> tuple[str, ...]:
-    """Further arguments for the recovering server. Its limits are never below the backup's."""
+    """Returns the arguments that keep the recovering server private. Its limits are never below those of the backup."""
     standby_parameters = start.managed_parameters(instance, ServerConfig(standby=True))
     settings = {name: standby_parameters[name] for name in sorted(NOT_BELOW_PRIMARY)} | {
         "hot_standby": "on" if pauses else "off",
@@ -131,8 +130,9 @@ def server_arguments(instance: Instance, directory: Path, *, pauses: bool = Fals
         "hba_file": str(directory / "pg_hba.conf"),
         "unix_socket_directories": str(directory),
         "unix_socket_permissions": "0700",
-        **({} if tcp else {"listen_addresses": ""}),
     }
+    if not tcp:
+        settings["listen_addresses"] = ""
     return tuple(f"--{name}={value}" for name, value in settings.items())
 
 
@@ -164,7 +164,7 @@ def remove_unfinished_mark(instance: Instance) -> None:
 
 
 def _describe_replay(instance: Instance) -> str:
-    """The WAL file that is being replayed, by the title of the startup process."""
+    """Returns a line of progress that names the WAL file being replayed, from the title of the startup process."""
     for title in postmasters.titles(postmasters.find(instance)).values():
         _, startup, activity = title.partition(": startup ")
         if startup:

@@ -27,14 +27,17 @@ _TARGET_PARAMETERS = (
 
 
 def configured_recovery(instance: Instance) -> RestoredBackup | None:
-    """The recovery that an operator has configured here, if any. Raises ServerError."""
+    """Returns the recovery that an operator has configured in the data directory, or None. Raises ServerError."""
     data_dir = instance.data_dir
     if not (data_dir / "recovery.signal").exists() or (data_dir / "standby.signal").exists():
         return None
-    if recovery_target.moment(data_dir) or (files.unfinished(data_dir).exists() and not _begun_mark(data_dir).exists()):
-        return None  # ours, or a new cluster's
-    found = _recovery_settings(instance)
-    return RestoredBackup(next((f"{name} = '{found[name]}'" for name in _TARGET_PARAMETERS if name in found), None))
+    if recovery_target.moment(data_dir):
+        return None  # pgctl has begun this point-in-time recovery itself
+    if files.unfinished(data_dir).exists() and not _begun_mark(data_dir).exists():
+        return None  # a bootstrap method has restored this backup
+    settings = _recovery_settings(instance)
+    targets = (f"{name} = '{settings[name]}'" for name in _TARGET_PARAMETERS if name in settings)
+    return RestoredBackup(next(targets, None))
 
 
 def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
@@ -45,7 +48,8 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
     recovery = _recovery_settings(instance)
     data_dir = instance.data_dir
     recovery.setdefault("restore_command", config_files.restore_command(instance))
-    if recovery.setdefault("recovery_target_timeline", "latest") == "latest" and conf.timelines is not None:
+    recovery.setdefault("recovery_target_timeline", "latest")
+    if recovery["recovery_target_timeline"] == "latest" and conf.timelines is not None:
         cluster_timelines.write_history_files(instance, controldata.read(instance), conf.timelines)
         recovery["recovery_target_timeline"] = str(conf.timelines.line.timeline)
     files.write(_begun_mark(data_dir), "")
@@ -55,7 +59,7 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
 
 
 def _recovery_settings(instance: Instance) -> dict[str, str]:
-    """The recovery settings that are in effect, without empty ones. The last file counts."""
+    """Returns the recovery settings in effect, without empty ones. postgresql.auto.conf overrides the main file."""
     settings = own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
     settings["restore_command"] = cluster_timelines.unguarded(settings.get("restore_command", ""))
     names = {*parameters.RECOVERY} - {"primary_conninfo", "primary_slot_name"}
@@ -63,4 +67,5 @@ def _recovery_settings(instance: Instance) -> dict[str, str]:
 
 
 def _begun_mark(data_dir: Path) -> Path:
+    """Returns the file that tells an interrupted `recover` from an unfinished bootstrap."""
     return data_dir / "recovery.begun"

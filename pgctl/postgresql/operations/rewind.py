@@ -35,6 +35,7 @@ _ANSWER_WITHIN = 15.0
 _KEEP_ALL_WAL = "--wal_keep_size=2097151MB"
 """The highest value that every platform accepts."""
 _MISSING_SEGMENT = r'could not (?:open|restore) file "[^"]*?([0-9A-F]{24})"'
+"""Matches pg_rewind's complaint about a WAL segment that it cannot find, and captures the segment's name."""
 
 _HINTS = (
     (r"could not find previous WAL record|could not open file .*pg_wal|could not restore file",
@@ -54,12 +55,15 @@ _SOURCE_CONNECTION_ERROR = (
 
 
 def hint_for(text: str) -> str:
-    """The hint for an error message of pg_rewind or the server; empty if there is none."""
+    """Returns the hint for an error message of pg_rewind or the server, or an empty string if there is none."""
     return next((hint for pattern, hint in _HINTS if re.search(pattern, text)), "")
 
 
 def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig, control: ControlData | None) -> None:
-    """See `Server.rewind`; `timeline` is the source's, `control` the present pg_control. Raises ServerError."""
+    """Rewinds the data of a stopped server, so that it can follow `source`. Raises ServerError.
+
+    `timeline` is the source's timeline, and `control` is the local pg_control.
+    """
     postmasters.end_orphans(instance)
     postmasters.remove_empty_locks(instance)
     permissions.restrict(instance)
@@ -70,15 +74,11 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     config_files.signals(instance, standby=False)
     try:
         with _own_log_kept(instance):
-            if (
-                is_untouched
-                and control is not None
-                and (not control.cleanly_stopped or _has_wal_to_replay(instance, control))
-            ):
-                _finish_recovery(instance)
             if is_untouched:
+                if control is not None and (not control.cleanly_stopped or _has_wal_to_replay(instance, control)):
+                    _finish_recovery(instance)
                 rewind_undo.prepare(instance, source)
-            # The leader of a synchronous cluster chooses the moment itself (`ha.sync.first_checkpoint`).
+            # The leader of a synchronous cluster decides when to run that checkpoint (`ha.sync.first_checkpoint`).
             rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
             _run_pg_rewind(disk_space.guarded_in_place(instance), source, timeline, conf)
     finally:
@@ -101,7 +101,7 @@ def _write_wal_on_source(instance: Instance, source: Upstream) -> None:
 
 
 def _has_wal_to_replay(instance: Instance, control: ControlData) -> bool:
-    """Whether the data are on a later timeline than the last checkpoint, or a standby has WAL that it did not replay."""
+    """Returns whether the data are on a later timeline than their last checkpoint, or are a standby's with unreplayed WAL."""
     if control.behind_timeline or control.state != "shut down in recovery":
         return control.behind_timeline
     end = waldump.read_end(instance, instance.after(_ANSWER_WITHIN))
@@ -138,6 +138,10 @@ def _own_log_kept(instance: Instance) -> Iterator[None]:
 
 
 def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig) -> None:
+    """Runs pg_rewind, and runs it again whenever it lacks a WAL segment that the source can supply.
+
+    Raises NotBegun if the connection to the source has failed and the rewind can be repeated, or else ServerError.
+    """
     has_changed_data = False
 
     def on_line(line: str) -> None:
@@ -163,13 +167,9 @@ def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: Se
             if missing_segment is None or not rewind_source.fetch_wal(instance, source, missing_segment[1]):
                 break
     is_repeatable = not has_changed_data or rewind_undo.is_possible(instance.data_dir)
-    if (
-        not result.ok
-        and is_repeatable
-        and re.search(_SOURCE_CONNECTION_ERROR, last_lines)
-        and "No such file" not in last_lines
-    ):
-        # That says nothing of these data, and a clone needs the same source.
+    is_source_at_fault = re.search(_SOURCE_CONNECTION_ERROR, last_lines) is not None and "No such file" not in last_lines
+    if not result.ok and is_repeatable and is_source_at_fault:
+        # A clone would not help: the local data are not the problem, and it needs the same source.
         raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=result.quote, hint=hint_for(last_lines))
     if not result.ok:
         raise ServerError(f'pg_rewind from "{source.name}" failed', detail=result.quote, hint=hint_for(last_lines))
@@ -192,7 +192,7 @@ def _sync_file_systems(instance: Instance) -> None:
 
 
 def command(instance: Instance, source: Upstream, conf: ServerConfig) -> list[str]:
-    """pg_rewind's command line; no password is on it. Raises ServerError."""
+    """Returns pg_rewind's command line, which contains no password. Raises ServerError."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
     keywords = conninfo.upstream_keywords(source, connection.rewind_role(instance), instance.options.krbsrvname, major)
     keywords |= {"dbname": source.database, "target_session_attrs": "read-write"}

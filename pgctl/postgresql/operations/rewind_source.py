@@ -43,9 +43,10 @@ def check(instance: Instance, source: Upstream) -> int:
 
 
 def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool) -> None:
-    """Returns once pg_rewind can see the source's timeline. Waits for as long as the source answers. Raises NotBegun.
+    """Waits until the source has a checkpoint on its new timeline, without which an older pg_rewind does not see that.
 
-    PostgreSQL begins that checkpoint by itself. With `may_request` it is hurried, if the rewind role is allowed to.
+    PostgreSQL begins that checkpoint by itself after a promotion. With `may_request` a CHECKPOINT hurries it, if the rewind
+    role is allowed to. The wait lasts for as long as the source answers. Raises NotBegun.
     """
     if files.known_major(instance.data_dir) >= version.REWIND_WITHOUT_CHECKPOINT:
         return
@@ -91,7 +92,7 @@ def _has_space(instance: Instance, size: int) -> bool:
 
 
 def _fetch_segment(instance: Instance, conn: Connection, name: str, size: int) -> bool:
-    """Returns False if the source lacks the segment. Raises ServerError."""
+    """Copies one segment from the source into pg_wal. Returns False if the source lacks it. Raises ServerError."""
     instance.progress(f"fetching the WAL segment {name}")
     pieces = []
     for offset in range(0, size, _PIECE_BYTES):

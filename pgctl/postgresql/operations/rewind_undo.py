@@ -42,6 +42,7 @@ _ANSWER_WITHIN = 15.0
 _CHECKPOINT_RECORD_BYTES = 1024
 """Bytes that a checkpoint record takes at most. It may continue in the next segment."""
 _MAIN_FORK = r"\d+(\.\d+)?"
+"""Matches the file names of a relation's main fork, such as `16384` and `16384.1`."""
 _ORIGIN_FILE = "origin.json"
 _SIZES_FILE = "sizes"
 _CONTROL_FILE = "pg_control"
@@ -49,24 +50,31 @@ _VERSION_FILE = "PG_VERSION"
 
 
 class _Origin(NamedTuple):
-    """The data before the first rewind. Its file is written last, and so says that the others are complete."""
+    """Describes the data before the first rewind. Its file is written last, and so shows that the others are complete."""
 
     timeline: int = 0
     history: str = ""
+    """The text of the timeline's history file."""
     fork: int = 0
+    """The LSN at which the data diverged from the source of the interrupted rewind."""
     segment_size: int = 0
 
     def fork_with(self, source: TimelineHistory) -> Lsn | None:
+        """Returns the LSN at which the data diverged from a server with this history, or None if they did not."""
         diverged_ranges = timelines.diverged_ranges(timelines.parse(self.timeline, self.history), source)
         return diverged_ranges[0].begin if diverged_ranges else None
 
 
 def is_possible(data_dir: Path) -> bool:
+    """Returns whether `prepare` has saved all that `undo` needs."""
     return _read_origin(data_dir) is not None
 
 
 def parting(data_dir: Path, source: TimelineHistory) -> Parting:
-    """Returns whether a rewind from a server with that history would repair the half-rewound data."""
+    """Returns SEEN_BY_REWIND if a rewind from a server with that history would repair the half-rewound data.
+
+    Otherwise it returns HALF_REWOUND, and the member needs a clone.
+    """
     origin = _read_origin(data_dir)
     if origin is None:
         return rewinding.parting(data_dir, source.timeline)
@@ -98,7 +106,7 @@ def undo(instance: Instance, source: Upstream) -> None:
     with files.writing(data_dir):
         _remove_added_blocks(data_dir)
         _put_back_wal(instance, origin)
-        with open(data_dir / files.PG_CONTROL, "r+b") as control:  # in place, because the mark names its inode
+        with open(data_dir / files.PG_CONTROL, "r+b") as control:  # in place: the mark of the rewind names this inode
             control.write((undo_dir / _CONTROL_FILE).read_bytes())
         files.remove_if_there(data_dir / "backup_label")
         _write_sizes_and_origin(data_dir, origin._replace(fork=fork))
@@ -125,6 +133,7 @@ def _source_history(instance: Instance, source: Upstream) -> TimelineHistory:
 
 
 def _save_undo_files(instance: Instance, source: TimelineHistory) -> None:
+    """Saves pg_control, the WAL since the fork, and the sizes of the relation files. Raises ServerError."""
     control = controldata.read(instance)
     local_history = timeline_history.local_if_readable(instance, control.last_timeline) if control else None
     segment_size = segments.size(instance)
@@ -181,7 +190,9 @@ def _relation_files(data_dir: Path) -> Iterator[tuple[str, int]]:
     for directory in _relation_directories(data_dir):
         relative = directory.relative_to(data_dir)
         with os.scandir(directory) as entries:
-            yield from ((f"{relative}/{entry.name}", entry.stat().st_size) for entry in entries if is_main_fork(entry.name))
+            for entry in entries:
+                if is_main_fork(entry.name):
+                    yield f"{relative}/{entry.name}", entry.stat().st_size
 
 
 def _remove_added_blocks(data_dir: Path) -> None:
@@ -195,7 +206,7 @@ def _remove_added_blocks(data_dir: Path) -> None:
 
 
 def _put_back_wal(instance: Instance, origin: _Origin) -> None:
-    """Also removes the segments that were copied in part, so that the rewind fetches them if it needs them."""
+    """Puts the saved WAL back. It removes partly copied segments, so that the next rewind fetches them if it needs them."""
     undo_dir = rewinding.undo_directory(instance.data_dir)
     for name in segments.names(instance):
         if (instance.wal_dir / name).stat().st_size != origin.segment_size:

@@ -1,7 +1,8 @@
-"""Runs an operator's command that clones, makes or fills a cluster.
+"""Runs an operator's command: a replica method, a bootstrap method or post_bootstrap.
 
 Its output may hold a secret, such as a token of the archive, and every reader of the API sees progress and errors. So the
-output goes to a file that only this user reads. Only sizes are passed on, and the filtered lines with the error.
+output goes to a file that only this user reads. The progress shows only sizes, and an error quotes the last lines with
+their secrets filtered out.
 """
 
 import os
@@ -16,6 +17,7 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, show_bytes
 
 _PROGRESS_LINE = re.compile(r"\s*(\d+/\d+ kB \(\d+%\))")
+"""Matches the sizes that pg_basebackup prints, such as `512/23456 kB (2%)`."""
 
 
 def run_command(
@@ -25,7 +27,10 @@ def run_command(
     environment: Mapping[str, str],
     explain: Callable[[Sequence[str]], str] = lambda _: "",
 ) -> None:
-    """Runs the command. Raises ServerError if it fails, with what `explain` makes of its last lines, or else with those."""
+    """Runs the command, and raises ServerError if it fails.
+
+    The error's detail is what `explain` returns for the last lines of output, or else a quote of those lines.
+    """
     path = instance.pgpass.parent / f"{instance.name}.script.log"
     instance.progress(f"running {description}")
     with files.writing(path):
@@ -46,9 +51,9 @@ def run_command(
 
 
 def measuring(instance: Instance, directory: Path, expected_bytes: int = 0) -> Instance:
-    """Returns the instance for a command that fills `directory`. It reports that size as its progress, whenever it changes.
+    """Returns an instance that reports the size of `directory` as its progress, while a command fills that directory.
 
-    Measuring takes at most 5% of the time.
+    The size is measured when the runner of the command polls `cancelled`. Measuring takes at most 5% of the time.
     """
     clock = instance.clock
     measure_at = clock.now()

@@ -21,12 +21,12 @@ DIVERGED = "diverged"
 
 
 def kept_directories(data_dir: Path) -> list[Path]:
-    """The directories that were set aside, oldest first."""
+    """Returns the diverged data directories that were set aside, oldest first."""
     return files.all_beside(data_dir, f"{DIVERGED}-*")
 
 
 def mark_path(data_dir: Path) -> Path:
-    """The file that makes diverged data be set aside instead of rewound.
+    """Returns the path of the file whose presence causes diverged data to be set aside instead of rewound.
 
     A leader writes it before it hands over to a member with earlier data. If the handover fails, the file stays until this
     member is the leader again. Should the member diverge before that, it is cloned instead of rewound.
@@ -35,7 +35,10 @@ def mark_path(data_dir: Path) -> Path:
 
 
 def check(data_dir: Path) -> None:
-    """Raises NotBegun if there are too many already, if the directory cannot be renamed, or if its WAL cannot move along."""
+    """Raises NotBegun if the data directory cannot be set aside.
+
+    That is so if it cannot be renamed, if too many are kept already, or if there is no disk space to move its WAL into it.
+    """
     real_dir = data_dir.resolve()
     mounted = next((path for path in (real_dir, real_dir / "pg_wal") if os.path.ismount(path)), None)
     if mounted is not None or not os.access(real_dir.parent, os.W_OK):
@@ -71,7 +74,8 @@ def rename(data_dir: Path, reason: str, now: Wall, name: str = DIVERGED) -> Path
     new_path = files.beside(real_dir, suffix)
     hint = "Move it away by hand, or run `pgctl reinit` if you do not need what only this member has."
     with explained(f'could not set the data directory "{data_dir}" aside', hint=hint):
-        mode, wal = real_dir.stat().st_mode & 0o777, remove_data.linked_wal(real_dir)
+        mode = real_dir.stat().st_mode & 0o777
+        wal = remove_data.linked_wal(real_dir)
         remove_data.move_linked_files(real_dir, suffix)
         real_dir.rename(new_path)
         real_dir.mkdir(mode=mode)
@@ -90,7 +94,8 @@ def take_back(data_dir: Path, kept_at: Path) -> None:
             shutil.rmtree(real_dir)
         kept_at.rename(real_dir)
         for link, target in remove_data.linked_directories(real_dir):
-            if not link.readlink().is_absolute():  # see `take_along`; pg_basebackup cannot map a relative location
+            # `remove_data.move_linked_files` may have made the link relative, which pg_basebackup cannot map.
+            if not link.readlink().is_absolute():
                 link.unlink()
                 link.symlink_to(target)
         files.sync_directory(real_dir.parent)
@@ -98,7 +103,7 @@ def take_back(data_dir: Path, kept_at: Path) -> None:
 
 def keep_wal(data_dir: Path, wal: Path, now: Wall) -> None:
     """Moves WAL whose data directory is gone to `<data_dir>.diverged-<date>`. Raises ServerError."""
-    if not [name for name in os.listdir(wal) if name not in remove_data.NEVER_REMOVED]:
+    if set(os.listdir(wal)) <= remove_data.NEVER_REMOVED:
         return
     _check_count(data_dir)
     kept_wal = files.beside(data_dir, files.dated(DIVERGED, now)) / "pg_wal"

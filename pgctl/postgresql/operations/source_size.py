@@ -29,7 +29,9 @@ _NOT_COPIED = frozenset({
 })  # fmt: skip
 _ALWAYS_COPIED = frozenset({"base", "global", "pg_commit_ts", "pg_logical", "pg_multixact", "pg_xact"})
 _TEMPORARY = r"pgsql_tmp.*|t\d+_\d+(_[a-z]+)?(\.\d+)?"
+"""Matches temporary files and the files of temporary tables, such as `t3_16384_fsm`."""
 _RELATION = r"(\d+)(_fsm|_vm)?(\.\d+)?"
+"""Matches a relation's files other than its init fork, such as `16384_vm.1`, and captures the file node."""
 _NAMES = "SELECT pg_ls_dir(%s, true, false)"
 _SIZES = (
     "SELECT name, size, isdir FROM unnest(%s::text[]) name, pg_stat_file(%s || '/' || name, true) WHERE size IS NOT NULL"
@@ -41,13 +43,13 @@ _MAJOR_AND_SEGMENT_SIZE = (
 
 
 class SourceSize(NamedTuple):
-    """Sizes are in bytes."""
+    """The sizes in bytes of what a base backup of the source would copy."""
 
     data: int
     maybe_copied: int
-    """Other subdirectories, such as `log`. One that is a link is not copied, but SQL does not show which is."""
+    """The other subdirectories, such as `log`. A base backup skips those that are links, but SQL does not show which are."""
     tablespaces: dict[Path, int]
-    """By their location on the source."""
+    """The size of each tablespace, by its location on the source."""
     wal_segment: int
 
 
@@ -86,6 +88,8 @@ def copied_names(names: list[str]) -> list[str]:
 
 
 class _Listing(NamedTuple):
+    """Lists, over SQL, those files in the source's data directory that a base backup includes."""
+
     instance: Instance
     conn: Connection
 

@@ -1,7 +1,8 @@
 """Builds a base backup or a new cluster in a subdirectory of the data directory, and moves it into place when complete.
 
-The next copy recognizes an interrupted one by its name, and removes it. Each name is unique, as the program of a killed
-agent may still write for a moment.
+That subdirectory is the *staged* copy. The next clone recognizes an interrupted one by its prefix, and removes it. Each
+name is unique, as the program of a killed agent may still write for a moment. A tablespace is staged in a subdirectory of
+its own location, unless it is an *inner* one, which lies inside the data directory.
 
 pg_basebackup needs empty directories. But pg_wal may be a volume with a lost+found, and a tablespace may hold the files of
 another major version. While there are no data, a hidden link remembers the location of an external pg_wal.
@@ -22,8 +23,11 @@ PREFIX = ".pgctl-clone"
 
 
 def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
-    """The directory to copy to, which does not exist yet. Raises ServerError, and OSError."""
-    discard(data_dir, tablespaces)  # first: what `finish` has moved into a tablespace is known by the staged links
+    """Removes earlier staged copies, and returns the path for a new one, which does not exist yet.
+
+    Raises ServerError if a tablespace already holds files of this major version. Raises OSError.
+    """
+    discard(data_dir, tablespaces)  # before the check: this also removes what an interrupted `finish` has moved
     for tablespace in tablespaces:
         version_directories = sorted(tablespace.glob(f"PG_{major}_*"))
         if version_directories:
@@ -35,14 +39,16 @@ def prepare(data_dir: Path, tablespaces: list[Path], major: int) -> Path:
     if not data_dir.exists():
         data_dir.mkdir(mode=0o700, parents=True)
     staged = Path(tempfile.mkdtemp(prefix=f"{PREFIX}-", dir=data_dir))
-    staged.rmdir()  # pg_basebackup makes it with the mode that the source's has
+    staged.rmdir()  # pg_basebackup creates it with the mode of the source's data directory
     return staged
 
 
 def staged_tablespace(staged: Path, tablespace: Path) -> Path:
     """Returns the directory to copy a tablespace to. One inside the data directory is staged beside the other data."""
     inner_path = _inner_path(staged.parent, tablespace)
-    return tablespace / staged.name if inner_path is None else _inner_tablespaces(staged) / inner_path / staged.name
+    if inner_path is None:
+        return tablespace / staged.name
+    return _inner_tablespaces(staged) / inner_path / staged.name
 
 
 def move_in_inner_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
@@ -82,8 +88,9 @@ def discard(data_dir: Path, tablespaces: list[Path]) -> None:
     for staged in data_dir.glob(f"{PREFIX}*"):
         remove_data.remove_linked_files(staged)
         shutil.rmtree(staged)
-    for path in (path for space in tablespaces for path in space.glob(f"{PREFIX}*")):
-        shutil.rmtree(path)
+    for tablespace in tablespaces:
+        for staged in tablespace.glob(f"{PREFIX}*"):
+            shutil.rmtree(staged)
 
 
 def finish(staged: Path) -> None:
@@ -118,7 +125,7 @@ def put_in_place(staged: Path) -> None:
 
 
 def external_wal(data_dir: Path) -> Path | None:
-    """The location of an external pg_wal: the volume that is mounted there, or the remembered directory."""
+    """Returns the location for an external pg_wal: the volume that is mounted there, the remembered directory, or None."""
     if os.path.ismount(data_dir / "pg_wal"):
         return data_dir / "pg_wal"
     remembered = data_dir / remove_data.WAL_LINK

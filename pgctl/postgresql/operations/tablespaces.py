@@ -14,25 +14,25 @@ from pgctl.model.server.permissions import Permission, Removal
 from pgctl.postgresql import files
 from pgctl.postgresql.operations import remove_data
 
-_FORMER, _LIST = "former.", "pgctl.tablespaces.json"
+_FORMER_PREFIX = "former."
+_LIST_FILE = "pgctl.tablespaces.json"
 
 
 def put_aside(data_dir: Path) -> None:
     """Renames this server's directory in each tablespace, and lists the new names. Raises OSError, ServerError."""
-    kept = [
-        own.rename(own.with_name(_FORMER + own.name))
-        for _, space in _tablespace_links(data_dir)
-        for own in remove_data.own_tablespace_files(data_dir, space)
-    ]
-    if kept:
-        files.write(data_dir / _LIST, json.dumps([str(path) for path in kept]))
+    renamed = []
+    for _, tablespace in _tablespace_links(data_dir):
+        for directory in remove_data.own_tablespace_files(data_dir, tablespace):
+            renamed.append(directory.rename(directory.with_name(_FORMER_PREFIX + directory.name)))
+    if renamed:
+        files.write(data_dir / _LIST_FILE, json.dumps([str(path) for path in renamed]))
 
 
 def remove(data_dir: Path, permission: Permission | None) -> None:
     """Removes the tablespaces that were put aside, before the current data are removed. Raises OSError, ServerError."""
     permissions.require(permission, Removal.PRESENT_DATA)
     if renamed := _listed_directories(data_dir):
-        (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # without them it is no data directory
+        (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # no server may start without its tablespaces
         for link, _ in list(_tablespace_links(data_dir)):
             link.unlink()
         for path in filter(Path.exists, renamed):
@@ -43,12 +43,12 @@ def take_back(data_dir: Path) -> bool:
     """Renames the tablespaces back, replacing what was restored. Returns whether none was lost. Raises OSError."""
     is_complete = all(map(Path.exists, _listed_directories(data_dir)))
     if is_complete:
-        (data_dir / _LIST).unlink(missing_ok=True)  # first, or after a crash a renamed one would count as lost
+        (data_dir / _LIST_FILE).unlink(missing_ok=True)  # first, or after a crash a renamed one would count as lost
     else:
-        (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # without them it is no data directory
+        (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # no server may start without its tablespaces
     for _, tablespace in _tablespace_links(data_dir):
-        for renamed in tablespace.glob(f"{_FORMER}PG_*"):
-            original = renamed.with_name(renamed.name.removeprefix(_FORMER))
+        for renamed in tablespace.glob(f"{_FORMER_PREFIX}PG_*"):
+            original = renamed.with_name(renamed.name.removeprefix(_FORMER_PREFIX))
             if original.exists():
                 shutil.rmtree(original)
             renamed.rename(original)
@@ -56,8 +56,8 @@ def take_back(data_dir: Path) -> bool:
 
 
 def _listed_directories(data_dir: Path) -> list[Path]:
-    return [Path(path) for path in json.loads(files.read_own(data_dir / _LIST) or "[]")]
+    return [Path(path) for path in json.loads(files.read_own(data_dir / _LIST_FILE) or "[]")]
 
 
 def _tablespace_links(data_dir: Path) -> Iterator[tuple[Path, Path]]:
-    return (pair for pair in remove_data.linked_directories(data_dir) if pair[0].name != "pg_wal")
+    return ((link, target) for link, target in remove_data.linked_directories(data_dir) if link.name != "pg_wal")

@@ -1,4 +1,6 @@
-"""Tries what this member would have to do after a change of primary. No trial writes anything, or loads a library.
+"""Runs *trials*: it tries now what this member would have to do after a change of primary, to find failures in advance.
+
+It opens each database, a replication connection, and pg_rewind's session. No trial writes anything, or loads a library.
 
 Each function returns what has failed. It raises ServerError if the outcome is unknown, because the server is busy, or is
 starting or stopping.
@@ -44,9 +46,9 @@ _EXPIRED = "SELECT rolname FROM pg_roles WHERE rolvaliduntil < now() AND rolname
 def try_database(
     instance: Instance, name: str, session: Connection | None = None
 ) -> tuple[MemberReport | None, tuple[FailedTrial, ...]]:
-    """Opens a session in a database, unless the caller has just done so.
+    """Opens a session in a database, unless the caller passes one, and checks that the libraries it needs are installed.
 
-    Returns what `observations.read_database` reads, if it could, and the failures.
+    Returns what `observations.read_database` reads, or None if the database cannot be read, and the failures.
     """
     deadline = instance.after(_DATABASE_WITHIN)
     try:
@@ -54,14 +56,15 @@ def try_database(
             conn = session or stack.enter_context(
                 connection.local(instance, "inspection", deadline, database=name, timeout=_DATABASE_WITHIN)
             )
-            return observations.read_database(conn, deadline), tuple(_missing_libraries(instance, conn, name, deadline))
+            report = observations.read_database(conn, deadline)
+            return report, tuple(_missing_libraries(instance, conn, name, deadline))
     except (SessionRefused, QueryFailed) as error:
         if error.sqlstate.startswith(_DATABASE_GONE):
             return None, ()
         if error.sqlstate.startswith(_TRANSIENT):
             raise
         trial = Trial.SKIPPED if error.sqlstate.startswith(_ONLY_AGENT_AFFECTED) else Trial.DATABASE
-        return None, (FailedTrial(trial, name, _error_text(error), error.sqlstate),)
+        return None, (FailedTrial(trial, target=name, message=_error_text(error), sqlstate=error.sqlstate),)
 
 
 def _missing_libraries(instance: Instance, conn: Connection, database: str, deadline: Instant) -> Iterator[FailedTrial]:
@@ -71,6 +74,7 @@ def _missing_libraries(instance: Instance, conn: Connection, database: str, dead
     library_dir, path = conn.row(_LIBRARY_PATHS, None, deadline)
     searches_path = version.major_of(conn.server_version) >= version.LIBDIR_IS_SEARCHED
     for library in libraries:
+        # Newer servers look for `$libdir/NAME` in all of dynamic_library_path.
         name = library.removeprefix("$libdir/") if searches_path and library.count("/") == 1 else library
         if not requirements.is_installed(name, path.split(":"), library_dir):
             expected_at = Path(library.replace("$libdir", library_dir)) if "/" in name else f"{name} in {path}"
@@ -84,13 +88,10 @@ def try_replication(instance: Instance, upstream: Upstream) -> FailedTrial | Non
     try:
         connection.remote_replication(instance, upstream, instance.after(_WITHIN)).close()
     except ServerError as error:
-        if (
-            not _is_lasting_failure(error, upstream) and _sqlstate(error) != _TOO_MANY_CONNECTIONS
-        ):  # here: no free WAL sender
+        lacks_wal_sender = _sqlstate(error) == _TOO_MANY_CONNECTIONS
+        if not _is_lasting_failure(error, upstream) and not lacks_wal_sender:
             raise
-        return FailedTrial(
-            Trial.REPLICATION, upstream.name, _error_text(error), _sqlstate(error), instance.section.replication.username
-        )
+        return _login_failure(Trial.REPLICATION, upstream, instance.section.replication.username, error)
     return None
 
 
@@ -113,10 +114,14 @@ def try_rewind(instance: Instance, upstream: Upstream) -> FailedTrial | None:
         if not _is_lasting_failure(error, upstream):
             raise
         if connection.lacks_password(role, error):
-            return FailedTrial(Trial.NO_REWIND, upstream.name, _error_text(error), _LOGIN_REFUSED, role.username)
+            return _login_failure(Trial.NO_REWIND, upstream, role.username, error)._replace(sqlstate=_LOGIN_REFUSED)
         hint = "" if _sqlstate(error) else error.hint
-        return FailedTrial(Trial.REWIND, upstream.name, _error_text(error), _sqlstate(error), role.username, hint)
+        return _login_failure(Trial.REWIND, upstream, role.username, error)._replace(hint=hint)
     return None
+
+
+def _login_failure(trial: Trial, upstream: Upstream, role: str, error: ServerError) -> FailedTrial:
+    return FailedTrial(trial, target=upstream.name, message=_error_text(error), sqlstate=_sqlstate(error), role=role)
 
 
 def expired_roles(instance: Instance, names: list[str]) -> set[str]:
@@ -127,7 +132,11 @@ def expired_roles(instance: Instance, names: list[str]) -> set[str]:
 
 
 def _is_lasting_failure(error: ServerError, upstream: Upstream) -> bool:
-    """A server that accepts a connection and does not answer in time is busy. Otherwise the packets are being dropped."""
+    """Returns whether the error is a real failure, and not the result of a server that is busy, starting or stopping.
+
+    A server that does not answer in time is only busy if it accepts a TCP connection. Otherwise the packets are being
+    dropped.
+    """
     if isinstance(error, NoAnswer):
         return not net.accepts(upstream.host, upstream.port, _WITHIN)
     return not _sqlstate(error).startswith(_TRANSIENT)
