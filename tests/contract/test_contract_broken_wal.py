@@ -68,7 +68,7 @@ def missing(standby, primary):
 def test_a_reset_is_seen_without_the_primarys_agent_and_never_counts_as_missing_wal(pair, monkeypatch):
     alpha, beta = pair
     reset(alpha)
-    Path(alpha.section.data_dir, resets.NOTE).unlink(missing_ok=True)
+    Path(alpha.section.data_dir, resets.RECORD_FILE).unlink(missing_ok=True)
     assert parting(beta, alpha) is Parting.WAL_RESET
     monkeypatch.setattr(missing_wal, "_is_startup_sleeping", lambda *_: True)
     assert missing(beta, alpha) == ""

@@ -34,7 +34,7 @@ _ENOUGH_IN_A_ROW = 16
 def archive_command(instance: Instance) -> str:
     """Returns the command in the server's files, also one of ALTER SYSTEM; empty if none is used. Raises ServerError."""
     parameters = config_files.read_parameters(instance)
-    return "" if parameters.get("archive_library") else archive.command_in(parameters)
+    return "" if parameters.get("archive_library") else archive.archive_command(parameters)
 
 
 def pending_segments(instance: Instance) -> tuple[str, ...]:

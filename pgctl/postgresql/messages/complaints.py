@@ -20,7 +20,7 @@ KEYWORDS = (
     "forked off current", "resource manager data", "data for replication origin",
 )  # fmt: skip
 """Records with these words are found however fast the log grows. Each costs a search through all of it."""
-_OWN_PROCESSES = ("postmaster", "startup", "walreceiver", "archiver", "checkpointer", "background writer", "walwriter")
+_SERVER_PROCESSES = ("postmaster", "startup", "walreceiver", "archiver", "checkpointer", "background writer", "walwriter")
 _LEVELS = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
 
 # These patterns are for the English text, or for the format string of a translated one.
@@ -29,17 +29,17 @@ _KILLED = rf"{_CHILD} was terminated by signal"
 _EXITED = rf"{_CHILD} exited with exit code"
 _POSTMASTER_ENDS = "database system is shut down"
 _ARCHIVER = r"archive command (?:failed|was terminated|exited)"
-_TROUBLE = r"could not|cannot|invalid|incorrect|unexpected|out-of-sequence|new timeline|WAL file is|hot standby is not"
+_FAILURE = r"could not|cannot|invalid|incorrect|unexpected|out-of-sequence|new timeline|WAL file is|hot standby is not"
 """How a message below FATAL begins if it reports a failure."""
-_OF_REPLICATION = r"\b(?:primary|WAL|log segment|walreceiver|timeline|resource manager|hot standby|from archive)\b"
+_ABOUT_REPLICATION = r"\b(?:primary|WAL|log segment|walreceiver|timeline|resource manager|hot standby|from archive)\b"
 _ROUTINE = (
     r"invalid (?:record length|magic number)|unexpected pageaddr|due to administrator command|the database system is"
     r"|recovery has already ended"
 )
 """What a sound server logs at the end of its WAL, and while it starts, stops or is promoted."""
-_OF_START = r"[^:]*(?:could not|cannot|error|must be|requires|invalid|unrecognized|outside the valid range)"
+_EXPLAINS_FAILED_START = r"[^:]*(?:could not|cannot|error|must be|requires|invalid|unrecognized|outside the valid range)"
 """What a message has that explains the FATAL of a start. A statement comes only after a colon."""
-_ONLY_NAMES = (
+_WITHOUT_ROW_VALUES = (
     r"logical replication target relation |duplicate key value violates |conflicting key value violates |conflict detected "
     r"|null value in column |new row for relation |no partition of relation |value too long for type |permission denied "
     r"|publisher did not send |cannot use relation |cannot truncate |could not (?:extend|open|write to) file "
@@ -54,23 +54,23 @@ _UNREADABLE_WAL = r"could not read from (?:log|WAL) segment"
 _FIX_FOR_UNREADABLE_WAL = "A file in pg_wal is damaged. Run `pgctl restart` for this standby, or else `pgctl reinit`."
 _MOST_KEPT = 50
 _MOST_QUOTED = 2
-_TOGETHER = 4.0
+_SAME_ATTEMPT_WITHIN = 4.0
 """Seconds. Messages that were last repeated so close to each other belong to one attempt."""
 
 
 def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[ErrorMessage]:
     """Yields an error message, without its times, for each entry that is a complaint of the server itself."""
-    ended = _ended_processes(entries)
-    output: list[str] = []
-    for entry in filter(_may_be_own, entries):
+    ended_pids = _ended_pids(entries)
+    program_output: list[str] = []
+    for entry in filter(_may_be_from_server, entries):
         if entry.severity == OUTPUT:
-            output.append(entry.message)
-        elif subject := _subject(entry, has_ended=entry.pid in ended):
+            program_output.append(entry.message)
+        elif subject := _subject(entry, has_ended=entry.pid in ended_pids):
             # The detail of a crash is the statement that ran, and that of the archiver is its command.
             detail = entry.detail if subject is Subject.SERVER else ""
             if subject is Subject.ARCHIVE:
-                detail = quoting.of_program(output[-_MOST_KEPT:], secrets)
-                output = []
+                detail = quoting.of_program(program_output[-_MOST_KEPT:], secrets)
+                program_output = []
             hint = "" if entry.of_session else entry.hint
             if entry.severity == "LOG" and re.match(_UNREADABLE_WAL, entry.english):
                 hint = _FIX_FOR_UNREADABLE_WAL
@@ -78,24 +78,26 @@ def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Erro
             yield ErrorMessage(subject, message, quoting.clean(detail, secrets), quoting.clean(hint, secrets))
 
 
-def of_start(entries: Sequence[Entry], postmaster: int = 0) -> list[Entry]:
+def start_failure_causes(entries: Sequence[Entry], postmaster: int = 0) -> list[Entry]:
     """Returns the entries that say why a server has not started. No client has had a session since they begin."""
-    own = {0, postmaster, *_ended_processes(entries)}
+    server_pids = {0, postmaster, *_ended_pids(entries)}
 
     def is_cause(entry: Entry) -> bool:
-        if entry.pid not in own or re.match(_ROUTINE, entry.english):
+        if entry.pid not in server_pids or re.match(_ROUTINE, entry.english):
             return False
-        explains = entry.severity == "LOG" and re.match(rf"{_OF_START}|{_KILLED}", entry.english) is not None
+        explains = entry.severity == "LOG" and re.match(rf"{_EXPLAINS_FAILED_START}|{_KILLED}", entry.english) is not None
         return explains or entry.severity in ("FATAL", OUTPUT)
 
-    return [entry for entry in filter(_may_be_own, entries) if entry.severity == "PANIC" or is_cause(entry)]
+    return [entry for entry in filter(_may_be_from_server, entries) if entry.severity == "PANIC" or is_cause(entry)]
 
 
 def worker_error(entries: Sequence[Entry]) -> str | None:
     """Returns the error with which a subscription's worker has last exited, without the values of rows."""
-    ended = _ended_processes([entry for entry in entries if "logical replication" in entry.message])
-    errors = [entry for entry in entries if entry.severity == "ERROR" and not entry.of_session and entry.pid in (0, *ended)]
-    if not (ended and errors):
+    worker_pids = _ended_pids([entry for entry in entries if "logical replication" in entry.message])
+    errors = [
+        entry for entry in entries if entry.severity == "ERROR" and not entry.of_session and entry.pid in (0, *worker_pids)
+    ]
+    if not (worker_pids and errors):
         return None
     if errors[-1].is_of_function:
         return "a trigger or another function has raised an error"
@@ -105,7 +107,7 @@ def worker_error(entries: Sequence[Entry]) -> str | None:
 def _without_values(message: str, language: Language) -> str:
     """Returns an error without clients' values. Its English original decides, because a translation may move a value."""
     original = language.original(message)
-    if re.match(_ONLY_NAMES, original):
+    if re.match(_WITHOUT_ROW_VALUES, original):
         return message
     if re.match(_FROM_PUBLISHER, original) and (parts := re.match(r"([^:]*:[^:]*:  )(.{0,500})", message)):
         return parts[1] + _without_values(parts[2], language)  # the publisher's own error follows its severity
@@ -124,19 +126,19 @@ def suspect_pages(entries: Sequence[Entry]) -> Iterator[Page]:
             yield Page(file[1], int(file[2] or 0) * data_check.PAGES_PER_FILE + int(block[0]))
 
 
-def _may_be_own(entry: Entry) -> bool:
+def _may_be_from_server(entry: Entry) -> bool:
     """A function can raise a WARNING or an ERROR with any text, and the log need not show its statement."""
     if entry.severity == "PANIC":
         return True
     if entry.process:
-        return entry.process in _OWN_PROCESSES and entry.severity in _LEVELS and not entry.of_session
+        return entry.process in _SERVER_PROCESSES and entry.severity in _LEVELS and not entry.of_session
     return entry.severity in ("LOG", "FATAL", OUTPUT) and not entry.of_session
 
 
-def _ended_processes(entries: Sequence[Entry]) -> set[int]:
+def _ended_pids(entries: Sequence[Entry]) -> set[int]:
     """Returns the pids of the processes that the postmaster has seen exit, and its own if it has ended."""
     pids = set()
-    for entry in filter(_may_be_own, entries):
+    for entry in filter(_may_be_from_server, entries):
         if entry.english == _POSTMASTER_ENDS:
             pids.add(entry.pid)
         elif "PID" in entry.message and re.match(_EXITED, entry.english):
@@ -153,13 +155,15 @@ def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
         return Subject.CRASH
     if re.match(rf"(?:terminating .*|cannot continue .*)?(?:{_ROUTINE})", original):
         return None
-    of_replication = re.search(_OF_REPLICATION, re.sub(r'(?s)".*"', "", entry.english)) is not None
+    is_about_replication = re.search(_ABOUT_REPLICATION, re.sub(r'(?s)".*"', "", entry.english)) is not None
     if entry.severity == "FATAL":
-        of_wal_file = "pg_wal/" in entry.message and re.match(_TROUBLE, original) is not None
-        is_own = bool(entry.process) or entry.of_session is False or has_ended or of_replication or of_wal_file
-        return Subject.SERVER if is_own else None
-    is_own = bool(entry.process) or of_replication
-    return Subject.SERVER if is_own and re.match(_TROUBLE, original) else None
+        is_about_wal_file = "pg_wal/" in entry.message and re.match(_FAILURE, original) is not None
+        is_from_server = (
+            bool(entry.process) or entry.of_session is False or has_ended or is_about_replication or is_about_wal_file
+        )
+        return Subject.SERVER if is_from_server else None
+    is_from_server = bool(entry.process) or is_about_replication
+    return Subject.SERVER if is_from_server and re.match(_FAILURE, original) else None
 
 
 class Tally:
@@ -170,20 +174,22 @@ class Tally:
 
     def add(self, error: ErrorMessage, now: float) -> None:
         key = error.subject, re.sub(r"\b[0-9A-F]*\d[0-9A-F]*\b", "0", error.message)
-        known = self._errors.pop(key, ErrorMessage(first=now, times=0))
+        earlier = self._errors.pop(key, ErrorMessage(first=now, times=0))
         self._errors[key] = error._replace(
-            detail=error.detail or known.detail, first=known.first, last=now, times=known.times + 1
+            detail=error.detail or earlier.detail, first=earlier.first, last=now, times=earlier.times + 1
         )
         if len(self._errors) > _MOST_KEPT:
             del self._errors[next(iter(self._errors))]
 
     def forget(self, subject: Subject, *, before: float) -> None:
         """Forgets the messages about a subject that have not been repeated since then."""
-        self._errors = {key: each for key, each in self._errors.items() if each.subject != subject or each.last >= before}
+        self._errors = {
+            key: error for key, error in self._errors.items() if error.subject != subject or error.last >= before
+        }
 
     def latest(self, subject: Subject) -> tuple[ErrorMessage, ...]:
         """Returns the most severe messages of the last attempt, in the order of the log."""
-        about = [error for error in self._errors.values() if error.subject == subject]
-        recent = [error for error in about if about[-1].last - error.last <= _TOGETHER]
+        errors = [error for error in self._errors.values() if error.subject == subject]
+        recent = [error for error in errors if errors[-1].last - error.last <= _SAME_ATTEMPT_WITHIN]
         severest = sorted(recent, key=lambda error: _LEVELS.index(error.message.partition(":")[0]))[-_MOST_QUOTED:]
         return tuple(error for error in recent if error in severest)

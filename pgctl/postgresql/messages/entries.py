@@ -57,41 +57,45 @@ class Parser:
         self.kind = kind
         self.language = language
         self._labels = _labels(language)
-        self._label = re.compile(b"|".join(map(re.escape, self._labels)))
-        self._own_prefix = _prefix_pattern(prefix.partition("%q")[0], of_session=False)
+        self._label_pattern = re.compile(b"|".join(map(re.escape, self._labels)))
+        self._server_prefix = _prefix_pattern(prefix.partition("%q")[0], of_session=False)
         self._session_prefix = _prefix_pattern(prefix, of_session=True)
-        addition = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
-        first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label.pattern)
-        beginnings = {"stderr": rb"(?!\t|%b(?:%b))" % (first_label, addition), "csvlog": f"(?={_TIME},)".encode()}
+        addition_label = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
+        first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label_pattern.pattern)
+        beginnings = {"stderr": rb"(?!\t|%b(?:%b))" % (first_label, addition_label), "csvlog": f"(?={_TIME},)".encode()}
         self.boundary = re.compile(b"\n" + beginnings.get(kind, b""))
         """Matches the newline in front of a record, which is a message with all that is added to it."""
 
     def entries(self, records: bytes) -> list[Entry]:
-        parse = {"stderr": self._stderr, "csvlog": self._csvlog, "jsonlog": self._jsonlog}[self.kind]
+        parse = {"stderr": self._parse_stderr, "csvlog": self._parse_csvlog, "jsonlog": self._parse_jsonlog}[self.kind]
         parsed = (parse(record) for record in self.boundary.split(records) if record.strip())
         return [entry._replace(language=self.language) for entry in parsed if entry and entry.severity not in _ADDITIONS]
 
-    def _stderr(self, record: bytes) -> Entry | None:
-        entry, *additions = map(self._line, re.split(rb"\n(?!\t)", record))  # the server indents each further line
+    def _parse_stderr(self, record: bytes) -> Entry | None:
+        entry, *additions = map(self._parse_line, re.split(rb"\n(?!\t)", record))  # the server indents each further line
         if entry is None:
             return None
-        added = {each.severity: each.message for each in additions if each and each.pid == entry.pid}
-        is_of_function = _is_of_function(added.get("CONTEXT", ""))
-        is_raised = entry.severity == "LOG" and is_of_function
-        if None in additions or is_raised or added.keys() & {"STATEMENT", "QUERY"}:
+        added_texts = {
+            addition.severity: addition.message for addition in additions if addition and addition.pid == entry.pid
+        }
+        is_of_function = _is_of_function(added_texts.get("CONTEXT", ""))
+        is_raised_by_function = entry.severity == "LOG" and is_of_function
+        if None in additions or is_raised_by_function or added_texts.keys() & {"STATEMENT", "QUERY"}:
             entry = entry._replace(of_session=True)
-        return entry._replace(detail=added.get("DETAIL", ""), hint=added.get("HINT", ""), is_of_function=is_of_function)
+        return entry._replace(
+            detail=added_texts.get("DETAIL", ""), hint=added_texts.get("HINT", ""), is_of_function=is_of_function
+        )
 
-    def _line(self, line: bytes) -> Entry | None:
+    def _parse_line(self, line: bytes) -> Entry | None:
         """Returns None if it is unclear where the prefix ends: a client chooses its names, which may look like a label."""
-        labels = list(self._label.finditer(line.partition(b"\n")[0], 0, LONGEST_PREFIX))
+        labels = list(self._label_pattern.finditer(line.partition(b"\n")[0], 0, LONGEST_PREFIX))
         if not labels:
             return None if re.search(_ANY_LABEL, _decode(line)) else Entry(OUTPUT, _decode(line))
-        own = self._own_prefix.fullmatch(line, 0, labels[0].start())
-        session, *later = (self._session_prefix.fullmatch(line, 0, label.start()) for label in labels)
-        tells_sessions = self._own_prefix != self._session_prefix
-        prefix = session or own  # there is none before the server has read its configuration
-        if tells_sessions and later and (any(later) or not prefix):
+        server_match = self._server_prefix.fullmatch(line, 0, labels[0].start())
+        session_match, *later_matches = (self._session_prefix.fullmatch(line, 0, label.start()) for label in labels)
+        prefix_shows_sessions = self._server_prefix != self._session_prefix
+        prefix = session_match or server_match  # there is none before the server has read its configuration
+        if prefix_shows_sessions and later_matches and (any(later_matches) or not prefix):
             return None
         fields = prefix.groupdict() if prefix else {}
         return Entry(
@@ -99,28 +103,28 @@ class Parser:
             re.sub(r"^[0-9A-Z]{5}: ", "", _decode(line[labels[0].end() :])),  # log_error_verbosity may add the SQLSTATE
             pid=int(fields.get("p", 0)),
             process=_decode(fields.get("b", b"")).strip(),
-            of_session=bool(session) if prefix and tells_sessions else None,
+            of_session=bool(session_match) if prefix and prefix_shows_sessions else None,
         )
 
-    def _csvlog(self, record: bytes) -> Entry | None:
+    def _parse_csvlog(self, record: bytes) -> Entry | None:
         match = re.match(_CSV_RECORD, _decode(record))
         if match is None or not match[4].isdecimal():
             return None
         row = [field[1:-1].replace('""', '"') if field.startswith('"') else field for field in match.groups()]
         of_session = bool(row[1] or row[4] or row[19])  # the user, the client's address, the statement
-        entry = Entry(self._severity(row[11]), row[13], row[14], row[15], int(row[3][:9]), row[23], of_session)
+        entry = Entry(self._english_severity(row[11]), row[13], row[14], row[15], int(row[3][:9]), row[23], of_session)
         return entry._replace(is_of_function=_is_of_function(row[18]))
 
-    def _jsonlog(self, record: bytes) -> Entry | None:
+    def _parse_jsonlog(self, record: bytes) -> Entry | None:
         row = json_values.fields(json_values.load(_decode(record)))
         keys = ("error_severity", "message", "detail", "hint", "backend_type")
         severity, message, detail, hint, process = (json_values.text(row.get(key)) or "" for key in keys)
         of_session = any(row.get(key) for key in ("user", "remote_host", "statement"))
         pid = json_values.number(row.get("pid"))
-        entry = Entry(self._severity(severity), message, detail, hint, pid, process, of_session)
+        entry = Entry(self._english_severity(severity), message, detail, hint, pid, process, of_session)
         return entry._replace(is_of_function=_is_of_function(json_values.text(row.get("context")) or ""))
 
-    def _severity(self, word: str) -> str:
+    def _english_severity(self, word: str) -> str:
         return self._labels.get(f"{word}:  ".encode(errors="replace"), "")
 
 

@@ -16,7 +16,7 @@ from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 
 _PLACEHOLDER = r"%(?:\d+\$)?[-+#0-9.*]*[hlz]*[a-zA-Z]"
-_MAGIC = 0x950412DE
+_MO_MAGIC = 0x950412DE
 _KEY_LENGTH = 3
 _FEWEST_LETTERS = 8
 """A translation with less text of its own, such as `%s: %s`, would fit any message."""
@@ -44,17 +44,19 @@ class Language:
     def original(self, message: str) -> str:
         """Returns the English format string that a message was made from, or the message itself if none fits."""
         candidates = (*self._by_beginning.get(message[:_KEY_LENGTH], ()), *self._by_beginning.get("", ()))
-        fitting = ((sum(map(len, fragments)), original) for original, fragments in candidates if _fits(message, fragments))
+        fitting = (
+            (sum(map(len, fragments)), original) for original, fragments in candidates if _has_fragments(message, fragments)
+        )
         return max(fitting, default=(0, message))[1]
 
 
 def _fragments(translation: str) -> list[str]:
     """Returns the fixed parts of a translation. Accents are left out, as a server in the C locale writes `?` for them."""
-    latin = 2 * len(translation.encode("ascii", "ignore")) > len(translation)
-    return re.split(rf"{_PLACEHOLDER}|[^ -~]" if latin else _PLACEHOLDER, translation)
+    is_mostly_ascii = 2 * len(translation.encode("ascii", "ignore")) > len(translation)
+    return re.split(rf"{_PLACEHOLDER}|[^ -~]" if is_mostly_ascii else _PLACEHOLDER, translation)
 
 
-def _fits(message: str, fragments: list[str]) -> bool:
+def _has_fragments(message: str, fragments: list[str]) -> bool:
     if not (message.startswith(fragments[0]) and message.endswith(fragments[-1])):
         return False
     position = 0
@@ -91,23 +93,23 @@ def of_server(instance: Instance, lc_messages: str) -> Language:
     for prefix in (*prefixes, Path("/usr")):
         for name in (locale, locale.partition("_")[0]):
             with suppress(OSError, ValueError, struct.error):
-                return _load(prefix / "share" / "locale" / name / "LC_MESSAGES" / catalog)
+                return _load_catalog(prefix / "share" / "locale" / name / "LC_MESSAGES" / catalog)
     return ENGLISH
 
 
 @lru_cache(maxsize=1)
-def _load(catalog: Path) -> Language:
-    return Language(dict(_pairs(catalog.read_bytes())))
+def _load_catalog(catalog: Path) -> Language:
+    return Language(dict(_parse_catalog(catalog.read_bytes())))
 
 
-def _pairs(content: bytes) -> Iterator[tuple[str, str]]:
+def _parse_catalog(content: bytes) -> Iterator[tuple[str, str]]:
     """Yields each message of a catalog with its translation. Of a message with a plural, the first two forms are taken."""
-    order = "<" if struct.unpack_from("<I", content)[0] == _MAGIC else ">"
-    count, originals, translations = struct.unpack_from(f"{order}3I", content, 8)
+    byte_order = "<" if struct.unpack_from("<I", content)[0] == _MO_MAGIC else ">"
+    count, originals_table, translations_table = struct.unpack_from(f"{byte_order}3I", content, 8)
 
     def forms(table: int, index: int) -> list[str]:
-        length, offset = struct.unpack_from(f"{order}2I", content, table + 8 * index)
+        length, offset = struct.unpack_from(f"{byte_order}2I", content, table + 8 * index)
         return content[offset : offset + length].decode("utf-8", "replace").split("\0")
 
     for index in range(count):
-        yield from zip(forms(originals, index), forms(translations, index), strict=False)
+        yield from zip(forms(originals_table, index), forms(translations_table, index), strict=False)

@@ -23,14 +23,14 @@ from pgctl.primitives.errors import ServerError
 
 LARGEST = 16 * 1024**2
 """The size at which `Instance.start_log` is truncated."""
-_NEWEST = 64 * 1024
+_ALWAYS_PARSED_BYTES = 64 * 1024
 _BLOCK = 1024**2
 _MOST_SEARCHED = 512 * 1024**2
 _MOST_PER_KEYWORD = 1024**2
 """Bytes that are parsed for one keyword in a reading, so that a flood of one message hides no other."""
 _WITHOUT_LABEL = rb"\n(?![\t\n]|(?:[^:\n]*+:)+?  )."
 """Finds a program's output, which has no keyword."""
-_START = r"PostgreSQL \d+.*, \d\d-bit"
+_SERVER_START = r"PostgreSQL \d+.*, \d\d-bit"
 """The server's version, which it logs at each start in any language."""
 
 
@@ -47,7 +47,7 @@ class Tail:
         """Returns the new entries. A file that cannot be read has none."""
         current = files(instance)
         entries = []
-        for path, kind in (self._files | dict(_rotated(self._files, current)) | current).items():
+        for path, kind in (self._files | dict(_skipped_by_rotation(self._files, current)) | current).items():
             with suppress(OSError, ServerError):
                 entries += self._read_file(instance, path, kind)
         self._files = current
@@ -64,9 +64,9 @@ class Tail:
                     _copy_end(log, log.with_name(f"{log.name}.old"))
                 with log.open("r+b") as file:
                     file.seek(self._positions.pop(log, (0, LARGEST))[1])
-                    rest = file.read(LARGEST)
+                    unread = file.read(LARGEST)
                     file.truncate(0)
-                entries += _entries(io.BytesIO(rest), 0, len(rest), _parser(instance, "stderr"))
+                entries += _parse_range(io.BytesIO(unread), 0, len(unread), _parser(instance, "stderr"))
         return entries
 
     def _read_file(self, instance: Instance, path: Path, kind: str) -> list[Entry]:
@@ -78,11 +78,11 @@ class Tail:
         if begin == status.st_size:
             return []
         with path.open("rb") as file:
-            entries = list(_entries(file, begin, status.st_size, _parser(instance, kind)))
+            entries = list(_parse_range(file, begin, status.st_size, _parser(instance, kind)))
             self._positions[path] = status.st_ino, file.tell()
         if is_known:
             return entries
-        starts = [index for index, entry in enumerate(entries) if re.search(_START, entry.message[:500])]
+        starts = [index for index, entry in enumerate(entries) if re.search(_SERVER_START, entry.message[:500])]
         return entries[max(starts, default=0) :]  # what earlier servers have logged is no news
 
 
@@ -99,9 +99,9 @@ def files(instance: Instance) -> dict[Path, str]:
     return paths
 
 
-def _rotated(before: dict[Path, str], current: dict[Path, str]) -> Iterator[tuple[Path, str]]:
+def _skipped_by_rotation(previous: dict[Path, str], current: dict[Path, str]) -> Iterator[tuple[Path, str]]:
     """Yields the files that the collector has begun and ended between two readings, as it does every 10 MB by default."""
-    for old, new in zip(before, current, strict=False):
+    for old, new in zip(previous, current, strict=False):
         with suppress(OSError):
             for path in sorted(new.parent.glob(f"*{new.suffix}")) if old != new else ():
                 if old < path < new and path.stat().st_mtime >= old.stat().st_mtime:
@@ -110,13 +110,13 @@ def _rotated(before: dict[Path, str], current: dict[Path, str]) -> Iterator[tupl
 
 def _parser(instance: Instance, kind: str) -> Parser:
     parameters = config_files.read_parameters(instance)
-    spoken = language.of_server(instance, str(parameters.get("lc_messages", "")))
-    return Parser(kind, str(parameters.get("log_line_prefix", DEFAULT_PREFIX)), spoken)
+    server_language = language.of_server(instance, str(parameters.get("lc_messages", "")))
+    return Parser(kind, str(parameters.get("log_line_prefix", DEFAULT_PREFIX)), server_language)
 
 
-def _entries(file: BinaryIO, offset: int, end: int, parser: Parser) -> Iterator[Entry]:
+def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Iterator[Entry]:
     """Yields the entries between two offsets that are worth parsing. It leaves the file after its last complete line."""
-    parsed: Counter[bytes] = Counter()
+    parsed_bytes: Counter[bytes] = Counter()
     is_last = False
     while not is_last:
         is_last = end - offset <= _BLOCK
@@ -125,15 +125,15 @@ def _entries(file: BinaryIO, offset: int, end: int, parser: Parser) -> Iterator[
         # The last record with a whole prefix may continue in the next block. One that fills a block is skipped.
         length = max(0, block.rfind(b"\n") if is_last else _record_start(block, len(block) - LONGEST_PREFIX, parser))
         offset += length if length or is_last else _BLOCK
-        newest = parser.boundary.search(block, max(0, length - _NEWEST), length) if is_last else None
+        newest = parser.boundary.search(block, max(0, length - _ALWAYS_PARSED_BYTES), length) if is_last else None
         older = newest.start() if newest else length
-        for start, stop in sorted({*_with_keywords(block[:older], parser, parsed), (older, length)}):
+        for start, stop in sorted({*_records_with_keywords(block[:older], parser, parsed_bytes), (older, length)}):
             yield from parser.entries(block[start:stop])
     file.seek(offset)
 
 
-def _with_keywords(block: bytes, parser: Parser, parsed: Counter[bytes]) -> Iterator[tuple[int, int]]:
-    """Yields where each record with a keyword starts and stops, and adds its length to `parsed`."""
+def _records_with_keywords(block: bytes, parser: Parser, parsed_bytes: Counter[bytes]) -> Iterator[tuple[int, int]]:
+    """Yields where each record with a keyword starts and stops, and adds its length to `parsed_bytes`."""
 
     def find(keyword: bytes, start: int) -> int:
         if keyword != _WITHOUT_LABEL:
@@ -143,11 +143,11 @@ def _with_keywords(block: bytes, parser: Parser, parsed: Counter[bytes]) -> Iter
 
     for keyword in (*language.spellings(parser.language, complaints.KEYWORDS), _WITHOUT_LABEL):
         stop = 0
-        while parsed[keyword] < _MOST_PER_KEYWORD and (position := find(keyword, stop)) >= 0:
+        while parsed_bytes[keyword] < _MOST_PER_KEYWORD and (position := find(keyword, stop)) >= 0:
             start = _record_start(block, position, parser)
-            following = parser.boundary.search(block, position)
-            stop = following.start() if following else len(block)
-            parsed[keyword] += stop - start
+            next_boundary = parser.boundary.search(block, position)
+            stop = next_boundary.start() if next_boundary else len(block)
+            parsed_bytes[keyword] += stop - start
             if start >= 0:
                 yield start, stop
 

@@ -59,7 +59,7 @@ def promote(
         raise ServerError("the server does not run any more", detail="it was not promoted")
     current_timeline = control.checkpoint_timeline
     restore_command = config_files.restore_command(instance)
-    free_timeline = reserved_timelines.free_in_archive(
+    free_timeline = reserved_timelines.first_free_timeline(
         instance, restore_command, max(timeline, current_timeline + 1), deadline
     )
     placeholders = reserved_timelines.missing_files(instance, current_timeline, free_timeline)
@@ -77,7 +77,7 @@ def promote(
     on_open()
     new_timeline = segments.newest_timeline(instance) or free_timeline
     archive_backlog.hold(instance, new_timeline)
-    if segments.timelines_within(instance, new_timeline):
+    if segments.short_timelines(instance, new_timeline):
         with suppress(ServerError), connection.local(instance, "promotion", instance.after(_CONNECT_WITHIN)) as conn:
             conn.begin("SELECT pg_switch_wal()")
     return new_timeline

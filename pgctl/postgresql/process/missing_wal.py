@@ -70,7 +70,7 @@ def _is_unstreamable(instance: Instance, current_file: str, suffix: str, leader_
     `operations.promote` explains how that happens.
     """
     leader_timeline = int(current_file[:8], 16)
-    timelines = segments.timelines_within(instance, leader_timeline, suffix)
+    timelines = segments.short_timelines(instance, leader_timeline, suffix)
     needed_files = {f"{timeline:08X}{suffix}" for timeline in timelines}
     return not needed_files <= leader_files and not config_files.restore_command(instance)
 

@@ -127,7 +127,7 @@ def explain(
 ) -> ServerError:
     """Returns the error for the output of a dry run, or for the log since a start. Its message begins with `failure`."""
     entries = Parser().entries(server_log.encode()) if isinstance(server_log, str) else server_log
-    causes = complaints.of_start(entries, postmaster)
+    causes = complaints.start_failure_causes(entries, postmaster)
     text = "\n".join(entry.message for entry in causes)
     lines = (f"{entry.message} {entry.detail}" if entry.severity == "FATAL" else entry.message for entry in causes)
     distinct_lines = list(dict.fromkeys(line.strip() for line in lines))

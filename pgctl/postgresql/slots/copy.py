@@ -28,14 +28,14 @@ from pgctl.primitives.errors import ServerError
 log = logging.getLogger(__name__)
 
 _WITHIN = 5.0
-_LARGEST = 1 << 20
-_READ = """
+_LARGEST_SLOT_FILE = 1 << 20
+_READ_SLOTS = """
 SELECT slot_name, restart_lsn, pg_read_binary_file('pg_replslot/' || slot_name || '/state', 0, %s, false),
        (SELECT setting::bigint FROM pg_settings WHERE name = 'wal_segment_size')
 FROM pg_replication_slots WHERE slot_type = 'logical' AND slot_name = ANY(%s) AND NOT temporary ORDER BY slot_name
 """
 _LARGEST_SNAPSHOT = 1 << 24
-_SNAPSHOT = """
+_READ_SNAPSHOT = """
 SELECT pg_read_binary_file(%s, 0, %s, true), (SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = %s)
 """
 _HINT = "Grant the rewind role EXECUTE on pg_read_binary_file(text, bigint, bigint, boolean) on the leader."
@@ -49,47 +49,49 @@ class SlotFile(NamedTuple):
     content: bytes
 
 
-def missing(instance: Instance, conf: ServerConfig) -> tuple[str, ...]:
+def missing_slots(instance: Instance, conf: ServerConfig) -> tuple[str, ...]:
     """The slots of `conf.copy_slots` that this data directory lacks, if copying is the only way to get them."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
     method = logical_slot_method(major * 10000, synchronized=False)
     if not conf.standby or conf.leader is None or method is not LogicalSlotMethod.COPIED:
         return ()
-    return tuple(name for name in conf.copy_slots if not (_directory(instance) / name / "state").exists())
+    return tuple(name for name in conf.copy_slots if not (_slots_directory(instance) / name / "state").exists())
 
 
-def read(instance: Instance, leader: Upstream, names: Iterable[str]) -> tuple[SlotFile, ...]:
+def read_slot_files(instance: Instance, leader: Upstream, names: Iterable[str]) -> tuple[SlotFile, ...]:
     """The files of the leader's logical slots that can be used here. Raises ServerError."""
     try:
-        rows = connection.ask(instance, leader, _READ, [_LARGEST, list(names)], instance.after(_WITHIN))
+        rows = connection.ask(instance, leader, _READ_SLOTS, [_LARGEST_SLOT_FILE, list(names)], instance.after(_WITHIN))
     except ServerError as error:
         raise ServerError(f"could not read the logical slots of {leader.name}", detail=str(error), hint=_HINT) from error
     copyable = []
-    for name, at, content, size in rows:
-        if at and segments.timelines_with(instance, segments.suffix(lsns.parse(at), size)):
-            copyable.append(SlotFile(name, at, bytes(content)))
+    for name, restart_lsn, content, segment_size in rows:
+        if restart_lsn and segments.timelines_with(instance, segments.suffix(lsns.parse(restart_lsn), segment_size)):
+            copyable.append(SlotFile(name, restart_lsn, bytes(content)))
         else:
-            log.debug("slot %s cannot be copied yet: its WAL from %s on is not here", name, at)
+            log.debug("slot %s cannot be copied yet: its WAL from %s on is not here", name, restart_lsn)
     return tuple(copyable)
 
 
 def check(instance: Instance, conf: ServerConfig) -> None:
     """Raises ServerError if a restart would bring none of the missing slots."""
-    names = missing(instance, conf)
-    if conf.leader is None or not names or not read(instance, conf.leader, names):
+    names = missing_slots(instance, conf)
+    if conf.leader is None or not names or not read_slot_files(instance, conf.leader, names):
         raise ServerError("no logical slot can be copied yet", detail=f"of {', '.join(names) or 'none that is missing'}")
 
 
 def copy_missing(instance: Instance, conf: ServerConfig) -> None:
     """Copies slots before a start. A slot that cannot be copied is only logged."""
-    names = missing(instance, conf)
+    names = missing_slots(instance, conf)
     if not names or conf.leader is None:
         return
     try:
-        for state in read(instance, conf.leader, names):
-            ensure_snapshot(instance, conf.leader, state.name, lsns.parse(state.restart_lsn))
-            _write(instance, state)
-            log.info("copied logical slot %s from %s  restart_lsn=%s", state.name, conf.leader.name, state.restart_lsn)
+        for slot_file in read_slot_files(instance, conf.leader, names):
+            ensure_snapshot(instance, conf.leader, slot_file.name, lsns.parse(slot_file.restart_lsn))
+            _write_slot_file(instance, slot_file)
+            log.info(
+                "copied logical slot %s from %s  restart_lsn=%s", slot_file.name, conf.leader.name, slot_file.restart_lsn
+            )
     except ServerError as error:
         log.warning("%s", error.with_hint)
 
@@ -103,26 +105,26 @@ def ensure_snapshot(instance: Instance, leader: Upstream, name: str, restart_lsn
     relative = f"pg_logical/snapshots/{restart_lsn >> 32:X}-{restart_lsn & 0xFFFFFFFF:X}.snap"
     if (instance.data_dir / relative).exists():
         return True
-    ((content, at),) = connection.ask(
-        instance, leader, _SNAPSHOT, [relative, _LARGEST_SNAPSHOT, name], instance.after(_WITHIN)
+    ((content, leader_restart_lsn),) = connection.ask(
+        instance, leader, _READ_SNAPSHOT, [relative, _LARGEST_SNAPSHOT, name], instance.after(_WITHIN)
     )
     if content is None:
-        return at is not None and lsns.parse(at) == restart_lsn
+        return leader_restart_lsn is not None and lsns.parse(leader_restart_lsn) == restart_lsn
     files.write(instance.data_dir / relative, bytes(content), files.mode_below(instance.data_dir))
     return True
 
 
-def _directory(instance: Instance) -> Path:
+def _slots_directory(instance: Instance) -> Path:
     return instance.data_dir / "pg_replslot"
 
 
-def _write(instance: Instance, state: SlotFile) -> None:
+def _write_slot_file(instance: Instance, slot_file: SlotFile) -> None:
     """Raises ServerError."""
-    directory = _directory(instance)
+    directory = _slots_directory(instance)
     mode = files.mode_below(instance.data_dir)
-    temporary = directory / f"{state.name}.tmp"
+    temporary = directory / f"{slot_file.name}.tmp"
     with files.writing(directory):
         temporary.mkdir(mode=0o700 if mode == 0o600 else 0o750, exist_ok=True)
-        files.write(temporary / "state", state.content, mode)
-        temporary.rename(directory / state.name)
+        files.write(temporary / "state", slot_file.content, mode)
+        temporary.rename(directory / slot_file.name)
         files.sync_directory(directory)

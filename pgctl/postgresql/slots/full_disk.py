@@ -34,17 +34,17 @@ def free_wal(instance: Instance, expendable: Collection[str]) -> None:
     if not expendable or not _is_full(instance):
         return
     control = controldata.read_if_possible(instance)
-    size = segments.size(instance)
-    if control is None or not control.redo_wal_file or not size or (instance.data_dir / "backup_label").exists():
+    segment_size = segments.size(instance)
+    if control is None or not control.redo_wal_file or not segment_size or (instance.data_dir / "backup_label").exists():
         return
-    redo = segments.start_of(control.redo_wal_file, size)
+    redo = segments.start_of(control.redo_wal_file, segment_size)
     try:
         slots_before_redo = sorted((lsn, name) for name, lsn in _restart_lsns(instance).items() if 0 < lsn < redo)
         # Only this slot needs the WAL from its own position up to that of the next slot.
-        for (lsn, name), (needed, _) in pairwise((*slots_before_redo, (redo, ""))):
+        for (lsn, name), (next_lsn, _) in pairwise((*slots_before_redo, (redo, ""))):
             if name not in expendable or redo - lsn < LITTLE_WAL or not _is_full(instance):
                 return
-            if removed := _remove_before(instance, needed, size):
+            if removed := _remove_before(instance, next_lsn, segment_size):
                 log.warning("the disk is full: removed %s of WAL that only slot %s retained", show_bytes(removed), name)
     except (OSError, struct.error) as error:
         log.warning("the disk is full, and the WAL that slots retain could not be removed: %s", error)
@@ -61,14 +61,17 @@ def _restart_lsns(instance: Instance) -> dict[str, Lsn]:
     return {state.parent.name: Lsn(_RESTART_LSN.unpack_from(state.read_bytes())[0]) for state in states}
 
 
-def _remove_before(instance: Instance, needed: Lsn, size: int) -> int:
-    """Removes the segments before `needed` that await no archiving, and returns their size in bytes. Raises OSError."""
-    removed = 0
+def _remove_before(instance: Instance, oldest_needed: Lsn, segment_size: int) -> int:
+    """Removes the segments before `oldest_needed` that await no archiving, and returns their size in bytes. Raises OSError."""
+    removed_bytes = 0
     archive_status_dir = instance.wal_dir / "archive_status"
     for name in segments.names(instance):
-        if segments.start_of(name, size) + size <= needed and not (archive_status_dir / f"{name}.ready").exists():
+        if (
+            segments.start_of(name, segment_size) + segment_size <= oldest_needed
+            and not (archive_status_dir / f"{name}.ready").exists()
+        ):
             with suppress(FileNotFoundError):  # the server was faster
                 (instance.wal_dir / name).unlink()
-                removed += size
+                removed_bytes += segment_size
             (archive_status_dir / f"{name}.done").unlink(missing_ok=True)
-    return removed
+    return removed_bytes

@@ -35,16 +35,16 @@ _CREATE_FAILOVER = "SELECT pg_create_logical_replication_slot(%s, %s, false, fal
 _DROP_IF_PROMOTED = "SELECT pg_drop_replication_slot(%s) WHERE NOT pg_is_in_recovery()"
 """A standby's slot that was finished only after a promotion begins later than its consumer."""
 _CONFIRMED = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = %s"
-_RESTARTS = """
+_RESTART_LSNS = """
 SELECT slot_name, restart_lsn FROM pg_replication_slots
 WHERE slot_type = 'logical' AND restart_lsn IS NOT NULL AND slot_name = ANY(%s)
 """
-_SNAPSHOT = "SELECT pg_log_standby_snapshot()"
+_LOG_RUNNING_TRANSACTIONS = "SELECT pg_log_standby_snapshot()"
 _CREATE_WITHIN, _ADVANCE_WITHIN, _ASK_WITHIN = 60.0, 20.0, 3.0
 _ADVANCE_BY = 64 * 1024**2
 """Bytes that are decoded in one step."""
-_NUDGE_EVERY = Seconds(0.5)
-_BEYOND_USE = ("58P01", "55000")
+_REQUEST_EVERY = Seconds(0.5)
+_SLOT_UNUSABLE = ("58P01", "55000")
 _UNTIL_ADVANCED = "it is not ready for a promotion until it has advanced"
 
 Stopped = Callable[[], bool]
@@ -58,7 +58,10 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
         for slot, at in plan.advance
     ]
     changes: list[Step] = [
-        *((f"mark logical slot {name} for failover", partial(_mark, instance, name)) for name in plan.make_failover),
+        *(
+            (f"mark logical slot {name} for failover", partial(_enable_failover, instance, name))
+            for name in plan.make_failover
+        ),
         *((f"create logical slot {slot.name}", partial(_create, instance, slot, plan.leader)) for slot in plan.create),
     ]
     failed = physical_slots.try_each(advances, logging.DEBUG, stopped)
@@ -68,7 +71,7 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
     if names and plan.leader is not None and not stopped():
         try:
             rows = connection.ask(instance, plan.leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
-            lacking = _without_snapshot(instance, plan.leader, plan.read_xmins)
+            lacking = _slots_without_snapshot(instance, plan.leader, plan.read_xmins)
             there = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in lacking)
             failed += [f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}" for name in lacking]
         except ServerError as error:
@@ -81,7 +84,7 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
     copyable: tuple[str, ...] = ()
     if plan.check_copyable and plan.leader is not None and not stopped():
         try:
-            copyable = tuple(state.name for state in slot_copy.read(instance, plan.leader, plan.check_copyable))
+            copyable = tuple(state.name for state in slot_copy.read_slot_files(instance, plan.leader, plan.check_copyable))
         except ServerError as error:
             failed.append(f"{error}{f' ({error.hint})' if error.hint else ''}")
         else:
@@ -101,17 +104,19 @@ def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[L
     return found, tuple(failed)
 
 
-def _without_snapshot(instance: Instance, leader: Upstream, names: tuple[str, ...]) -> list[str]:
+def _slots_without_snapshot(instance: Instance, leader: Upstream, names: tuple[str, ...]) -> list[str]:
     """The copied slots whose snapshot is neither here nor on the leader any more. Raises ServerError."""
     if not names:
         return []
-    conn, deadline = _here(instance, None, _ASK_WITHIN)
+    conn, deadline = _connect_local(instance, None, _ASK_WITHIN)
     with conn:
-        rows = conn.rows(_RESTARTS, [list(names)], deadline)
-    return [name for name, at in rows if not slot_copy.ensure_snapshot(instance, leader, name, lsns.parse(at))]
+        rows = conn.rows(_RESTART_LSNS, [list(names)], deadline)
+    return [
+        name for name, restart_lsn in rows if not slot_copy.ensure_snapshot(instance, leader, name, lsns.parse(restart_lsn))
+    ]
 
 
-def _here(instance: Instance, database: str | None, within: float) -> tuple[Connection, Instant]:
+def _connect_local(instance: Instance, database: str | None, within: float) -> tuple[Connection, Instant]:
     """A connection to the slot's database, which all work on it needs."""
     deadline = instance.after(within)
     limit = Seconds(within)
@@ -119,33 +124,35 @@ def _here(instance: Instance, database: str | None, within: float) -> tuple[Conn
 
 
 def _advance(
-    instance: Instance, slot: WantedSlot, goal: Lsn, broken: list[tuple[str, Lsn | None]], stopped: Stopped
+    instance: Instance, slot: WantedSlot, target_lsn: Lsn, broken: list[tuple[str, Lsn | None]], stopped: Stopped
 ) -> None:
     """Advances the slot in steps. An interrupted statement achieves nothing, so a slot far behind would never catch up.
 
     Adds to `broken` a slot that can never be advanced again: its WAL is gone, or the server has invalidated it.
     """
-    conn, deadline = _here(instance, slot.database, _ADVANCE_WITHIN)
+    conn, deadline = _connect_local(instance, slot.database, _ADVANCE_WITHIN)
     with conn:
-        while (confirmed := _confirmed(conn, slot.name, deadline)) < goal and not stopped():
+        while (confirmed := _confirmed_lsn(conn, slot.name, deadline)) < target_lsn and not stopped():
             deadline = instance.after(_ADVANCE_WITHIN)
             try:
-                conn.rows(physical_slots.ADVANCE, [slot.name, lsns.show(Lsn(min(goal, confirmed + _ADVANCE_BY)))], deadline)
+                conn.rows(
+                    physical_slots.ADVANCE, [slot.name, lsns.show(Lsn(min(target_lsn, confirmed + _ADVANCE_BY)))], deadline
+                )
             except QueryFailed as error:
-                if error.sqlstate in _BEYOND_USE:
+                if error.sqlstate in _SLOT_UNUSABLE:
                     broken.append((slot.name, confirmed or None))
                 raise
-            if _confirmed(conn, slot.name, deadline) <= confirmed:
+            if _confirmed_lsn(conn, slot.name, deadline) <= confirmed:
                 return
 
 
-def _confirmed(conn: Connection, name: str, deadline: Instant) -> Lsn:
+def _confirmed_lsn(conn: Connection, name: str, deadline: Instant) -> Lsn:
     """The slot's confirmed position; 0 if it has none, or does not exist."""
     rows = conn.rows(_CONFIRMED, [name], deadline)
     return lsns.parse(rows[0][0]) if rows and rows[0][0] else Lsn(0)
 
 
-def _mark(instance: Instance, name: str) -> None:
+def _enable_failover(instance: Instance, name: str) -> None:
     """Makes it a failover slot, for which a replication connection is needed."""
     deadline = instance.after(_ASK_WITHIN)
     with connection.local_replication(instance, deadline) as conn:
@@ -153,16 +160,16 @@ def _mark(instance: Instance, name: str) -> None:
 
 
 def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> None:
-    conn, deadline = _here(instance, slot.database, _CREATE_WITHIN)
+    conn, deadline = _connect_local(instance, slot.database, _CREATE_WITHIN)
     sql = _CREATE_FAILOVER if slot.failover else _CREATE
-    nudge = partial(_nudge, instance, leader)
+    request = partial(_request_running_transactions, instance, leader)
     with conn, connection.accepting(DUPLICATE):
-        conn.rows(sql, [slot.name, slot.plugin], deadline, every=_NUDGE_EVERY, meanwhile=nudge)
+        conn.rows(sql, [slot.name, slot.plugin], deadline, every=_REQUEST_EVERY, meanwhile=request)
         if leader is not None:
             conn.rows(_DROP_IF_PROMOTED, [slot.name], instance.after(_ASK_WITHIN))
 
 
-def _nudge(instance: Instance, leader: Upstream | None) -> None:
+def _request_running_transactions(instance: Instance, leader: Upstream | None) -> None:
     """Makes the leader log its running transactions, as rewind role or superuser. Otherwise the slot waits for that."""
     if leader is None:
         return
@@ -170,7 +177,7 @@ def _nudge(instance: Instance, leader: Upstream | None) -> None:
         deadline = instance.after(_ASK_WITHIN)
         try:
             with connection.remote(instance, leader, role, deadline) as conn:
-                conn.rows(_SNAPSHOT, None, deadline)
+                conn.rows(_LOG_RUNNING_TRANSACTIONS, None, deadline)
                 return
         except ServerError as error:
             log.debug("%s could not be asked for its running transactions: %s", leader.name, error)

@@ -30,7 +30,7 @@ _CREATE = (
 )
 ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 _ALL_IN_USE = "53400"
-_BEFORE_START = 1.0
+_CREATE_ON_UPSTREAM_WITHIN = 1.0
 _NO_XMIN = b"h" + bytes(24)
 """Hot standby feedback without a time, an xmin or a catalog_xmin. Source: PostgreSQL 15, 55.4 (START_REPLICATION)."""
 
@@ -49,24 +49,25 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
         *((f"clear the xmin of {name}", partial(_clear_xmin, instance, name, deadline)) for name in plan.clear_xmin),
     ]
     advances: list[Step] = [
-        (f"advance {name}", partial(conn.rows, ADVANCE, [name, lsns.show(goal)], deadline)) for name, goal in plan.advance
+        (f"advance {name}", partial(conn.rows, ADVANCE, [name, lsns.show(target_lsn)], deadline))
+        for name, target_lsn in plan.advance
     ]
     if failures := try_each(changes, logging.INFO) + try_each(advances, logging.DEBUG):
         raise ServerError("some replication slots could not be changed", detail="; ".join(failures))
 
 
-def try_each(steps: Iterable[Step], level: int, stopped: run.Cancelled = run.never) -> list[str]:
+def try_each(steps: Iterable[Step], log_level: int, stopped: run.Cancelled = run.never) -> list[str]:
     """Tries every step until `stopped` returns True. Returns a line for each failure."""
     failures = []
-    for what, step in steps:
+    for description, step in steps:
         if stopped():
             break
         try:
             step()
         except ServerError as error:
-            failures.append(f"{what}: {describe(error)}")
+            failures.append(f"{description}: {describe(error)}")
         else:
-            log.log(level, "replication slots: %s", what)
+            log.log(log_level, "replication slots: %s", description)
     return failures
 
 
@@ -94,7 +95,7 @@ def try_create_on_upstream(instance: Instance, upstream: Upstream | None) -> Non
     if upstream is None or upstream.slot is None or upstream.remote:
         return
     try:
-        create_on_upstream(instance, upstream, instance.after(_BEFORE_START))
+        create_on_upstream(instance, upstream, instance.after(_CREATE_ON_UPSTREAM_WITHIN))
     except ServerError as error:
         log.info("could not create slot %s on %s, whose agent creates it next: %s", upstream.slot, upstream.name, error)
 

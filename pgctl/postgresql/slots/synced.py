@@ -26,54 +26,62 @@ _SYNC = "SELECT pg_sync_replication_slots()"
 _WITHIN, _WORKER_WITHIN = 20.0, 3.0
 
 
-def replace_own(instance: Instance, leaders: Sequence[Slot]) -> None:
-    """Replaces all the slots that have the names of `leaders`, or none while one of those is behind. Raises ServerError."""
-    theirs = {slot.name: slot for slot in leaders}
+def replace_own(instance: Instance, leader_slots: Sequence[Slot]) -> None:
+    """Replaces all the slots that have the names of `leader_slots`, or none while one of those is behind. Raises ServerError."""
+    leader_slot_by_name = {slot.name: slot for slot in leader_slots}
     with ExitStack() as stack:
         conn = stack.enter_context(_connect(instance, None))
-        own = [slot for slot in _read(instance, conn, list(theirs)) if not slot.synced]
-        if not own or not all(_passed(theirs[slot.name], slot) for slot in own):
+        local_slots = [slot for slot in _read_slots(instance, conn, list(leader_slot_by_name)) if not slot.synced]
+        if not local_slots or not all(_has_passed(leader_slot_by_name[slot.name], slot) for slot in local_slots):
             return
-        for number, slot in enumerate(own):
+        for number, slot in enumerate(local_slots):
             # A session of its own: a copy needs the slot's database, and any error in a session drops its temporary slots.
             holder, copy = stack.enter_context(_connect(instance, slot.database)), f"pgctl_replacing_{number}"
             holder.rows(_COPY, [slot.name, copy, True], instance.after(_WITHIN))
-            stack.callback(_restore, instance, holder, copy, slot.name)
-        for slot in own:
+            stack.callback(_restore_from_copy, instance, holder, copy, slot.name)
+        for slot in local_slots:
             conn.rows(_DROP, [slot.name], instance.after(_WITHIN))
-        _synchronize(instance, conn, [slot.name for slot in own])
-    log.info("replaced logical slots by synchronized ones  slots=%s", ",".join(slot.name for slot in own))
+        _synchronize(instance, conn, [slot.name for slot in local_slots])
+    log.info("replaced logical slots by synchronized ones  slots=%s", ",".join(slot.name for slot in local_slots))
 
 
-def _passed(leaders: Slot, own: Slot) -> bool:
+def _has_passed(leader_slot: Slot, local_slot: Slot) -> bool:
     """Whether the leader's slot needs no WAL and no catalog row that this standby's does not retain."""
-    if leaders.restart_lsn is None or leaders.catalog_xmin is None or own.restart_lsn is None or own.catalog_xmin is None:
+    if (
+        leader_slot.restart_lsn is None
+        or leader_slot.catalog_xmin is None
+        or local_slot.restart_lsn is None
+        or local_slot.catalog_xmin is None
+    ):
         return False
-    return leaders.restart_lsn >= own.restart_lsn and (leaders.catalog_xmin - own.catalog_xmin) % 2**32 < 2**31
+    return (
+        leader_slot.restart_lsn >= local_slot.restart_lsn
+        and (leader_slot.catalog_xmin - local_slot.catalog_xmin) % 2**32 < 2**31
+    )
 
 
 def _synchronize(instance: Instance, conn: Connection, names: list[str]) -> None:
     """Raises ServerError unless all are synchronized and persistent afterwards."""
-    why = "the server found no consistent snapshot for them yet"
-    until = instance.clock.now()
+    reason = "the server found no consistent snapshot for them yet"
+    deadline = instance.clock.now()
     try:
         conn.rows(_SYNC, None, instance.after(_WITHIN))
     except QueryFailed as error:  # also when the server's own worker is at it
-        why, until = str(error), instance.after(_WORKER_WITHIN)
-    while sum(slot.synced and not slot.temporary for slot in _read(instance, conn, names)) < len(names):
-        if instance.clock.now() >= until:
-            raise ServerError(why)
+        reason, deadline = str(error), instance.after(_WORKER_WITHIN)
+    while sum(slot.synced and not slot.temporary for slot in _read_slots(instance, conn, names)) < len(names):
+        if instance.clock.now() >= deadline:
+            raise ServerError(reason)
         instance.clock.sleep(Seconds(0.1))
 
 
-def _restore(instance: Instance, holder: Connection, copy: str, name: str) -> None:
+def _restore_from_copy(instance: Instance, holder: Connection, copy: str, name: str) -> None:
     """Creates the slot again from its copy, unless there is one of that name."""
-    if not _read(instance, holder, [name]):
+    if not _read_slots(instance, holder, [name]):
         with connection.accepting(DUPLICATE):
             holder.rows(_COPY, [copy, name, False], instance.after(_WITHIN))
 
 
-def _read(instance: Instance, conn: Connection, names: list[str]) -> tuple[Slot, ...]:
+def _read_slots(instance: Instance, conn: Connection, names: list[str]) -> tuple[Slot, ...]:
     return queries.slots([row for (row,) in conn.rows(queries.SLOTS_BY_NAME, [names], instance.after(_WITHIN))])
 
 

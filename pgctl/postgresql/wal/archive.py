@@ -25,7 +25,7 @@ def archive_ready_segments(instance: Instance) -> None:
 
     It stops at the first failure.
     """
-    command = command_in(instance.options.parameters)
+    command = archive_command(instance.options.parameters)
     for mark in sorted(_status_dir(instance).glob("*.ready")) if command else ():
         if not _try_to_archive(instance, command, mark.stem):
             return
@@ -40,7 +40,7 @@ def archive_last_segment(instance: Instance, control: ControlData | None) -> Non
     """
     if control is None:
         return
-    command = command_in(instance.options.parameters)
+    command = archive_command(instance.options.parameters)
     segment = control.redo_wal_file
     done = _status_dir(instance) / f"{segment}.done"
     if not command or control.state != "shut down" or not segment or done.exists():
@@ -61,7 +61,7 @@ def archives_as_standby(parameters: Mapping[str, object]) -> bool:
     return str(parameters.get("archive_mode")).lower() == "always"
 
 
-def command_in(parameters: Mapping[str, object]) -> str:
+def archive_command(parameters: Mapping[str, object]) -> str:
     """Returns the archive_command in these parameters, or an empty string if archive_mode is off."""
     is_archiving = archives_as_standby(parameters) or parse_bool(parameters.get("archive_mode"))
     return str(parameters.get("archive_command") or "") if is_archiving else ""
@@ -69,9 +69,9 @@ def command_in(parameters: Mapping[str, object]) -> str:
 
 def run_command(instance: Instance, command: str, name: str) -> int:
     """Runs archive_command on a file of pg_wal as the server does, and returns its status. Raises ServerError."""
-    words = ["/bin/sh", "-c", expand_placeholders(command, path=f"pg_wal/{name}", name=name)]
-    until = instance.after(_COMMAND_TIMEOUT)
-    return instance.run(words, until, cwd=instance.data_dir, own_locale=True, cancelled=instance.cancelled).status
+    shell_command = ["/bin/sh", "-c", expand_placeholders(command, path=f"pg_wal/{name}", name=name)]
+    deadline = instance.after(_COMMAND_TIMEOUT)
+    return instance.run(shell_command, deadline, cwd=instance.data_dir, own_locale=True, cancelled=instance.cancelled).status
 
 
 def _try_to_archive(instance: Instance, command: str, segment: str) -> bool:
@@ -85,12 +85,12 @@ def _try_to_archive(instance: Instance, command: str, segment: str) -> bool:
     return not status
 
 
-def expand_placeholders(command: str, *, path: str, name: str, **others: str) -> str:
+def expand_placeholders(command: str, *, path: str, name: str, **other_values: str) -> str:
     """Fills in an archive_command or restore_command: %p is the path, %f the name, and %% a percent sign.
 
-    `others` has the values of further placeholders, by letter. Source: PostgreSQL 15, 26.3.1.
+    `other_values` has the values of further placeholders, by letter. Source: PostgreSQL 15, 26.3.1.
     """
-    values = {"%p": path, "%f": name, "%%": "%"} | {f"%{letter}": value for letter, value in others.items()}
+    values = {"%p": path, "%f": name, "%%": "%"} | {f"%{letter}": value for letter, value in other_values.items()}
     return re.sub("%.", lambda match: values.get(match[0], match[0]), command)
 
 

@@ -44,25 +44,25 @@ def send_ahead(instance: Instance, standby: str) -> None:
         began = instance.clock.now()
         start = _read_position(instance, conn)
         filled = 0
-        size = _SMALLEST_PORTION
-        while size:
-            conn.rows(_FILL, [size], instance.after(_ANSWER_WITHIN))
+        portion = _SMALLEST_PORTION
+        while portion:
+            conn.rows(_FILL, [portion], instance.after(_ANSWER_WITHIN))
             if not _await_receipt(instance, conn, standby):
                 return
-            filled += size
+            filled += portion
             position = _read_position(instance, conn)
             if position - start >= _MOST_SEGMENTS * segment_size:
                 return
-            size = next_portion(-position % segment_size, position - start, filled, instance.clock.now() - began)
+            portion = next_portion(-position % segment_size, position - start, filled, instance.clock.now() - began)
 
 
-def next_portion(rest: int, written: int, filled: int, seconds: float) -> int:
+def next_portion(room_in_segment: int, written: int, filled: int, seconds: float) -> int:
     """Returns how many bytes to fill next, or 0 if it is time to stop the server. Pure.
 
-    The segment has room for `rest` bytes. So many were `written` in the `seconds` so far, of which `filled` are filling.
+    The segment has room for `room_in_segment` bytes. So many were `written` in the `seconds` so far, of which `filled` are filling.
     """
     sendable_in_a_moment = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEFLY)
-    room_left_at_stop = rest - (written - filled) / seconds * _UNTIL_STOP
+    room_left_at_stop = room_in_segment - (written - filled) / seconds * _UNTIL_STOP
     if 0 <= room_left_at_stop <= sendable_in_a_moment:
         return 0
     # If the clients would overflow this segment, the next one has to be filled.
@@ -80,7 +80,7 @@ def _read_position(instance: Instance, conn: Connection) -> int:
 
 def _await_receipt(instance: Instance, conn: Connection, standby: str) -> bool:
     """Waits until the standby has the WAL that exists now. Returns False if it does not stream, or makes no progress."""
-    goal = _read_position(instance, conn)
+    target_lsn = _read_position(instance, conn)
     received = 0
     deadline = instance.after(replay.GAINS_WITHIN)
     while instance.clock.now() < deadline and not instance.cancelled():
@@ -88,7 +88,7 @@ def _await_receipt(instance: Instance, conn: Connection, standby: str) -> bool:
         latest = max((position for name, position in rows if sync.is_shown_as(standby, name)), default=None)
         if latest is None:
             return False
-        if latest >= goal:
+        if latest >= target_lsn:
             return True
         if latest > received:
             received = latest

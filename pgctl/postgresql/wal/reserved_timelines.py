@@ -22,27 +22,29 @@ from pgctl.postgresql.wal import archive, cluster_timelines
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
+PLACEHOLDER_TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
 _ARCHIVE_TIMEOUT = 10.0
 """The archive gets this many seconds to say whether it has a file. PostgreSQL itself asks it for WAL next."""
 _PROBE_FILE = "pg_wal/pgctl_asked"
 _COMMANDS = "SELECT current_setting('archive_mode'), current_setting('restore_command')"
 
 
-def missing_files(instance: Instance, current: int, timeline: int) -> tuple[str, ...]:
-    """Returns the placeholders needed for a promotion from `current` to get `timeline`. For timeline 0 there are none."""
-    names = (f"{skipped:08X}.history" for skipped in range(current + 1, timeline))
+def missing_files(instance: Instance, current_timeline: int, timeline: int) -> tuple[str, ...]:
+    """Returns the placeholders needed for a promotion from `current_timeline` to get `timeline`. For timeline 0 there are none."""
+    names = (f"{skipped:08X}.history" for skipped in range(current_timeline + 1, timeline))
     return tuple(name for name in names if not (instance.wal_dir / name).exists())
 
 
-def free_in_archive(instance: Instance, command: str, timeline: int, deadline: Instant) -> int:
+def first_free_timeline(instance: Instance, restore_command: str, timeline: int, deadline: Instant) -> int:
     """Returns the first number from `timeline` on that has no history file in the archive, which others may use too.
 
-    The search ends if the archive does not answer in time. `command` is the restore_command; empty if there is no archive.
+    The search ends if the archive does not answer in time. `restore_command` is the restore_command; empty if there is no archive.
     """
     until = Instant(min(deadline, instance.clock.now() + _ARCHIVE_TIMEOUT))
     while (
-        command and instance.clock.now() < until and _may_be_in_archive(instance, command, f"{timeline:08X}.history", until)
+        restore_command
+        and instance.clock.now() < until
+        and _may_be_in_archive(instance, restore_command, f"{timeline:08X}.history", until)
     ):
         timeline += 1
     return timeline
@@ -53,24 +55,28 @@ def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Insta
 
     The result is empty if the server cannot be asked for its commands.
     """
-    mode = "off"
-    command = ""
+    archive_mode = "off"
+    restore_command = ""
     if names:
         with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
-            mode, command = conn.row(_COMMANDS, None, deadline)
+            archive_mode, restore_command = conn.row(_COMMANDS, None, deadline)
     until = Instant(min(deadline, instance.clock.now() + _ARCHIVE_TIMEOUT))
     return tuple(
-        name for name in names if mode != "off" and command and not _may_be_in_archive(instance, command, name, until)
+        name
+        for name in names
+        if archive_mode != "off" and restore_command and not _may_be_in_archive(instance, restore_command, name, until)
     )
 
 
-def _may_be_in_archive(instance: Instance, command: str, name: str, until: Instant) -> bool:
+def _may_be_in_archive(instance: Instance, restore_command: str, name: str, until: Instant) -> bool:
     """Returns whether the archive has the file, or does not answer in time. A real file must never be replaced."""
     path = instance.data_dir / _PROBE_FILE
-    text = archive.expand_placeholders(cluster_timelines.unguarded(command), path=_PROBE_FILE, name=name, r="0" * 24)
+    shell_command = archive.expand_placeholders(
+        cluster_timelines.unguarded(restore_command), path=_PROBE_FILE, name=name, r="0" * 24
+    )
     try:
-        done = instance.run(["/bin/sh", "-c", text], until, cwd=instance.data_dir)
-        return done.ok and path.exists()
+        result = instance.run(["/bin/sh", "-c", shell_command], until, cwd=instance.data_dir)
+        return result.ok and path.exists()
     except ServerError:
         return True
     finally:
@@ -81,7 +87,7 @@ def _may_be_in_archive(instance: Instance, command: str, name: str, until: Insta
 def write_files(instance: Instance, names: Iterable[str], to_archive: Iterable[str]) -> None:
     """Writes the files, and marks those `to_archive` as ready for the archiver. Raises ServerError."""
     for name in names:
-        files.write(instance.wal_dir / name, TEXT)
+        files.write(instance.wal_dir / name, PLACEHOLDER_TEXT)
     for name in to_archive:
         files.write(instance.wal_dir / "archive_status" / f"{name}.ready", "")
 
@@ -89,7 +95,7 @@ def write_files(instance: Instance, names: Iterable[str], to_archive: Iterable[s
 def remove_unneeded(instance: Instance) -> None:
     """Removes the placeholders that no later history file follows, as their timelines may be real."""
     histories = sorted(instance.wal_dir.glob("????????.history"))
-    while histories and files.read_text(histories[-1]) == TEXT:
+    while histories and files.read_text(histories[-1]) == PLACEHOLDER_TEXT:
         path = histories.pop()
         files.remove_if_there(path)
         for state in ("ready", "done"):

@@ -33,25 +33,25 @@ from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 
-NOTE = "pgctl.resetwal.json"
+RECORD_FILE = "pgctl.resetwal.json"
 HELD_BACK = "pgctl.held-back"
 """This file marks data that must get no WAL, because they are from before a reset of their upstream."""
 UPGRADED = "upgraded to PostgreSQL"
 """How the reason in a timeline history begins where a major upgrade has reset the WAL, after a clean shutdown."""
 
 _SEGMENT_HEADER = 40
-_HEAD = struct.Struct("=8xQI12xI4xI4xQ")
+_SEGMENT_HEAD = struct.Struct("=8xQI12xI4xI4xQ")
 """A segment's address, the rest of an earlier record, and its size; then its first record's length and predecessor."""
-_EVIDENCE = f"""SELECT encode(pg_read_binary_file('{NOTE}', 0, 1024, true), 'escape'),
-    encode(pg_read_binary_file('pg_wal/' || min(name COLLATE "C"), 0, {_HEAD.size}, true), 'hex')
+_READ_RECORD_AND_OLDEST_SEGMENT = f"""SELECT encode(pg_read_binary_file('{RECORD_FILE}', 0, 1024, true), 'escape'),
+    encode(pg_read_binary_file('pg_wal/' || min(name COLLATE "C"), 0, {_SEGMENT_HEAD.size}, true), 'hex')
 FROM pg_ls_dir('pg_wal', true, false) AS name WHERE name ~ '^[0-9A-F]{{24}}$'"""
 
 
 def record_position(instance: Instance) -> None:
     """Records the position of a reset, if the oldest segment here shows one. A failure is only logged."""
     try:
-        if (position := _own_position(instance)) is not None:
-            files.write_if_changed(instance.data_dir / NOTE, file_versions.dumps({"lsn": position}))
+        if (position := _local_reset_position(instance)) is not None:
+            files.write_if_changed(instance.data_dir / RECORD_FILE, file_versions.dumps({"lsn": position}))
     except ServerError as error:
         log.info("could not record whether pg_resetwal has been run: %s", error)
 
@@ -68,11 +68,13 @@ def upstream_was_reset(instance: Instance, upstream: Upstream, control: ControlD
     """Returns whether a reset lies between the data here and those of `upstream`. Raises ServerError if that is unknown."""
     if control is None or control.redo_lsn is None:
         raise ServerError("the position of the last checkpoint here is not known")
-    position = _position_on(instance, upstream, deadline)
+    position = _remote_reset_position(instance, upstream, deadline)
     if position is None or control.redo_lsn >= position:
         return False
     history = timeline_history.remote(instance, upstream, control.system_identifier, deadline)
-    return not any(each.timeline >= control.last_timeline and each.reason.startswith(UPGRADED) for each in history.switches)
+    return not any(
+        switch.timeline >= control.last_timeline and switch.reason.startswith(UPGRADED) for switch in history.switches
+    )
 
 
 def was_reset_only_here(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
@@ -80,31 +82,31 @@ def was_reset_only_here(instance: Instance, upstream: Upstream, control: Control
 
     No standby can start from that checkpoint. After a later one, the records are compared as usual (`same_log`).
     """
-    position = _own_position(instance)
+    position = _local_reset_position(instance)
     if position is None or control is None or control.checkpoint_lsn != position + _SEGMENT_HEADER:
         return False
-    return _position_on(instance, upstream, deadline) != position
+    return _remote_reset_position(instance, upstream, deadline) != position
 
 
-def _own_position(instance: Instance) -> Lsn | None:
+def _local_reset_position(instance: Instance) -> Lsn | None:
     """Returns the position of a reset, if the oldest segment here shows one."""
     with suppress(OSError, IndexError), (instance.wal_dir / segments.names(instance)[0]).open("rb") as segment:
-        return _reset_position(segment.read(_HEAD.size))
+        return _reset_position(segment.read(_SEGMENT_HEAD.size))
     return None
 
 
-def _position_on(instance: Instance, upstream: Upstream, deadline: Instant) -> int | None:
+def _remote_reset_position(instance: Instance, upstream: Upstream, deadline: Instant) -> int | None:
     """Returns the position of the last reset that another server knows of. Raises ServerError."""
-    ((noted, head),) = connection.ask(instance, upstream, _EVIDENCE, None, deadline)
+    ((noted, head),) = connection.ask(instance, upstream, _READ_RECORD_AND_OLDEST_SEGMENT, None, deadline)
     noted_position = json_values.position(json_values.fields(json_values.load(noted or "")).get("lsn"))
     return _reset_position(bytes.fromhex(head or "")) or noted_position
 
 
 def _reset_position(head: bytes) -> Lsn | None:
     """Returns the position of a segment with this beginning if pg_resetwal has written it, or else None."""
-    if len(head) < _HEAD.size:
+    if len(head) < _SEGMENT_HEAD.size:
         return None
-    address, rest_of_record, segment_size, record_length, predecessor = _HEAD.unpack(head)
+    address, rest_of_record, segment_size, record_length, predecessor = _SEGMENT_HEAD.unpack(head)
     begins_wal = record_length > 0 and not rest_of_record and not predecessor
     is_of_initdb = address == segment_size
     return Lsn(address) if begins_wal and not is_of_initdb else None

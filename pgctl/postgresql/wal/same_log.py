@@ -43,14 +43,14 @@ _RECORD = re.compile(r"rmgr: .* lsn: ([0-9A-F]+/[0-9A-F]+),")
 def find_divergence(
     instance: Instance,
     upstream: Upstream,
-    theirs: TimelineHistory,
+    upstream_history: TimelineHistory,
     control: ControlData | None,
     replayed: Lsn | None,
     deadline: Instant,
 ) -> Parting | None:
     """Returns how the local WAL has diverged from that of `upstream`, or None if no divergence is visible.
 
-    `theirs` is the upstream's timeline history. `replayed` is the replay position of a standby that receives nothing.
+    `upstream_history` is the upstream's timeline history. `replayed` is the replay position of a standby that receives nothing.
     """
     if control is None:
         return None
@@ -58,43 +58,43 @@ def find_divergence(
     own_history = timeline_history.local(instance, timeline) or TimelineHistory(timeline)
     if replayed is not None and _passed_switch_point(instance, own_history, replayed, deadline):
         return Parting.SEEN_BY_REWIND
-    if not timelines.agree(own_history, theirs):
-        return Parting.UNSEEN if timeline == theirs.timeline else Parting.SEEN_BY_REWIND
+    if not timelines.agree(own_history, upstream_history):
+        return Parting.UNSEEN if timeline == upstream_history.timeline else Parting.SEEN_BY_REWIND
     timeline_start = own_history.switches[-1].lsn if own_history.switches else Lsn(0)
     checkpoint_record = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
     with suppress(ServerError):  # the rewind role may lack privileges; a rewind reports that
         if (
             replayed is not None
-            and timeline == theirs.timeline
+            and timeline == upstream_history.timeline
             and _is_ahead_of_primary(instance, upstream, timeline, replayed, deadline)
         ):
             return Parting.UNSEEN
         record = checkpoint_record or _first_record(instance, timeline, timeline_start, deadline)
-        upstream_fork_point = timelines.fork_point(theirs, timeline)
+        upstream_fork_point = timelines.fork_point(upstream_history, timeline)
         should_be_shared = record is not None and (
-            timeline == theirs.timeline or (upstream_fork_point is not None and record < upstream_fork_point)
+            timeline == upstream_history.timeline or (upstream_fork_point is not None and record < upstream_fork_point)
         )
         if record is not None and should_be_shared and _record_differs(instance, upstream, timeline, record, deadline):
             return Parting.UNSEEN
     return None
 
 
-def _passed_switch_point(instance: Instance, own: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
+def _passed_switch_point(instance: Instance, own_history: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
     """Returns whether a standby has replayed an earlier timeline beyond its switch point, and so cannot continue.
 
     Its position is then inside a record of this timeline. If a record happens to end there, only the end of the earlier
     timeline's local WAL shows it.
     """
     with suppress(ServerError):
-        following = _first_record(instance, own.timeline, replayed, deadline)
-        if following is not None and following > replayed + (0 if replayed % _PAGE else _PAGE_HEADER):
+        next_record = _first_record(instance, own_history.timeline, replayed, deadline)
+        if next_record is not None and next_record > replayed + (0 if replayed % _PAGE else _PAGE_HEADER):
             return True
     size = segments.size(instance)
-    present = segments.timelines_with(instance, segments.suffix(Lsn(replayed - 1), size)) if size else []
+    timelines_of_segment = segments.timelines_with(instance, segments.suffix(Lsn(replayed - 1), size)) if size else []
     return any(
         waldump.read_end(instance, deadline, switch.timeline) == WalEnd(switch.timeline, replayed)
-        for switch in own.switches
-        if switch.lsn < replayed and switch.timeline in present
+        for switch in own_history.switches
+        if switch.lsn < replayed and switch.timeline in timelines_of_segment
     )
 
 
@@ -125,5 +125,5 @@ def _first_record(instance: Instance, timeline: int, begin: Lsn, deadline: Insta
 
     There may be none, because a segment can exist before its WAL.
     """
-    done = waldump.dump(instance, timeline, begin, deadline, "--limit=1")
-    return next((lsns.parse(match[1]) for line in done.lines if (match := _RECORD.match(line))), None)
+    result = waldump.dump(instance, timeline, begin, deadline, "--limit=1")
+    return next((lsns.parse(match[1]) for line in result.lines if (match := _RECORD.match(line))), None)

@@ -106,7 +106,7 @@ def timeline_at(instance: Instance, lsn: Lsn) -> int | None:
     return min(timelines, default=None)
 
 
-def timelines_within(instance: Instance, timeline: int, ending: str = "") -> list[int]:
+def short_timelines(instance: Instance, timeline: int, ending: str = "") -> list[int]:
     """Returns the ancestors of `timeline` that began and ended within one segment.
 
     `ending` is the suffix of that segment; the default is the segment in which `timeline` began.
@@ -115,6 +115,6 @@ def timelines_within(instance: Instance, timeline: int, ending: str = "") -> lis
     segment_size = size(instance)
     if history is None or not history.switches or not segment_size:
         return []
-    ends = [(switch.timeline, suffix(switch.lsn, segment_size)) for switch in history.switches]
-    ending = ending or ends[-1][1]
-    return [timeline for (_, begin), (timeline, end) in pairwise(ends) if begin == end == ending]
+    end_segments = [(switch.timeline, suffix(switch.lsn, segment_size)) for switch in history.switches]
+    ending = ending or end_segments[-1][1]
+    return [timeline for (_, begin), (timeline, end) in pairwise(end_segments) if begin == end == ending]

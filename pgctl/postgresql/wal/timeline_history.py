@@ -33,15 +33,15 @@ def local_if_readable(instance: Instance, timeline: int) -> TimelineHistory | No
     return None
 
 
-def remote(instance: Instance, upstream: Upstream, own: str, deadline: Instant) -> TimelineHistory:
+def remote(instance: Instance, upstream: Upstream, system_identifier: str, deadline: Instant) -> TimelineHistory:
     """Returns the timeline that another server is on, with its ancestors. Raises ServerError.
 
-    `own` is the local system identifier, as for `identify`.
+    `system_identifier` is the local system identifier, as for `identify`.
 
     Source: PostgreSQL 15, 55.4.
     """
     with connection.remote_replication(instance, upstream, deadline) as conn:
-        timeline = identify(conn, upstream, own, deadline)
+        timeline = identify(conn, upstream, system_identifier, deadline)
         if timeline == 1:
             return TimelineHistory(1)
         content = conn.row(f"TIMELINE_HISTORY {timeline}", None, deadline)[1]
@@ -49,16 +49,16 @@ def remote(instance: Instance, upstream: Upstream, own: str, deadline: Instant) 
     return timelines.parse(timeline, text)
 
 
-def identify(conn: Connection, upstream: Upstream, own: str, deadline: Instant) -> int:
-    """Returns another server's timeline. `own` is the local system identifier, or empty if unknown.
+def identify(conn: Connection, upstream: Upstream, system_identifier: str, deadline: Instant) -> int:
+    """Returns another server's timeline. `system_identifier` is the local system identifier, or empty if unknown.
 
     Raises ServerError, also if that server belongs to another cluster. Its timeline then says nothing about the local data,
     and a clone of it would destroy them.
     """
-    identifier, timeline = conn.row("IDENTIFY_SYSTEM", None, deadline)[:2]
-    if own not in ("", str(identifier)):
+    remote_identifier, timeline = conn.row("IDENTIFY_SYSTEM", None, deadline)[:2]
+    if system_identifier not in ("", str(remote_identifier)):
         raise ServerError(
             f'"{upstream.name}" has the data of another cluster',
-            detail=f"its system identifier is {identifier}, and {own} here",
+            detail=f"its system identifier is {remote_identifier}, and {system_identifier} here",
         )
     return int(timeline)

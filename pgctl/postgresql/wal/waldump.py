@@ -63,16 +63,16 @@ def dump(
     )
 
 
-def measure_own_branch(instance: Instance, stretch: WalRange, deadline: Instant) -> LostWal:
+def measure_own_branch(instance: Instance, wal_range: WalRange, deadline: Instant) -> LostWal:
     """Counts the bytes and commits in a stretch of WAL that only this server has. Raises ServerError.
 
     It is counted before anything repairs or replaces the data. A position is not enough: that of a crashed server is
     unknown, and WAL also grows without commits.
     """
-    done = dump(instance, stretch.timeline, stretch.begin, deadline, "--stats=record", until=stretch.end)
-    lost_wal = _parse_statistics(done.lines)
+    result = dump(instance, wal_range.timeline, wal_range.begin, deadline, "--stats=record", until=wal_range.end)
+    lost_wal = _parse_statistics(result.lines)
     if lost_wal is None:
-        raise ServerError("could not count the WAL that only this server has", detail=done.quote)
+        raise ServerError("could not count the WAL that only this server has", detail=result.quote)
     return lost_wal
 
 
@@ -90,25 +90,25 @@ def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -
     with suppress(ServerError, OSError):
         first_page = _first_page(instance, segments.name_of(timeline, since, size)) if size else None
 
-        def note(line: str) -> None:
+        def note_record(line: str) -> None:
             nonlocal end
             if first_page and (record := _RECORD.match(line)):
                 end = end_of_record(lsns.parse(record[2]), int(record[1]), first_page.segment_size, first_page.page_size)
                 if line.rstrip().endswith("desc: SWITCH"):  # the rest of its segment is empty
                     end = Lsn(-(-end // first_page.segment_size) * first_page.segment_size)
 
-        dump(instance, timeline, since, deadline, on_line=note)
+        dump(instance, timeline, since, deadline, on_line=note_record)
     return max(end, since)
 
 
-def end_of_record(begin: Lsn, length: int, segment: int, page: int) -> Lsn:
+def end_of_record(begin: Lsn, length: int, segment_size: int, page_size: int) -> Lsn:
     """Returns the position after a record, counting the page headers that interrupt it. All sizes are in bytes."""
     position = begin
     remaining = -(-length // _ALIGNMENT) * _ALIGNMENT
-    while remaining > (room := page - position % page):
+    while remaining > (room := page_size - position % page_size):
         position = Lsn(position + room)
         remaining = remaining - room
-        position = Lsn(position + (_SEGMENT_HEADER.size if position % segment == 0 else _PAGE_HEADER))
+        position = Lsn(position + (_SEGMENT_HEADER.size if position % segment_size == 0 else _PAGE_HEADER))
     return Lsn(position + remaining)
 
 
@@ -155,8 +155,8 @@ def _first_page(instance: Instance, name: str) -> _FirstPage | None:
         content = file.read(_SEGMENT_HEADER.size)
     if len(content) < _SEGMENT_HEADER.size:
         return None
-    *_, address, _, _, size, page = _SEGMENT_HEADER.unpack(content)
-    return _FirstPage(address, size, page) if size and page else None
+    *_, address, _, _, segment_size, page_size = _SEGMENT_HEADER.unpack(content)
+    return _FirstPage(address, segment_size, page_size) if segment_size and page_size else None
 
 
 _cached_end: list[tuple[bytes, WalEnd]] = []
@@ -202,9 +202,9 @@ def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, _First
     names = [name for name in names if int(name[:8], 16) == (timeline or int(names[-1][:8], 16))]
 
     def is_recycled(name: str) -> bool:
-        first = _first_page(instance, name)
-        return first is None or segments.start_of(name, first.segment_size) != first.address
+        first_page = _first_page(instance, name)
+        return first_page is None or segments.start_of(name, first_page.segment_size) != first_page.address
 
-    count = bisect_left(names, True, key=is_recycled)  # there may be thousands, and those in use come first
-    first = _first_page(instance, names[count - 1]) if count else None
-    return None if first is None else (names[count - 1], first)
+    count_in_use = bisect_left(names, True, key=is_recycled)  # there may be thousands, and those in use come first
+    first_page = _first_page(instance, names[count_in_use - 1]) if count_in_use else None
+    return None if first_page is None else (names[count_in_use - 1], first_page)
