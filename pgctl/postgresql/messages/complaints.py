@@ -1,8 +1,10 @@
-"""Picks the entries of the server's log that say what is wrong with the server itself, and counts them. Reads no file.
+"""Picks the *complaints* from the server's log, and counts them. It reads no file.
+
+A complaint is an entry that says what is wrong with the server itself, and so may be quoted to whoever reads the API.
 
 Invariant: nothing that a client's session has logged is taken, except the message of a PANIC. With the default
 log_line_prefix the log does not say which process wrote a line. An entry is then taken only if it has no statement, and if
-it is about WAL and replication or is the last word of a process whose end the postmaster reports.
+it is about WAL and replication or is the FATAL of a process whose exit the postmaster reports.
 """
 
 import re
@@ -25,6 +27,7 @@ _LEVELS = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
 
 # These patterns are for the English text, or for the format string of a translated one.
 _CHILD = r'(?:%s|[\w -]+(?: "[^"]*")?) \(PID \S+\)'
+"""Matches how the postmaster names a child, such as `startup process (PID 123)`."""
 _KILLED = rf"{_CHILD} was terminated by signal"
 _EXITED = rf"{_CHILD} exited with exit code"
 _POSTMASTER_ENDS = "database system is shut down"
@@ -36,9 +39,9 @@ _ROUTINE = (
     r"invalid (?:record length|magic number)|unexpected pageaddr|due to administrator command|the database system is"
     r"|recovery has already ended"
 )
-"""What a sound server logs at the end of its WAL, and while it starts, stops or is promoted."""
+"""Matches what a healthy server logs at the end of its WAL, and while it starts, stops or is promoted."""
 _EXPLAINS_FAILED_START = r"[^:]*(?:could not|cannot|error|must be|requires|invalid|unrecognized|outside the valid range)"
-"""What a message has that explains the FATAL of a start. A statement comes only after a colon."""
+"""Matches a LOG message that explains the FATAL of a start. It reads only up to a colon, as a statement may follow that."""
 _WITHOUT_ROW_VALUES = (
     r"logical replication target relation |duplicate key value violates |conflicting key value violates |conflict detected "
     r"|null value in column |new row for relation |no partition of relation |value too long for type |permission denied "
@@ -47,11 +50,16 @@ _WITHOUT_ROW_VALUES = (
     r"|could not (?:connect to the publisher|start WAL streaming|create replication slot|find free replication)"
     r"|(?:apply|table synchronization) worker for subscription \S+ could not connect"
 )
-"""How the errors of a subscription begin that name objects, and repeat no value of a row. Any other may repeat one."""
+"""Matches the errors of a subscription that only name objects. Any other error may quote a value of a row."""
 _FROM_PUBLISHER = r"could not receive data from WAL stream: "
+_NESTED_ERROR = r"([^:]*:[^:]*:  )(.{0,500})"
+"""Splits `could not receive data from WAL stream: ERROR:  text` before the publisher's own text."""
 _DAMAGED_PAGE = r"invalid page in block|checksum verification failed in file"
 _UNREADABLE_WAL = r"could not read from (?:log|WAL) segment"
 _FIX_FOR_UNREADABLE_WAL = "A file in pg_wal is damaged. Run `pgctl restart` for this standby, or else `pgctl reinit`."
+_PID = r"PID:? ?(\d{1,9})"
+_NUMBER = r"\b[0-9A-F]*\d[0-9A-F]*\b"
+"""Matches a decimal or hexadecimal number."""
 _MOST_KEPT = 50
 _MOST_QUOTED = 2
 _SAME_ATTEMPT_WITHIN = 4.0
@@ -79,8 +87,11 @@ def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Erro
 
 
 def start_failure_causes(entries: Sequence[Entry], postmaster: int = 0) -> list[Entry]:
-    """Returns the entries that say why a server has not started. No client has had a session since they begin."""
-    server_pids = {0, postmaster, *_ended_pids(entries)}
+    """Returns the entries that say why a server has not started. `postmaster` is its pid, if that is known.
+
+    The entries must be from a time in which no client had a session.
+    """
+    server_pids = {0, postmaster, *_ended_pids(entries)}  # an entry has the pid 0 if the log shows none
 
     def is_cause(entry: Entry) -> bool:
         if entry.pid not in server_pids or re.match(_ROUTINE, entry.english):
@@ -94,9 +105,8 @@ def start_failure_causes(entries: Sequence[Entry], postmaster: int = 0) -> list[
 def worker_error(entries: Sequence[Entry]) -> str | None:
     """Returns the error with which a subscription's worker has last exited, without the values of rows."""
     worker_pids = _ended_pids([entry for entry in entries if "logical replication" in entry.message])
-    errors = [
-        entry for entry in entries if entry.severity == "ERROR" and not entry.of_session and entry.pid in (0, *worker_pids)
-    ]
+    worker_entries = [entry for entry in entries if not entry.of_session and entry.pid in (0, *worker_pids)]
+    errors = [entry for entry in worker_entries if entry.severity == "ERROR"]
     if not (worker_pids and errors):
         return None
     if errors[-1].is_of_function:
@@ -109,7 +119,7 @@ def _without_values(message: str, language: Language) -> str:
     original = language.original(message)
     if re.match(_WITHOUT_ROW_VALUES, original):
         return message
-    if re.match(_FROM_PUBLISHER, original) and (parts := re.match(r"([^:]*:[^:]*:  )(.{0,500})", message)):
+    if re.match(_FROM_PUBLISHER, original) and (parts := re.match(_NESTED_ERROR, message)):
         return parts[1] + _without_values(parts[2], language)  # the publisher's own error follows its severity
     if original in language.translations:
         return language.fill(original, quoting.HIDDEN)
@@ -119,15 +129,21 @@ def _without_values(message: str, language: Language) -> str:
 def suspect_pages(entries: Sequence[Entry]) -> Iterator[Page]:
     """Yields the pages that any process, also a session, has found damaged. Only their numbers are taken."""
     for entry in entries:
+        # A file is named like `base/5/16384.2`, where 2 is the segment. The only other number is the block's.
         file = re.search(rf"({data_check.RELATION_PATH})(?:\.(\d{{1,5}}))?", entry.message[: quoting.LONGEST])
         if file is None or not re.match(_DAMAGED_PAGE, entry.english):
             continue
         if block := re.search(r"\d{1,10}", entry.message.replace(file[0], "")):
-            yield Page(file[1], int(file[2] or 0) * data_check.PAGES_PER_FILE + int(block[0]))
+            segment = int(file[2] or 0)
+            yield Page(file[1], segment * data_check.PAGES_PER_FILE + int(block[0]))
 
 
 def _may_be_from_server(entry: Entry) -> bool:
-    """A function can raise a WARNING or an ERROR with any text, and the log need not show its statement."""
+    """Returns whether one of the server's own processes may have logged the entry, and not a client's session.
+
+    A WARNING or an ERROR counts only if the log names its process. A user's function can raise one with any text, and the
+    log need not show its statement.
+    """
     if entry.severity == "PANIC":
         return True
     if entry.process:
@@ -142,12 +158,15 @@ def _ended_pids(entries: Sequence[Entry]) -> set[int]:
         if entry.english == _POSTMASTER_ENDS:
             pids.add(entry.pid)
         elif "PID" in entry.message and re.match(_EXITED, entry.english):
-            pids.update(map(int, re.findall(r"PID:? ?(\d{1,9})", entry.message)))
+            pids.update(map(int, re.findall(_PID, entry.message)))
     return pids - {0}
 
 
 def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
-    """Returns what an entry explains, or None if it is no complaint or may be a client's."""
+    """Returns what an entry explains, or None if it is no complaint or may be a client's.
+
+    `has_ended` says that the log also reports the exit of the entry's process.
+    """
     original = entry.english[: quoting.LONGEST]
     if re.match(_ARCHIVER, original) or (entry.process == "archiver" and entry.severity in ("ERROR", "FATAL")):
         return Subject.ARCHIVE
@@ -155,12 +174,12 @@ def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
         return Subject.CRASH
     if re.match(rf"(?:terminating .*|cannot continue .*)?(?:{_ROUTINE})", original):
         return None
-    is_about_replication = re.search(_ABOUT_REPLICATION, re.sub(r'(?s)".*"', "", entry.english)) is not None
+    without_quoted_text = re.sub(r'(?s)".*"', "", entry.english)
+    is_about_replication = re.search(_ABOUT_REPLICATION, without_quoted_text) is not None
     if entry.severity == "FATAL":
         is_about_wal_file = "pg_wal/" in entry.message and re.match(_FAILURE, original) is not None
-        is_from_server = (
-            bool(entry.process) or entry.of_session is False or has_ended or is_about_replication or is_about_wal_file
-        )
+        is_known_process = bool(entry.process) or entry.of_session is False or has_ended
+        is_from_server = is_known_process or is_about_replication or is_about_wal_file
         return Subject.SERVER if is_from_server else None
     is_from_server = bool(entry.process) or is_about_replication
     return Subject.SERVER if is_from_server and re.match(_FAILURE, original) else None
@@ -173,7 +192,7 @@ class Tally:
         self._errors: dict[tuple[str, str], ErrorMessage] = {}
 
     def add(self, error: ErrorMessage, now: float) -> None:
-        key = error.subject, re.sub(r"\b[0-9A-F]*\d[0-9A-F]*\b", "0", error.message)
+        key = error.subject, re.sub(_NUMBER, "0", error.message)
         earlier = self._errors.pop(key, ErrorMessage(first=now, times=0))
         self._errors[key] = error._replace(
             detail=error.detail or earlier.detail, first=earlier.first, last=now, times=earlier.times + 1
@@ -191,5 +210,6 @@ class Tally:
         """Returns the most severe messages of the last attempt, in the order of the log."""
         errors = [error for error in self._errors.values() if error.subject == subject]
         recent = [error for error in errors if errors[-1].last - error.last <= _SAME_ATTEMPT_WITHIN]
-        severest = sorted(recent, key=lambda error: _LEVELS.index(error.message.partition(":")[0]))[-_MOST_QUOTED:]
+        by_severity = sorted(recent, key=lambda error: _LEVELS.index(error.message.partition(":")[0]))
+        severest = by_severity[-_MOST_QUOTED:]
         return tuple(error for error in recent if error in severest)

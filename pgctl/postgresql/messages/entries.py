@@ -1,4 +1,7 @@
-"""Parses the server's log in each of its formats. Reads no file.
+"""Parses the server's log in each of its formats. It reads no file.
+
+In the format stderr, a line consists of the *prefix* that log_line_prefix prints, a *label* such as `ERROR:  `, and a text.
+A *record* is a message with its *additions*, such as DETAIL and HINT. Each record becomes an `Entry`.
 
 An entry never keeps a statement or a context, which may hold a user's data. The log stays bytes until then, because each
 process writes in its own encoding. Source: PostgreSQL 15, 20.8 Error Reporting and Logging; elog.c.
@@ -16,7 +19,7 @@ OUTPUT = "OUTPUT"
 _SEVERITIES = ("DEBUG", "INFO", "NOTICE", "WARNING", "ERROR", "LOG", "FATAL", "PANIC")
 _ADDITIONS = ("DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE")
 _ANY_LABEL = r":  |[A-Z] : |\uff1a"
-"""It also fits a language whose catalog was not found."""
+"""Matches the end of a label in any language, also in one whose catalog was not found."""
 _TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? \S+?"
 _NAME = r"\S.{0,62}?"
 _SESSION_ESCAPES = {"u": _NAME, "d": _NAME, "a": _NAME, "r": r"\S+", "h": r"\S+"}
@@ -25,7 +28,9 @@ _OTHER_ESCAPES = {"m": _TIME, "t": _TIME, "s": _TIME, "p": r"\d{1,9}", "b": ".*?
 LONGEST_PREFIX = 400
 _CSV_FIELD = r'("(?:[^"]++|"")*+"|[^,"\n]*),'
 _CSV_RECORD = rf'{_CSV_FIELD * 23}("[^"]+")'
-"""A record inside a client's statement has its quotes doubled, so it does not fit."""
+"""Matches the first 24 columns of csvlog. A record that a client has forged in a statement has its quotes doubled, and does
+not match.
+"""
 
 
 class Entry(NamedTuple):
@@ -62,9 +67,13 @@ class Parser:
         self._session_prefix = _prefix_pattern(prefix, of_session=True)
         addition_label = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
         first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label_pattern.pattern)
-        beginnings = {"stderr": rb"(?!\t|%b(?:%b))" % (first_label, addition_label), "csvlog": f"(?={_TIME},)".encode()}
+        # A line of stderr begins a record unless it is indented, or its first label is that of an addition.
+        beginnings = {
+            "stderr": rb"(?!\t|%b(?:%b))" % (first_label, addition_label),
+            "csvlog": f"(?={_TIME},)".encode(),
+        }
         self.boundary = re.compile(b"\n" + beginnings.get(kind, b""))
-        """Matches the newline in front of a record, which is a message with all that is added to it."""
+        """Matches the newline in front of a record."""
 
     def entries(self, records: bytes) -> list[Entry]:
         parse = {"stderr": self._parse_stderr, "csvlog": self._parse_csvlog, "jsonlog": self._parse_jsonlog}[self.kind]
@@ -75,19 +84,23 @@ class Parser:
         entry, *additions = map(self._parse_line, re.split(rb"\n(?!\t)", record))  # the server indents each further line
         if entry is None:
             return None
-        added_texts = {
-            addition.severity: addition.message for addition in additions if addition and addition.pid == entry.pid
-        }
+        added_texts = {line.severity: line.message for line in additions if line and line.pid == entry.pid}
         is_of_function = _is_of_function(added_texts.get("CONTEXT", ""))
         is_raised_by_function = entry.severity == "LOG" and is_of_function
-        if None in additions or is_raised_by_function or added_texts.keys() & {"STATEMENT", "QUERY"}:
+        has_unclear_line = None in additions
+        has_statement = "STATEMENT" in added_texts or "QUERY" in added_texts
+        if has_unclear_line or is_raised_by_function or has_statement:
             entry = entry._replace(of_session=True)
         return entry._replace(
             detail=added_texts.get("DETAIL", ""), hint=added_texts.get("HINT", ""), is_of_function=is_of_function
         )
 
     def _parse_line(self, line: bytes) -> Entry | None:
-        """Returns None if it is unclear where the prefix ends: a client chooses its names, which may look like a label."""
+        """Parses one labelled line with its indented continuation, or a line of a program's output.
+
+        Returns None if it is unclear where the prefix ends: a client chooses its user, database and application names,
+        which may look like a label.
+        """
         labels = list(self._label_pattern.finditer(line.partition(b"\n")[0], 0, LONGEST_PREFIX))
         if not labels:
             return None if re.search(_ANY_LABEL, _decode(line)) else Entry(OUTPUT, _decode(line))
@@ -95,12 +108,15 @@ class Parser:
         session_match, *later_matches = (self._session_prefix.fullmatch(line, 0, label.start()) for label in labels)
         prefix_shows_sessions = self._server_prefix != self._session_prefix
         prefix = session_match or server_match  # there is none before the server has read its configuration
-        if prefix_shows_sessions and later_matches and (any(later_matches) or not prefix):
+        is_ambiguous = len(labels) > 1 and (any(later_matches) or not prefix)
+        if prefix_shows_sessions and is_ambiguous:
             return None
         fields = prefix.groupdict() if prefix else {}
+        first_label = labels[0]
+        text = _decode(line[first_label.end() :])
         return Entry(
-            self._labels[labels[0][0]],
-            re.sub(r"^[0-9A-Z]{5}: ", "", _decode(line[labels[0].end() :])),  # log_error_verbosity may add the SQLSTATE
+            severity=self._labels[first_label[0]],
+            message=re.sub(r"^[0-9A-Z]{5}: ", "", text),  # log_error_verbosity may add the SQLSTATE
             pid=int(fields.get("p", 0)),
             process=_decode(fields.get("b", b"")).strip(),
             of_session=bool(session_match) if prefix and prefix_shows_sessions else None,
@@ -108,21 +124,36 @@ class Parser:
 
     def _parse_csvlog(self, record: bytes) -> Entry | None:
         match = re.match(_CSV_RECORD, _decode(record))
-        if match is None or not match[4].isdecimal():
+        if match is None or not match[4].isdecimal():  # the fourth column is the pid
             return None
         row = [field[1:-1].replace('""', '"') if field.startswith('"') else field for field in match.groups()]
-        of_session = bool(row[1] or row[4] or row[19])  # the user, the client's address, the statement
-        entry = Entry(self._english_severity(row[11]), row[13], row[14], row[15], int(row[3][:9]), row[23], of_session)
-        return entry._replace(is_of_function=_is_of_function(row[18]))
+        return Entry(
+            severity=self._english_severity(row[11]),
+            message=row[13],
+            detail=row[14],
+            hint=row[15],
+            pid=int(row[3][:9]),
+            process=row[23],
+            of_session=bool(row[1] or row[4] or row[19]),  # the user, the client's address, the statement
+            is_of_function=_is_of_function(context=row[18]),
+        )
 
     def _parse_jsonlog(self, record: bytes) -> Entry | None:
         row = json_values.fields(json_values.load(_decode(record)))
-        keys = ("error_severity", "message", "detail", "hint", "backend_type")
-        severity, message, detail, hint, process = (json_values.text(row.get(key)) or "" for key in keys)
-        of_session = any(row.get(key) for key in ("user", "remote_host", "statement"))
-        pid = json_values.number(row.get("pid"))
-        entry = Entry(self._english_severity(severity), message, detail, hint, pid, process, of_session)
-        return entry._replace(is_of_function=_is_of_function(json_values.text(row.get("context")) or ""))
+
+        def text(key: str) -> str:
+            return json_values.text(row.get(key)) or ""
+
+        return Entry(
+            severity=self._english_severity(text("error_severity")),
+            message=text("message"),
+            detail=text("detail"),
+            hint=text("hint"),
+            pid=json_values.number(row.get("pid")),
+            process=text("backend_type"),
+            of_session=any(row.get(key) for key in ("user", "remote_host", "statement")),
+            is_of_function=_is_of_function(text("context")),
+        )
 
     def _english_severity(self, word: str) -> str:
         return self._labels.get(f"{word}:  ".encode(errors="replace"), "")
@@ -148,6 +179,7 @@ def _prefix_pattern(prefix: str, *, of_session: bool) -> re.Pattern[bytes]:
     """Returns a pattern for what log_line_prefix prints, with the groups `p` and `b` if it has those escapes."""
     values = _OTHER_ESCAPES | (_SESSION_ESCAPES if of_session else dict.fromkeys(_SESSION_ESCAPES, ""))
     pattern = ""
+    # Each piece of the setting is literal text, or an escape with an optional padding, such as `%-10u`.
     for literal, padding, escape in re.findall(r"([^%]+)|%(-?\d*)(.?)", prefix, re.DOTALL):
         value = re.escape(literal) or values.get(escape, r"\S*?")
         if escape in ("p", "b") and f"(?P<{escape}>" not in pattern:

@@ -1,5 +1,8 @@
 """Recognizes the messages of a server that does not speak English, by the catalog from which it has translated them.
 
+A translation is a format string. Its *fragments* are the fixed texts between its placeholders. A message was made from a
+translation if it has all of those fragments, in their order.
+
 Source: GNU gettext, "The Format of GNU MO Files"; PostgreSQL 15, 57 Native Language Support.
 """
 
@@ -16,8 +19,10 @@ from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 
 _PLACEHOLDER = r"%(?:\d+\$)?[-+#0-9.*]*[hlz]*[a-zA-Z]"
+"""Matches a placeholder of printf, such as `%s`, `%08X` or `%2$lu`."""
 _MO_MAGIC = 0x950412DE
 _KEY_LENGTH = 3
+"""Translations are indexed by their first characters, so that a message is compared with only a few."""
 _FEWEST_LETTERS = 8
 """A translation with less text of its own, such as `%s: %s`, would fit any message."""
 
@@ -44,10 +49,13 @@ class Language:
     def original(self, message: str) -> str:
         """Returns the English format string that a message was made from, or the message itself if none fits."""
         candidates = (*self._by_beginning.get(message[:_KEY_LENGTH], ()), *self._by_beginning.get("", ()))
-        fitting = (
+        matches = [
             (sum(map(len, fragments)), original) for original, fragments in candidates if _has_fragments(message, fragments)
-        )
-        return max(fitting, default=(0, message))[1]
+        ]
+        if not matches:
+            return message
+        _, original = max(matches)  # the one with the most fixed text
+        return original
 
 
 def _fragments(translation: str) -> list[str]:
@@ -73,7 +81,10 @@ ENGLISH = Language()
 
 @lru_cache(maxsize=1)
 def spellings(language: Language, keywords: tuple[str, ...]) -> frozenset[bytes]:
-    """Returns the English keywords, and a fixed part of each translation that has lost its keyword."""
+    """Returns the words to search a log in this language for.
+
+    These are the English keywords, and the longest fragment of each translation that has lost the keyword of its original.
+    """
     words = set(keywords)
     for original, translation in language.translations.items():
         if any(keyword in original and keyword not in translation for keyword in keywords):
@@ -82,9 +93,10 @@ def spellings(language: Language, keywords: tuple[str, ...]) -> frozenset[bytes]
 
 
 def of_server(instance: Instance, lc_messages: str) -> Language:
-    """Returns the language of a server with this value of the parameter. Raises ServerError."""
+    """Returns the language of a server with this value of lc_messages. Raises ServerError."""
     inherited = (instance.environment.get(name, "") for name in ("LC_ALL", "LC_MESSAGES", "LANG"))
-    locale = re.split(r"[.@]", next(filter(None, (lc_messages, *inherited)), "C"))[0]
+    setting = next(filter(None, (lc_messages, *inherited)), "C")
+    locale = re.split(r"[.@]", setting)[0]  # `de_DE.UTF-8` and `de_DE@euro` both give `de_DE`
     if locale.startswith(("C", "POSIX", "en")):
         return ENGLISH
     # A server finds its catalogs relative to its binaries. Debian has those four levels down, in lib/postgresql/15/bin.

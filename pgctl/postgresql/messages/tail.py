@@ -1,8 +1,8 @@
-"""The one reader of the server's log. While nothing is logged, a reading costs a `stat` of each file.
+"""Reads what is new in the server's log. While nothing is logged, a reading costs a `stat` of each file.
 
 The server writes to `Instance.start_log` until its logging collector takes over, which names its files in
-`current_logfiles`. A busy server logs more than Python can parse. So only the newest records are all parsed, and of the
-others those that have a keyword. Source: PostgreSQL 15, 20.8.1 Where to Log.
+`current_logfiles`. A busy server logs more than Python can parse. So the newest records are all parsed, but older ones only
+if they contain one of `complaints.KEYWORDS`. Source: PostgreSQL 15, 20.8.1 Where to Log.
 """
 
 import io
@@ -24,12 +24,13 @@ from pgctl.primitives.errors import ServerError
 LARGEST = 16 * 1024**2
 """The size at which `Instance.start_log` is truncated."""
 _ALWAYS_PARSED_BYTES = 64 * 1024
+"""The records in this many bytes at the end of a file are parsed even without a keyword."""
 _BLOCK = 1024**2
 _MOST_SEARCHED = 512 * 1024**2
 _MOST_PER_KEYWORD = 1024**2
 """Bytes that are parsed for one keyword in a reading, so that a flood of one message hides no other."""
 _WITHOUT_LABEL = rb"\n(?![\t\n]|(?:[^:\n]*+:)+?  )."
-"""Finds a program's output, which has no keyword."""
+"""Matches the start of a line that is not indented and has no label such as `LOG:  `, which is a program's output."""
 _SERVER_START = r"PostgreSQL \d+.*, \d\d-bit"
 """The server's version, which it logs at each start in any language."""
 
@@ -47,7 +48,8 @@ class Tail:
         """Returns the new entries. A file that cannot be read has none."""
         current = files(instance)
         entries = []
-        for path, kind in (self._files | dict(_skipped_by_rotation(self._files, current)) | current).items():
+        skipped = dict(_skipped_by_rotation(self._files, current))
+        for path, kind in (self._files | skipped | current).items():
             with suppress(OSError, ServerError):
                 entries += self._read_file(instance, path, kind)
         self._files = current
@@ -55,7 +57,10 @@ class Tail:
         return entries
 
     def read_and_bound(self, instance: Instance) -> list[Entry]:
-        """Also truncates a large `start_log`, and keeps its end as `<name>.old`. Lines of that very moment are lost."""
+        """Returns the new entries, and truncates `start_log` if it has grown large.
+
+        The end of that file is kept as `<name>.old`. Lines that are written during the truncation are lost.
+        """
         log = instance.start_log
         entries = self.read(instance)
         with suppress(OSError, ServerError):
@@ -63,7 +68,8 @@ class Tail:
                 with suppress(OSError):  # a full disk gets its space back all the same
                     _copy_end(log, log.with_name(f"{log.name}.old"))
                 with log.open("r+b") as file:
-                    file.seek(self._positions.pop(log, (0, LARGEST))[1])
+                    _, offset = self._positions.pop(log, (0, LARGEST))
+                    file.seek(offset)
                     unread = file.read(LARGEST)
                     file.truncate(0)
                 entries += _parse_range(io.BytesIO(unread), 0, len(unread), _parser(instance, "stderr"))
@@ -73,7 +79,8 @@ class Tail:
         status = os.stat(path)
         inode, offset = self._positions.get(path, (0, 0))
         is_known = inode == status.st_ino and offset <= status.st_size  # otherwise it has been replaced, or truncated
-        begin = max(offset if is_known else 0, status.st_size - (_MOST_SEARCHED if self._files else self._first_searched))
+        most_searched = _MOST_SEARCHED if self._files else self._first_searched
+        begin = max(offset if is_known else 0, status.st_size - most_searched)
         self._positions[path] = status.st_ino, begin
         if begin == status.st_size:
             return []
@@ -91,19 +98,27 @@ def files(instance: Instance) -> dict[Path, str]:
     paths = {instance.start_log: "stderr"}
     with suppress(OSError):
         lines = os.fsdecode((instance.data_dir / "current_logfiles").read_bytes()).splitlines()
-        named = {kind: instance.data_dir / name for kind, _, name in (line.partition(" ") for line in lines) if name}
-        if kind := next((kind for kind in ("stderr", "csvlog", "jsonlog") if kind in named), None):
-            if kind != "stderr":
-                paths[named[kind].with_suffix(".log")] = "stderr"  # programs write there
-            paths[named[kind]] = kind
+        collector_files = {}
+        for line in lines:  # such as `csvlog log/postgresql.csv`
+            kind, _, name = line.partition(" ")
+            if name:
+                collector_files[kind] = instance.data_dir / name
+        for kind in ("stderr", "csvlog", "jsonlog"):
+            if kind in collector_files:
+                if kind != "stderr":
+                    paths[collector_files[kind].with_suffix(".log")] = "stderr"  # programs write there
+                paths[collector_files[kind]] = kind
+                break
     return paths
 
 
 def _skipped_by_rotation(previous: dict[Path, str], current: dict[Path, str]) -> Iterator[tuple[Path, str]]:
     """Yields the files that the collector has begun and ended between two readings, as it does every 10 MB by default."""
     for old, new in zip(previous, current, strict=False):
+        if old == new:
+            continue
         with suppress(OSError):
-            for path in sorted(new.parent.glob(f"*{new.suffix}")) if old != new else ():
+            for path in sorted(new.parent.glob(f"*{new.suffix}")):
                 if old < path < new and path.stat().st_mtime >= old.stat().st_mtime:
                     yield path, current[new]
 
@@ -121,13 +136,21 @@ def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Itera
     while not is_last:
         is_last = end - offset <= _BLOCK
         file.seek(max(0, offset - 1))
-        block = (file.read(1) if offset else b"\n") + file.read(min(_BLOCK, end - offset))
-        # The last record with a whole prefix may continue in the next block. One that fills a block is skipped.
-        length = max(0, block.rfind(b"\n") if is_last else _record_start(block, len(block) - LONGEST_PREFIX, parser))
-        offset += length if length or is_last else _BLOCK
-        newest = parser.boundary.search(block, max(0, length - _ALWAYS_PARSED_BYTES), length) if is_last else None
-        older = newest.start() if newest else length
-        for start, stop in sorted({*_records_with_keywords(block[:older], parser, parsed_bytes), (older, length)}):
+        # A block begins with the byte before `offset`, because a record is recognized by the newline in front of it.
+        block = file.read(1) if offset else b"\n"
+        block += file.read(min(_BLOCK, end - offset))
+        if is_last:
+            length = max(0, block.rfind(b"\n"))
+            offset += length
+            first_of_newest = parser.boundary.search(block, max(0, length - _ALWAYS_PARSED_BYTES), length)
+            newest_start = first_of_newest.start() if first_of_newest else length
+        else:
+            # The last record with a whole prefix may continue in the next block. One that fills a block is skipped.
+            length = max(0, _record_start(block, len(block) - LONGEST_PREFIX, parser))
+            offset += length or _BLOCK
+            newest_start = length
+        ranges = {*_records_with_keywords(block[:newest_start], parser, parsed_bytes), (newest_start, length)}
+        for start, stop in sorted(ranges):
             yield from parser.entries(block[start:stop])
     file.seek(offset)
 

@@ -50,7 +50,7 @@ class SlotFile(NamedTuple):
 
 
 def missing_slots(instance: Instance, conf: ServerConfig) -> tuple[str, ...]:
-    """The slots of `conf.copy_slots` that this data directory lacks, if copying is the only way to get them."""
+    """Returns the slots of `conf.copy_slots` that this data directory lacks, if copying is the only way to get them."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
     method = logical_slot_method(major * 10000, synchronized=False)
     if not conf.standby or conf.leader is None or method is not LogicalSlotMethod.COPIED:
@@ -59,7 +59,7 @@ def missing_slots(instance: Instance, conf: ServerConfig) -> tuple[str, ...]:
 
 
 def read_slot_files(instance: Instance, leader: Upstream, names: Iterable[str]) -> tuple[SlotFile, ...]:
-    """The files of the leader's logical slots that can be used here. Raises ServerError."""
+    """Returns the files of those of the leader's logical slots whose WAL this standby has. Raises ServerError."""
     try:
         rows = connection.ask(instance, leader, _READ_SLOTS, [_LARGEST_SLOT_FILE, list(names)], instance.after(_WITHIN))
     except ServerError as error:
@@ -119,7 +119,7 @@ def _slots_directory(instance: Instance) -> Path:
 
 
 def _write_slot_file(instance: Instance, slot_file: SlotFile) -> None:
-    """Raises ServerError."""
+    """Creates the slot's directory under a temporary name, and then renames it. Raises ServerError."""
     directory = _slots_directory(instance)
     mode = files.mode_below(instance.data_dir)
     temporary = directory / f"{slot_file.name}.tmp"

@@ -26,11 +26,14 @@ log = logging.getLogger(__name__)
 _MIN_FREE_BYTES = 4 * LITTLE_WAL
 """With less free space a server may not get through its next checkpoint."""
 _RESTART_LSN = struct.Struct("=96xQ")
-"""This reads restart_lsn from a slot's file (ReplicationSlotOnDisk). Checkpoints save that, so it is never ahead."""
+"""Reads restart_lsn from a slot's file (ReplicationSlotOnDisk). Checkpoints write the file, so its value is never too high.
+"""
 
 
 def free_wal(instance: Instance, expendable: Collection[str]) -> None:
-    """Gives up the WAL of these slots, the oldest first, until the disk is no longer full. A failure is only logged."""
+    """Removes the WAL that only these slots retain, oldest first, until the disk is no longer full. A failure is only
+    logged.
+    """
     if not expendable or not _is_full(instance):
         return
     control = controldata.read_if_possible(instance)

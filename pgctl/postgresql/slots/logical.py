@@ -1,12 +1,13 @@
-"""Creates, advances and marks logical slots of the local server; reads the catalog_xmin of the leader's.
+"""Creates and advances the local server's logical slots, makes them failover slots, and reads the leader's.
 
-A copy counts as ready by that catalog_xmin, so it is not reported while the copy lacks its snapshot (see `slots.copy`).
+A slot that was copied from the leader counts as ready for a promotion by the catalog_xmin of the leader's slot. So that
+catalog_xmin is not reported while the copy lacks its snapshot (see `slots.copy`).
 
-Each step can take long: creating a slot waits for all running transactions, and advancing one decodes WAL. So this runs in a
-thread of its own, and every statement has a time limit. Each step may be repeated.
+Each step can take long: creating a slot waits for all running transactions, and advancing one decodes WAL. So this runs in
+a thread of its own, and every statement has a time limit. Each step may be repeated.
 
-On a standby a new slot waits until the leader logs its running transactions. The leader does so every 15 s, and only after a
-write, so it is asked to do it at once. Source: PostgreSQL 16, 49.2.2 Replication Slots; PostgreSQL 17, 9.28.6.
+On a standby a new slot waits until the leader logs its running transactions. The leader does so every 15 s, and only after
+a write, so it is asked to do it at once. Source: PostgreSQL 16, 49.2.2 Replication Slots; PostgreSQL 17, 9.28.6.
 """
 
 import logging
@@ -33,18 +34,21 @@ log = logging.getLogger(__name__)
 _CREATE = "SELECT pg_create_logical_replication_slot(%s, %s)"
 _CREATE_FAILOVER = "SELECT pg_create_logical_replication_slot(%s, %s, false, false, true)"
 _DROP_IF_PROMOTED = "SELECT pg_drop_replication_slot(%s) WHERE NOT pg_is_in_recovery()"
-"""A standby's slot that was finished only after a promotion begins later than its consumer."""
+"""If a standby is promoted while it creates a slot, that slot begins too late for its consumer, and must not be used."""
 _CONFIRMED = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = %s"
 _RESTART_LSNS = """
 SELECT slot_name, restart_lsn FROM pg_replication_slots
 WHERE slot_type = 'logical' AND restart_lsn IS NOT NULL AND slot_name = ANY(%s)
 """
 _LOG_RUNNING_TRANSACTIONS = "SELECT pg_log_standby_snapshot()"
-_CREATE_WITHIN, _ADVANCE_WITHIN, _ASK_WITHIN = 60.0, 20.0, 3.0
+_CREATE_WITHIN = 60.0
+_ADVANCE_WITHIN = 20.0
+_ASK_WITHIN = 3.0
 _ADVANCE_BY = 64 * 1024**2
 """Bytes that are decoded in one step."""
 _REQUEST_EVERY = Seconds(0.5)
 _SLOT_UNUSABLE = ("58P01", "55000")
+"""These SQLSTATEs say that a slot's WAL is gone, or that the server has invalidated the slot."""
 _UNTIL_ADVANCED = "it is not ready for a promotion until it has advanced"
 
 Stopped = Callable[[], bool]
@@ -53,59 +57,80 @@ Stopped = Callable[[], bool]
 def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[LogicalResult, tuple[str, ...]]:
     """Carries out the plan, step by step, until told to stop. Returns what it found, and a line for each failed step."""
     broken: list[tuple[str, Lsn | None]] = []
-    advances: list[Step] = [
-        (f"advance logical slot {slot.name}", partial(_advance, instance, slot, at, broken, stopped))
-        for slot, at in plan.advance
-    ]
-    changes: list[Step] = [
-        *(
-            (f"mark logical slot {name} for failover", partial(_enable_failover, instance, name))
-            for name in plan.make_failover
-        ),
-        *((f"create logical slot {slot.name}", partial(_create, instance, slot, plan.leader)) for slot in plan.create),
-    ]
-    failed = physical_slots.try_each(advances, logging.DEBUG, stopped)
-    failed += physical_slots.try_each(changes, logging.INFO, stopped)
-    there: tuple[Slot, ...] = ()
+    failures = _change_local_slots(instance, plan, broken, stopped)
+    leader_slots: tuple[Slot, ...] = ()
     names = {*plan.read_xmins, *plan.check_failover, *plan.make_synced}
     if names and plan.leader is not None and not stopped():
+        leader_slots = _read_leader_slots(instance, plan.leader, names, plan.read_xmins, failures)
+    to_synchronize = [slot for slot in leader_slots if slot.name in plan.make_synced and slot.failover]
+    if to_synchronize:
         try:
-            rows = connection.ask(instance, plan.leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
-            lacking = _slots_without_snapshot(instance, plan.leader, plan.read_xmins)
-            there = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in lacking)
-            failed += [f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}" for name in lacking]
+            synced_slots.replace_own(instance, to_synchronize)
         except ServerError as error:
-            failed.append(f"read the logical slots of {plan.leader.name}: {error}")
-    if replacing := [slot for slot in there if slot.name in plan.make_synced and slot.failover]:
-        try:
-            synced_slots.replace_own(instance, replacing)
-        except ServerError as error:
-            failed.append(f"replace this standby's logical slots by synchronized ones: {physical_slots.describe(error)}")
+            failures.append(f"replace this standby's logical slots by synchronized ones: {physical_slots.describe(error)}")
     copyable: tuple[str, ...] = ()
     if plan.check_copyable and plan.leader is not None and not stopped():
-        try:
-            copyable = tuple(state.name for state in slot_copy.read_slot_files(instance, plan.leader, plan.check_copyable))
-        except ServerError as error:
-            failed.append(f"{error}{f' ({error.hint})' if error.hint else ''}")
-        else:
-            failed += [
-                f"logical slot {name} cannot be copied yet: the WAL where it begins is not here"
-                for name in plan.check_copyable
-                if name not in copyable
-            ]
-    asked = [slot for slot in there if slot.name in plan.check_failover and slot.type == "logical"]
-    found = LogicalResult(
-        xmins=tuple((slot.name, slot.catalog_xmin) for slot in there if slot.catalog_xmin and slot.name in plan.read_xmins),
+        copyable = _find_copyable(instance, plan.leader, plan.check_copyable, failures)
+    checked = [slot for slot in leader_slots if slot.name in plan.check_failover and slot.type == "logical"]
+    xmins = [(slot.name, slot.catalog_xmin) for slot in leader_slots if slot.catalog_xmin and slot.name in plan.read_xmins]
+    result = LogicalResult(
+        xmins=tuple(xmins),
         broken=tuple(broken),
         copyable=copyable,
-        failover=tuple(slot.name for slot in asked if slot.failover),
-        not_failover=tuple(slot.name for slot in asked if not slot.failover),
+        failover=tuple(slot.name for slot in checked if slot.failover),
+        not_failover=tuple(slot.name for slot in checked if not slot.failover),
     )
-    return found, tuple(failed)
+    return result, tuple(failures)
+
+
+def _change_local_slots(
+    instance: Instance, plan: LogicalPlan, broken: list[tuple[str, Lsn | None]], stopped: Stopped
+) -> list[str]:
+    """Advances, marks and creates slots. Returns a line for each failure, and adds the unusable slots to `broken`."""
+    advances: list[Step] = [
+        (f"advance logical slot {slot.name}", partial(_advance, instance, slot, target_lsn, broken, stopped))
+        for slot, target_lsn in plan.advance
+    ]
+    changes: list[Step] = []
+    for name in plan.make_failover:
+        changes.append((f"mark logical slot {name} for failover", partial(_enable_failover, instance, name)))
+    for slot in plan.create:
+        changes.append((f"create logical slot {slot.name}", partial(_create, instance, slot, plan.leader)))
+    failures = physical_slots.try_each(advances, logging.DEBUG, stopped)
+    return failures + physical_slots.try_each(changes, logging.INFO, stopped)
+
+
+def _read_leader_slots(
+    instance: Instance, leader: Upstream, names: set[str], copied: tuple[str, ...], failures: list[str]
+) -> tuple[Slot, ...]:
+    """Returns the leader's slots of these names, except the `copied` ones that lack their snapshot. Adds to `failures`."""
+    try:
+        rows = connection.ask(instance, leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
+        lacking = _slots_without_snapshot(instance, leader, copied)
+        slots = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in lacking)
+    except ServerError as error:
+        failures.append(f"read the logical slots of {leader.name}: {error}")
+        return ()
+    failures.extend(f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}" for name in lacking)
+    return slots
+
+
+def _find_copyable(instance: Instance, leader: Upstream, names: tuple[str, ...], failures: list[str]) -> tuple[str, ...]:
+    """Returns the names of the slots that could be copied from the leader now. Adds to `failures` why others could not."""
+    try:
+        copyable = tuple(slot_file.name for slot_file in slot_copy.read_slot_files(instance, leader, names))
+    except ServerError as error:
+        hint = f" ({error.hint})" if error.hint else ""
+        failures.append(f"{error}{hint}")
+        return ()
+    for name in names:
+        if name not in copyable:
+            failures.append(f"logical slot {name} cannot be copied yet: the WAL where it begins is not here")
+    return copyable
 
 
 def _slots_without_snapshot(instance: Instance, leader: Upstream, names: tuple[str, ...]) -> list[str]:
-    """The copied slots whose snapshot is neither here nor on the leader any more. Raises ServerError."""
+    """Copies the missing snapshots of these slots, and returns the slots for which that is too late. Raises ServerError."""
     if not names:
         return []
     conn, deadline = _connect_local(instance, None, _ASK_WITHIN)
@@ -117,7 +142,7 @@ def _slots_without_snapshot(instance: Instance, leader: Upstream, names: tuple[s
 
 
 def _connect_local(instance: Instance, database: str | None, within: float) -> tuple[Connection, Instant]:
-    """A connection to the slot's database, which all work on it needs."""
+    """Returns a connection to a slot's database, which all work on a logical slot needs, and the deadline for that work."""
     deadline = instance.after(within)
     limit = Seconds(within)
     return connection.local(instance, "slots", deadline, database=database or "", timeout=limit), deadline
@@ -147,13 +172,13 @@ def _advance(
 
 
 def _confirmed_lsn(conn: Connection, name: str, deadline: Instant) -> Lsn:
-    """The slot's confirmed position; 0 if it has none, or does not exist."""
+    """Returns the slot's confirmed_flush_lsn, or 0 if it has none or does not exist."""
     rows = conn.rows(_CONFIRMED, [name], deadline)
     return lsns.parse(rows[0][0]) if rows and rows[0][0] else Lsn(0)
 
 
 def _enable_failover(instance: Instance, name: str) -> None:
-    """Makes it a failover slot, for which a replication connection is needed."""
+    """Makes the slot a failover slot. Only a replication connection can do that."""
     deadline = instance.after(_ASK_WITHIN)
     with connection.local_replication(instance, deadline) as conn:
         conn.rows(f"ALTER_REPLICATION_SLOT {quoted(name)} (FAILOVER true)", None, deadline)
@@ -170,7 +195,7 @@ def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> No
 
 
 def _request_running_transactions(instance: Instance, leader: Upstream | None) -> None:
-    """Makes the leader log its running transactions, as rewind role or superuser. Otherwise the slot waits for that."""
+    """Makes the leader log its running transactions, for which a new slot waits. Tries the rewind role, then the superuser."""
     if leader is None:
         return
     for role in (connection.rewind_role(instance), instance.section.superuser):

@@ -36,12 +36,14 @@ _NO_XMIN = b"h" + bytes(24)
 
 
 def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan, deadline: Instant) -> None:
-    """Carries out as much of the plan as possible, in an open session. Raises ServerError naming the rest."""
+    """Carries out as much of the plan as possible, on the connection that `session` returns.
+
+    Raises ServerError, which names the steps that have failed.
+    """
     if not (plan.drop or plan.create or plan.advance or plan.clear_xmin):
         return
-    full_disk.free_wal(
-        instance, (*plan.drop, *plan.give_up)
-    )  # first: a slot that is dropped no longer says what it retained
+    # This comes first, because a dropped slot no longer shows which WAL it has retained.
+    full_disk.free_wal(instance, (*plan.drop, *plan.give_up))
     conn = session()
     changes: list[Step] = [
         *((f"drop {name}", partial(conn.rows, _DROP, [name], deadline)) for name in plan.drop),
@@ -72,7 +74,7 @@ def try_each(steps: Iterable[Step], log_level: int, stopped: run.Cancelled = run
 
 
 def describe(error: ServerError) -> str:
-    """The server's message, and what to do when all slots are in use."""
+    """Returns the server's message, with advice if all slots are in use."""
     if isinstance(error, QueryFailed) and error.sqlstate == _ALL_IN_USE:
         return f"{error}; raise max_replication_slots, or drop slots that are not needed"
     return str(error)
@@ -88,9 +90,9 @@ def create_on_upstream(instance: Instance, upstream: Upstream, deadline: Instant
 
 
 def try_create_on_upstream(instance: Instance, upstream: Upstream | None) -> None:
-    """`create_on_upstream` before a start or a change of upstream; a failure is only logged. Not on a remote cluster.
+    """Creates this member's slot on its upstream, before a start or a change of upstream. A failure is only logged.
 
-    Without its slot a standby tries again only after wal_retrieve_retry_interval.
+    Without its slot a standby tries again only after wal_retrieve_retry_interval. No slot is created in a remote cluster.
     """
     if upstream is None or upstream.slot is None or upstream.remote:
         return
@@ -106,8 +108,10 @@ def _create(conn: Connection, name: str, deadline: Instant) -> None:
 
 
 def _clear_xmin(instance: Instance, name: str, deadline: Instant) -> None:
-    """Does what a standby without hot_standby_feedback does when it connects. No SQL function clears an xmin, and a new slot
-    would begin at the last checkpoint. No position is confirmed, so the slot keeps its WAL.
+    """Clears a slot's xmin, by sending the feedback that a standby without hot_standby_feedback sends when it connects.
+
+    No SQL function clears an xmin, and a recreated slot would retain WAL only from the last checkpoint on. This confirms no
+    position, so the slot keeps its WAL.
     """
     with connection.local_replication(instance, deadline) as conn:
         position = conn.row("IDENTIFY_SYSTEM", None, deadline)[2]

@@ -21,13 +21,18 @@ from pgctl.primitives.units import Seconds
 log = logging.getLogger(__name__)
 
 _COPY = "SELECT pg_copy_logical_replication_slot(%s, %s, %s)"
+"""The parameters are the slot, the name of its copy, and whether the copy is temporary."""
 _DROP = "SELECT pg_drop_replication_slot(%s)"
 _SYNC = "SELECT pg_sync_replication_slots()"
-_WITHIN, _WORKER_WITHIN = 20.0, 3.0
+_WITHIN = 20.0
+_WORKER_WITHIN = 3.0
 
 
 def replace_own(instance: Instance, leader_slots: Sequence[Slot]) -> None:
-    """Replaces all the slots that have the names of `leader_slots`, or none while one of those is behind. Raises ServerError."""
+    """Replaces the standby's own slots that have the names of `leader_slots` by synchronized ones. Raises ServerError.
+
+    It replaces none while one of the leader's slots is behind the standby's slot of the same name.
+    """
     leader_slot_by_name = {slot.name: slot for slot in leader_slots}
     with ExitStack() as stack:
         conn = stack.enter_context(_connect(instance, None))
@@ -36,7 +41,8 @@ def replace_own(instance: Instance, leader_slots: Sequence[Slot]) -> None:
             return
         for number, slot in enumerate(local_slots):
             # A session of its own: a copy needs the slot's database, and any error in a session drops its temporary slots.
-            holder, copy = stack.enter_context(_connect(instance, slot.database)), f"pgctl_replacing_{number}"
+            holder = stack.enter_context(_connect(instance, slot.database))
+            copy = f"pgctl_replacing_{number}"
             holder.rows(_COPY, [slot.name, copy, True], instance.after(_WITHIN))
             stack.callback(_restore_from_copy, instance, holder, copy, slot.name)
         for slot in local_slots:
@@ -46,28 +52,24 @@ def replace_own(instance: Instance, leader_slots: Sequence[Slot]) -> None:
 
 
 def _has_passed(leader_slot: Slot, local_slot: Slot) -> bool:
-    """Whether the leader's slot needs no WAL and no catalog row that this standby's does not retain."""
-    if (
-        leader_slot.restart_lsn is None
-        or leader_slot.catalog_xmin is None
-        or local_slot.restart_lsn is None
-        or local_slot.catalog_xmin is None
-    ):
+    """Returns whether the standby's slot retains all the WAL and all the catalog rows that the leader's slot needs."""
+    if leader_slot.restart_lsn is None or leader_slot.catalog_xmin is None:
         return False
-    return (
-        leader_slot.restart_lsn >= local_slot.restart_lsn
-        and (leader_slot.catalog_xmin - local_slot.catalog_xmin) % 2**32 < 2**31
-    )
+    if local_slot.restart_lsn is None or local_slot.catalog_xmin is None:
+        return False
+    has_passed_xmin = (leader_slot.catalog_xmin - local_slot.catalog_xmin) % 2**32 < 2**31  # transaction ids wrap around
+    return leader_slot.restart_lsn >= local_slot.restart_lsn and has_passed_xmin
 
 
 def _synchronize(instance: Instance, conn: Connection, names: list[str]) -> None:
-    """Raises ServerError unless all are synchronized and persistent afterwards."""
+    """Synchronizes the slots now. Raises ServerError unless all of `names` are synchronized and persistent afterwards."""
     reason = "the server found no consistent snapshot for them yet"
     deadline = instance.clock.now()
     try:
         conn.rows(_SYNC, None, instance.after(_WITHIN))
-    except QueryFailed as error:  # also when the server's own worker is at it
-        reason, deadline = str(error), instance.after(_WORKER_WITHIN)
+    except QueryFailed as error:  # the server's slot sync worker may be running, so it gets a moment to finish
+        reason = str(error)
+        deadline = instance.after(_WORKER_WITHIN)
     while sum(slot.synced and not slot.temporary for slot in _read_slots(instance, conn, names)) < len(names):
         if instance.clock.now() >= deadline:
             raise ServerError(reason)

@@ -26,7 +26,9 @@ def archive_ready_segments(instance: Instance) -> None:
     It stops at the first failure.
     """
     command = archive_command(instance.options.parameters)
-    for mark in sorted(_status_dir(instance).glob("*.ready")) if command else ():
+    if not command:
+        return
+    for mark in sorted(_status_dir(instance).glob("*.ready")):
         if not _try_to_archive(instance, command, mark.stem):
             return
         mark.rename(mark.with_suffix(".done"))
@@ -35,8 +37,8 @@ def archive_ready_segments(instance: Instance) -> None:
 def archive_last_segment(instance: Instance, control: ControlData | None) -> None:
     """Archives the segment with the shutdown checkpoint of a primary.
 
-    The server does not, as the segment is not full. Members that follow only through the archive need this record: nothing
-    else shows them that other WAL continues from here.
+    The server does not archive it, as the segment is not full. Members that follow only through the archive need that
+    checkpoint: nothing else shows them that the next timeline continues from there.
     """
     if control is None:
         return
@@ -94,13 +96,15 @@ def expand_placeholders(command: str, *, path: str, name: str, **other_values: s
     return re.sub("%.", lambda match: values.get(match[0], match[0]), command)
 
 
-def archive_own_timeline(instance: Instance, control: ControlData | None, *, goes_on: bool = False) -> None:
-    """Marks the WAL of the recovery's own timeline for archiving, now that this member is the leader. Raises ServerError.
+def archive_own_timeline(instance: Instance, control: ControlData | None, *, keeps_timeline: bool = False) -> None:
+    """Marks the WAL of the timeline that a recovery has begun as ready for archiving. Raises ServerError.
 
-    With `goes_on` the server stays on this timeline, and archives the last segment itself when it is full.
+    It is called once this member is the leader. With `keeps_timeline` the server continues on this timeline, and archives
+    the last segment itself when that is full.
     """
     wal_dir = instance.wal_dir
     last_segment = control.redo_wal_file if control else ""
     for path in wal_dir.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
-        if path.suffix == ".history" or path.name < last_segment or (path.name == last_segment and not goes_on):
+        is_finished = path.name < last_segment or (path.name == last_segment and not keeps_timeline)
+        if path.suffix == ".history" or is_finished:
             files.write(wal_dir / "archive_status" / f"{path.name}.ready", "")

@@ -1,9 +1,11 @@
-"""This module keeps the segments that a promoted server has from its former primary, which may not have archived them.
+"""Keeps the segments that a promoted server has *inherited* from its former primary, which may not have archived them.
 
-A standby marks all that it receives as `.done`, so nobody archives what the former primary's archiver had yet to do. Marking
-them `.ready` would block the archiver on the first duplicate that archive_command refuses. So they lose their marks: the
-archiver ignores such a segment, and a checkpoint marks it `.ready` instead of removing it. `pgctl.backup` then archives
-those that the archive lacks. Source: PostgreSQL 15, xlogarchive.c (XLogArchiveCheckDone), walreceiver.c.
+A standby marks all that it receives as `.done`, so nobody archives what the former primary's archiver had yet to do.
+Marking those segments `.ready` would block the archiver on the first duplicate that archive_command refuses. So they are
+*held*, by removing their marks: the archiver ignores such a segment, and a checkpoint marks it `.ready` instead of removing
+it. `pgctl.backup` then archives those that the archive lacks.
+
+Source: PostgreSQL 15, xlogarchive.c (XLogArchiveCheckDone), walreceiver.c.
 """
 
 import logging
@@ -31,7 +33,7 @@ class Backlog(NamedTuple):
     held: tuple[str, ...] = ()
     """The segments here that are not known to be in the archive, oldest first."""
     before: str = ""
-    """The newest segment that is not here any more, until it is known to be in the archive."""
+    """The newest inherited segment that is no longer in pg_wal. It is emptied once the archive is known to have that one."""
     missing: str = ""
     """The newest segment that the archive lacks, and that could not be archived."""
 
@@ -39,9 +41,17 @@ class Backlog(NamedTuple):
 def read(data_dir: Path) -> Backlog:
     """Reads the stored backlog, which is empty if there is no file. Raises ServerError."""
     document = json_values.fields(json_values.load(files.read_own(_file(data_dir)) or "{}"))
-    before, missing = (name if segments.is_name(name := str(document.get(key))) else "" for key in ("before", "missing"))
-    held = tuple(filter(segments.is_name, json_values.texts(document.get("held"))))
-    return Backlog(json_values.number(document.get("timeline")), held, before, missing)
+
+    def segment_name(key: str) -> str:
+        name = str(document.get(key))
+        return name if segments.is_name(name) else ""
+
+    return Backlog(
+        timeline=json_values.number(document.get("timeline")),
+        held=tuple(filter(segments.is_name, json_values.texts(document.get("held")))),
+        before=segment_name("before"),
+        missing=segment_name("missing"),
+    )
 
 
 def write(data_dir: Path, backlog: Backlog) -> None:
@@ -74,12 +84,16 @@ def hold_before_promotion(instance: Instance, timeline: int, lsn: Lsn) -> None:
 
     A promotion begins a checkpoint, which on an idle server removes segments within milliseconds.
     """
-    if (history := timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1)) is not None:
+    history = timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1)
+    if history is not None:
         _hold(instance, TimelineHistory(timeline, (*history.switches, Switch(history.timeline, lsn))))
 
 
 def hold(instance: Instance, timeline: int) -> None:
-    """Keeps checkpoints from removing what the server has inherited by its promotion, if it turns out to archive."""
+    """Keeps checkpoints from removing the segments that the server has inherited by its promotion to `timeline`.
+
+    Only a server that archives has marked its new history file. For any other server the backlog is emptied.
+    """
     archives = any(status_file(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
     history = timeline_history.local_if_readable(instance, timeline) if archives else TimelineHistory(timeline)
     if history is not None:
@@ -87,10 +101,10 @@ def hold(instance: Instance, timeline: int) -> None:
 
 
 def _hold(instance: Instance, history: TimelineHistory) -> None:
-    """Keeps the inherited segments from checkpoints. A failure is only logged."""
+    """Stores the inherited segments as the backlog, and removes their `.done` marks. A failure is only logged."""
     try:
         present = set(segments.names(instance))
-        held = list[str]()
+        held: list[str] = []
         newest_absent = ""
         held_earlier = set(read(instance.data_dir).held)
         for name in inherited_segments(history, segments.size(instance)):
@@ -99,7 +113,7 @@ def _hold(instance: Instance, history: TimelineHistory) -> None:
                 break
             if name in held_earlier or not status_file(instance, name, "ready").exists():
                 held.append(name)
-        write(instance.data_dir, Backlog(history.timeline, tuple(reversed(held)), newest_absent))
+        write(instance.data_dir, Backlog(history.timeline, held=tuple(reversed(held)), before=newest_absent))
         for name in held:
             files.remove_if_there(status_file(instance, name, "done"))
     except ServerError as error:

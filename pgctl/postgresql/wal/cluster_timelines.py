@@ -45,20 +45,30 @@ def write_history_files(instance: Instance, control: ControlData | None, known: 
     own_history = timeline_history.local(instance, own_timeline) or TimelineHistory(own_timeline)
     if not timelines.agree(own_history, cluster_history) or not timelines.can_follow(cluster_history, own_timeline, own_lsn):
         return
-    wal_dir = instance.wal_dir
-    for path in wal_dir.glob("????????.history"):
-        in_file = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
+    _remove_foreign_history_files(instance, known, own_timeline, own_lsn)
+    _write_missing_history_files(instance, own_history, cluster_history)
+
+
+def _remove_foreign_history_files(instance: Instance, known: KnownTimelines, own_timeline: int, own_lsn: Lsn) -> None:
+    """Removes the history files of timelines after the cluster's, except those that a leader may have just begun."""
+    cluster_history = known.line
+    for path in instance.wal_dir.glob("????????.history"):
+        file_history = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
         may_be_real = (
-            in_file.timeline <= known.newest
-            and timelines.agree(in_file, cluster_history)
-            and timelines.can_follow(in_file, own_timeline, own_lsn)
+            file_history.timeline <= known.newest
+            and timelines.agree(file_history, cluster_history)
+            and timelines.can_follow(file_history, own_timeline, own_lsn)
         )
-        if in_file.timeline > cluster_history.timeline and not may_be_real:
+        if file_history.timeline > cluster_history.timeline and not may_be_real:
             files.remove_if_there(path)
+
+
+def _write_missing_history_files(instance: Instance, own_history: TimelineHistory, cluster_history: TimelineHistory) -> None:
+    """Writes each history file up to the cluster's timeline that is missing, empty, or contradicts the cluster's history."""
     switches = {switch.timeline: switch for switch in (*cluster_history.switches, *own_history.switches)}
-    for timeline in range(own_timeline, cluster_history.timeline + 1):
-        ancestors = [switches[each] for each in sorted(switches) if each < timeline]
-        path = wal_dir / f"{timeline:08X}.history"
-        in_file = timelines.parse(timeline, files.read_text(path) or "")
-        if ancestors and not (in_file.switches and timelines.agree(in_file, cluster_history)):
+    for timeline in range(own_history.timeline, cluster_history.timeline + 1):
+        ancestors = [switches[ancestor] for ancestor in sorted(switches) if ancestor < timeline]
+        path = instance.wal_dir / f"{timeline:08X}.history"
+        file_history = timelines.parse(timeline, files.read_text(path) or "")
+        if ancestors and not (file_history.switches and timelines.agree(file_history, cluster_history)):
             files.write(path, timelines.show(TimelineHistory(timeline, tuple(ancestors))))

@@ -36,7 +36,10 @@ SELECT pg_logical_emit_message(true, 'pgctl', repeat(' ', %s)); ROLLBACK TO fill
 
 
 def send_ahead(instance: Instance, standby: str) -> None:
-    """Returns when a shutdown would have little to send to that standby, or if it takes no WAL. Raises ServerError."""
+    """Fills the current segment until a shutdown would have little to send to that standby. Raises ServerError.
+
+    It returns early if the server does not archive, or if the standby does not receive WAL.
+    """
     with connection.local(instance, "holdups", instance.after(_ANSWER_WITHIN)) as conn:
         archives, segment_size = conn.row(_SETTINGS, None, instance.after(_ANSWER_WITHIN))
         if not _await_receipt(instance, conn, standby) or not archives:
@@ -53,24 +56,26 @@ def send_ahead(instance: Instance, standby: str) -> None:
             position = _read_position(instance, conn)
             if position - start >= _MOST_SEGMENTS * segment_size:
                 return
-            portion = next_portion(-position % segment_size, position - start, filled, instance.clock.now() - began)
+            room_in_segment = -position % segment_size
+            portion = next_portion(room_in_segment, position - start, filled, instance.clock.now() - began)
 
 
 def next_portion(room_in_segment: int, written: int, filled: int, seconds: float) -> int:
-    """Returns how many bytes to fill next, or 0 if it is time to stop the server. Pure.
+    """Returns how many bytes to fill next, or 0 if it is time to stop the server.
 
-    The segment has room for `room_in_segment` bytes. So many were `written` in the `seconds` so far, of which `filled` are filling.
+    In the `seconds` since the filling began, `written` bytes of WAL were written. `filled` of those are the filling, and
+    the clients wrote the others.
     """
     sendable_in_a_moment = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEFLY)
-    room_left_at_stop = room_in_segment - (written - filled) / seconds * _UNTIL_STOP
+    client_bytes_per_second = (written - filled) / seconds
+    room_left_at_stop = room_in_segment - client_bytes_per_second * _UNTIL_STOP
     if 0 <= room_left_at_stop <= sendable_in_a_moment:
         return 0
-    # If the clients would overflow this segment, the next one has to be filled.
-    advance = (
-        sendable_in_a_moment
-        if room_left_at_stop < 0
-        else min(sendable_in_a_moment, room_left_at_stop - sendable_in_a_moment / 2)
-    )
+    if room_left_at_stop < 0:  # the clients would overflow this segment, so the next one has to be filled
+        advance = sendable_in_a_moment
+    else:
+        advance = min(sendable_in_a_moment, room_left_at_stop - sendable_in_a_moment / 2)
+    # The clients keep writing, so the filling makes up only its share of the advance.
     return min(math.ceil(advance * filled / written), _LARGEST_PORTION)
 
 

@@ -38,14 +38,12 @@ def missing_files(instance: Instance, current_timeline: int, timeline: int) -> t
 def first_free_timeline(instance: Instance, restore_command: str, timeline: int, deadline: Instant) -> int:
     """Returns the first number from `timeline` on that has no history file in the archive, which others may use too.
 
-    The search ends if the archive does not answer in time. `restore_command` is the restore_command; empty if there is no archive.
+    The search ends if the archive does not answer in time. `restore_command` is empty if there is no archive.
     """
     until = Instant(min(deadline, instance.clock.now() + _ARCHIVE_TIMEOUT))
-    while (
-        restore_command
-        and instance.clock.now() < until
-        and _may_be_in_archive(instance, restore_command, f"{timeline:08X}.history", until)
-    ):
+    while restore_command and instance.clock.now() < until:
+        if not _may_be_in_archive(instance, restore_command, f"{timeline:08X}.history", until):
+            break
         timeline += 1
     return timeline
 
@@ -61,19 +59,16 @@ def missing_in_archive(instance: Instance, names: Sequence[str], deadline: Insta
         with suppress(ServerError), connection.local(instance, "promotion", deadline) as conn:
             archive_mode, restore_command = conn.row(_COMMANDS, None, deadline)
     until = Instant(min(deadline, instance.clock.now() + _ARCHIVE_TIMEOUT))
-    return tuple(
-        name
-        for name in names
-        if archive_mode != "off" and restore_command and not _may_be_in_archive(instance, restore_command, name, until)
-    )
+    if archive_mode == "off" or not restore_command:
+        return ()
+    return tuple(name for name in names if not _may_be_in_archive(instance, restore_command, name, until))
 
 
 def _may_be_in_archive(instance: Instance, restore_command: str, name: str, until: Instant) -> bool:
     """Returns whether the archive has the file, or does not answer in time. A real file must never be replaced."""
     path = instance.data_dir / _PROBE_FILE
-    shell_command = archive.expand_placeholders(
-        cluster_timelines.unguarded(restore_command), path=_PROBE_FILE, name=name, r="0" * 24
-    )
+    command = cluster_timelines.unguarded(restore_command)
+    shell_command = archive.expand_placeholders(command, path=_PROBE_FILE, name=name, r="0" * 24)  # %r: no restartpoint
     try:
         result = instance.run(["/bin/sh", "-c", shell_command], until, cwd=instance.data_dir)
         return result.ok and path.exists()

@@ -41,7 +41,9 @@ UPGRADED = "upgraded to PostgreSQL"
 
 _SEGMENT_HEADER = 40
 _SEGMENT_HEAD = struct.Struct("=8xQI12xI4xI4xQ")
-"""A segment's address, the rest of an earlier record, and its size; then its first record's length and predecessor."""
+"""Reads a segment's address, the length of a record that continues into it, and its size. Then it reads the length of the
+first record, and the position of the record before that.
+"""
 _READ_RECORD_AND_OLDEST_SEGMENT = f"""SELECT encode(pg_read_binary_file('{RECORD_FILE}', 0, 1024, true), 'escape'),
     encode(pg_read_binary_file('pg_wal/' || min(name COLLATE "C"), 0, {_SEGMENT_HEAD.size}, true), 'hex')
 FROM pg_ls_dir('pg_wal', true, false) AS name WHERE name ~ '^[0-9A-F]{{24}}$'"""
@@ -72,9 +74,9 @@ def upstream_was_reset(instance: Instance, upstream: Upstream, control: ControlD
     if position is None or control.redo_lsn >= position:
         return False
     history = timeline_history.remote(instance, upstream, control.system_identifier, deadline)
-    return not any(
-        switch.timeline >= control.last_timeline and switch.reason.startswith(UPGRADED) for switch in history.switches
-    )
+    later_switches = [switch for switch in history.switches if switch.timeline >= control.last_timeline]
+    was_upgraded = any(switch.reason.startswith(UPGRADED) for switch in later_switches)
+    return not was_upgraded
 
 
 def was_reset_only_here(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
@@ -89,7 +91,7 @@ def was_reset_only_here(instance: Instance, upstream: Upstream, control: Control
 
 
 def _local_reset_position(instance: Instance) -> Lsn | None:
-    """Returns the position of a reset, if the oldest segment here shows one."""
+    """Returns the position of a reset, if the oldest local segment shows one."""
     with suppress(OSError, IndexError), (instance.wal_dir / segments.names(instance)[0]).open("rb") as segment:
         return _reset_position(segment.read(_SEGMENT_HEAD.size))
     return None

@@ -34,10 +34,11 @@ _PAGE_HEADER = 40
 """The longest header that can precede a page's first record."""
 _READ = """SELECT encode(coalesce(pg_read_binary_file(%s, %s::bigint, %s::bigint, true),
                                   pg_read_binary_file(%s || '.partial', %s::bigint, %s::bigint, true)), 'hex')"""
-"""A server that archives renames the segment in which it is promoted."""
+"""Reads a range of a segment, or of its `.partial`: a server that archives renames the segment in which it is promoted."""
 _FLUSHED = """SELECT pg_walfile_name(pg_current_wal_flush_lsn()), pg_current_wal_flush_lsn()::text
 WHERE NOT pg_is_in_recovery()"""
 _RECORD = re.compile(r"rmgr: .* lsn: ([0-9A-F]+/[0-9A-F]+),")
+"""Matches a line of pg_waldump, and captures the record's LSN."""
 
 
 def find_divergence(
@@ -50,7 +51,8 @@ def find_divergence(
 ) -> Parting | None:
     """Returns how the local WAL has diverged from that of `upstream`, or None if no divergence is visible.
 
-    `upstream_history` is the upstream's timeline history. `replayed` is the replay position of a standby that receives nothing.
+    `upstream_history` is the upstream's timeline history. `replayed` is the replay position of a standby that
+    receives nothing. The result says whether pg_rewind would see the divergence too.
     """
     if control is None:
         return None
@@ -63,18 +65,19 @@ def find_divergence(
     timeline_start = own_history.switches[-1].lsn if own_history.switches else Lsn(0)
     checkpoint_record = control.checkpoint_lsn if control.checkpoint_timeline == timeline else None
     with suppress(ServerError):  # the rewind role may lack privileges; a rewind reports that
+        is_same_timeline = timeline == upstream_history.timeline
         if (
             replayed is not None
-            and timeline == upstream_history.timeline
+            and is_same_timeline
             and _is_ahead_of_primary(instance, upstream, timeline, replayed, deadline)
         ):
             return Parting.UNSEEN
         record = checkpoint_record or _first_record(instance, timeline, timeline_start, deadline)
-        upstream_fork_point = timelines.fork_point(upstream_history, timeline)
-        should_be_shared = record is not None and (
-            timeline == upstream_history.timeline or (upstream_fork_point is not None and record < upstream_fork_point)
-        )
-        if record is not None and should_be_shared and _record_differs(instance, upstream, timeline, record, deadline):
+        if record is None:
+            return None
+        fork_point = timelines.fork_point(upstream_history, timeline)
+        should_be_shared = is_same_timeline or (fork_point is not None and record < fork_point)
+        if should_be_shared and _record_differs(instance, upstream, timeline, record, deadline):
             return Parting.UNSEEN
     return None
 
@@ -87,7 +90,8 @@ def _passed_switch_point(instance: Instance, own_history: TimelineHistory, repla
     """
     with suppress(ServerError):
         next_record = _first_record(instance, own_history.timeline, replayed, deadline)
-        if next_record is not None and next_record > replayed + (0 if replayed % _PAGE else _PAGE_HEADER):
+        header_bytes = _PAGE_HEADER if replayed % _PAGE == 0 else 0
+        if next_record is not None and next_record > replayed + header_bytes:
             return True
     size = segments.size(instance)
     timelines_of_segment = segments.timelines_with(instance, segments.suffix(Lsn(replayed - 1), size)) if size else []

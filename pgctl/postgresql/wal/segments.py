@@ -46,7 +46,8 @@ def size(instance: Instance) -> int:
 def last_write(instance: Instance) -> float | None:
     """Returns when the server last wrote to a segment, in seconds since 1970, or None if that is unknown.
 
-    It is also None if it wrote none after pg_control: a start and a checkpoint write both, and are no sign of a commit.
+    It is also None if pg_control is newer than every segment. A start and a checkpoint write both, and are no sign of a
+    commit.
     """
     with suppress(OSError):
         last = max(((instance.wal_dir / name).stat().st_mtime for name in names(instance)), default=0.0)

@@ -36,7 +36,7 @@ def local_if_readable(instance: Instance, timeline: int) -> TimelineHistory | No
 def remote(instance: Instance, upstream: Upstream, system_identifier: str, deadline: Instant) -> TimelineHistory:
     """Returns the timeline that another server is on, with its ancestors. Raises ServerError.
 
-    `system_identifier` is the local system identifier, as for `identify`.
+    The server must have this `system_identifier`, unless that is empty.
 
     Source: PostgreSQL 15, 55.4.
     """
@@ -50,7 +50,7 @@ def remote(instance: Instance, upstream: Upstream, system_identifier: str, deadl
 
 
 def identify(conn: Connection, upstream: Upstream, system_identifier: str, deadline: Instant) -> int:
-    """Returns another server's timeline. `system_identifier` is the local system identifier, or empty if unknown.
+    """Returns another server's timeline. `system_identifier` is that of the local data, or empty if it is unknown.
 
     Raises ServerError, also if that server belongs to another cluster. Its timeline then says nothing about the local data,
     and a clone of it would destroy them.

@@ -25,8 +25,11 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
 _COMMITS = re.compile(r"\s*Transaction/COMMIT\S*\s+(\d+)\s")
+"""Matches a line of `pg_waldump --stats=record` that counts commits, and captures their number."""
 _TOTAL = re.compile(r"\s*Total\s+\d+\s+.*?(\d+)\s+\[100%\]\s*\Z")
+"""Matches the last line of `pg_waldump --stats`, and captures the combined size of all records."""
 _RECORD = re.compile(r"rmgr: .* len \(rec/tot\): *\d+/ *(\d+), .* lsn: ([0-9A-F]+/[0-9A-F]+),")
+"""Matches a line of pg_waldump, and captures the record's total length and its LSN."""
 _ALIGNMENT = 8
 _SEGMENT_HEADER = struct.Struct("=HHIQI4xQII")
 """A segment's first header: magic, flags, timeline, address, rest of a record, system identifier, segment and page size."""
@@ -64,10 +67,10 @@ def dump(
 
 
 def measure_own_branch(instance: Instance, wal_range: WalRange, deadline: Instant) -> LostWal:
-    """Counts the bytes and commits in a stretch of WAL that only this server has. Raises ServerError.
+    """Counts the bytes and commits in a range of WAL that only this server has. Raises ServerError.
 
-    It is counted before anything repairs or replaces the data. A position is not enough: that of a crashed server is
-    unknown, and WAL also grows without commits.
+    The caller counts them before anything repairs or replaces the data. Comparing LSNs would not be enough: the last LSN of
+    a crashed server is unknown, and WAL also grows without commits.
     """
     result = dump(instance, wal_range.timeline, wal_range.begin, deadline, "--stats=record", until=wal_range.end)
     lost_wal = _parse_statistics(result.lines)
@@ -95,16 +98,20 @@ def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -
             if first_page and (record := _RECORD.match(line)):
                 end = end_of_record(lsns.parse(record[2]), int(record[1]), first_page.segment_size, first_page.page_size)
                 if line.rstrip().endswith("desc: SWITCH"):  # the rest of its segment is empty
-                    end = Lsn(-(-end // first_page.segment_size) * first_page.segment_size)
+                    end = Lsn(_round_up(end, first_page.segment_size))
 
         dump(instance, timeline, since, deadline, on_line=note_record)
     return max(end, since)
 
 
+def _round_up(value: int, unit: int) -> int:
+    return (value + unit - 1) // unit * unit
+
+
 def end_of_record(begin: Lsn, length: int, segment_size: int, page_size: int) -> Lsn:
     """Returns the position after a record, counting the page headers that interrupt it. All sizes are in bytes."""
     position = begin
-    remaining = -(-length // _ALIGNMENT) * _ALIGNMENT
+    remaining = _round_up(length, _ALIGNMENT)
     while remaining > (room := page_size - position % page_size):
         position = Lsn(position + room)
         remaining = remaining - room
@@ -115,8 +122,9 @@ def end_of_record(begin: Lsn, length: int, segment_size: int, page_size: int) ->
 def next_record_end(instance: Instance, end: WalEnd) -> Lsn | None:
     """Returns where the record after `end` would end, if one has begun on disk and reaches into another page; else None.
 
-    What follows the last record may be left over in a recycled segment. Such bytes do not point back into the WAL before. A
-    header that is not all there stands for the shortest record.
+    The bytes after the last record may be left over in a recycled segment. They count as a record's header only if their
+    pointer to the previous record is plausible. Otherwise, and if the header is split by a page boundary, the shortest
+    possible record is assumed.
     """
     segment_size = segments.size(instance)
     try:
@@ -134,9 +142,8 @@ def next_record_end(instance: Instance, end: WalEnd) -> Lsn | None:
         return None
     length, previous = _RECORD_HEADER.unpack(header) if len(header) == _RECORD_HEADER.size else (0, 0)
     points_back_into_wal = end.lsn - segment_size < previous < end.lsn
-    record_end = end_of_record(
-        Lsn(begin), max(length if points_back_into_wal else 0, _SHORTEST_RECORD), segment_size, page_size
-    )
+    record_length = max(length, _SHORTEST_RECORD) if points_back_into_wal else _SHORTEST_RECORD
+    record_end = end_of_record(Lsn(begin), record_length, segment_size, page_size)
     next_page = begin - begin % page_size + page_size
     return record_end if record_end > next_page else None
 
@@ -160,7 +167,7 @@ def _first_page(instance: Instance, name: str) -> _FirstPage | None:
 
 
 _cached_end: list[tuple[bytes, WalEnd]] = []
-"""The last page that was read, and the end that it showed."""
+"""Holds at most one pair: the last page of WAL that `read_end` has read, and the end that it found in that page."""
 
 
 def read_end(instance: Instance, deadline: Instant, timeline: int | None = None) -> WalEnd | None:
@@ -199,7 +206,10 @@ def read_end(instance: Instance, deadline: Instant, timeline: int | None = None)
 def _last_segment(instance: Instance, timeline: int | None) -> tuple[str, _FirstPage] | None:
     """Returns the name and header of the last segment in use. A recycled one has an address that does not match its name."""
     names = segments.names(instance)
-    names = [name for name in names if int(name[:8], 16) == (timeline or int(names[-1][:8], 16))]
+    if not names:
+        return None
+    timeline = timeline or int(names[-1][:8], 16)
+    names = [name for name in names if int(name[:8], 16) == timeline]
 
     def is_recycled(name: str) -> bool:
         first_page = _first_page(instance, name)
