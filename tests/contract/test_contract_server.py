@@ -164,7 +164,7 @@ def test_the_log_in_the_data_directory_stays_within_its_bound(alpha):
     log = Path(alpha.section.data_dir) / "log" / "server.log"
     with log.open("a") as file:
         file.writelines(f"line {number:59}\n" for number in range(tail.LARGEST // 64))
-    tail.Tail().read_and_bound(alpha.server.instance)
+    tail.Tail().read_and_truncate(alpha.server.instance)
     assert log.stat().st_size < 65536
     assert log.with_name("server.log.old").stat().st_size <= tail.LARGEST + 65536
     alpha.sql("DO $$ BEGIN RAISE LOG 'still here'; END $$")
@@ -996,7 +996,7 @@ def test_a_new_copy_lies_where_the_old_one_did(alpha, tmp_path, pg_bindir, monke
             theirs.rename(away / theirs.name)
             finish(staged)
 
-        monkeypatch.setattr(staging, "prepare", lambda data_dir, spaces, major: prepare(data_dir, spaces, 0))
+        monkeypatch.setattr(staging, "prepare", lambda data_dir, tablespaces, major: prepare(data_dir, tablespaces, 0))
         monkeypatch.setattr(staging, "finish", make_room)
         beta.server.clone(alpha.upstream(), beta.standby_conf(alpha, slot=False))
         beta.server.start(beta.standby_conf(alpha, slot=False), deadline=soon())

@@ -103,7 +103,7 @@ class LogWatch:
         return pages
 
     def _read_log(self, instance: Instance, now: float) -> None:
-        logged = self._tail.read_and_bound(instance)
+        logged = self._tail.read_and_truncate(instance)
         for message in complaints.pick(logged, instance.passwords):
             if message.subject != Subject.CRASH:
                 self._tally.add(message, now)

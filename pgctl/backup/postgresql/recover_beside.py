@@ -102,7 +102,7 @@ def move_in(instance: Instance) -> None:
     for path in set_aside.kept_directories(instance.data_dir):
         unmark_replaced(path)
     config_files.signals(instance, standby=False)
-    archive.archive_own_timeline(instance, controldata.read(instance), goes_on=True)
+    archive.archive_own_timeline(instance, controldata.read(instance), keeps_timeline=True)
 
 
 def _second_instance(instance: Instance) -> Instance:

@@ -21,7 +21,7 @@ KEYWORDS = (
     "FATAL", "PANIC", "(PID ", "archive command failed", "invalid page in block", "checksum verification failed in file",
     "forked off current", "resource manager data", "data for replication origin",
 )  # fmt: skip
-"""Records with these words are found however fast the log grows. Each costs a search through all of it."""
+"""`tail` finds the records with these words however fast the log grows. Each word costs a search through the log."""
 _SERVER_PROCESSES = ("postmaster", "startup", "walreceiver", "archiver", "checkpointer", "background writer", "walwriter")
 _LEVELS = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
 

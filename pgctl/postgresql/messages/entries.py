@@ -3,8 +3,10 @@
 In the format stderr, a line consists of the *prefix* that log_line_prefix prints, a *label* such as `ERROR:  `, and a text.
 A *record* is a message with its *additions*, such as DETAIL and HINT. Each record becomes an `Entry`.
 
-An entry never keeps a statement or a context, which may hold a user's data. The log stays bytes until then, because each
-process writes in its own encoding. Source: PostgreSQL 15, 20.8 Error Reporting and Logging; elog.c.
+An entry never keeps a statement or a context, which may hold a user's data. The log is decoded record by record,
+because each process writes in its own encoding.
+
+Source: PostgreSQL 15, 20.8 Error Reporting and Logging; elog.c.
 """
 
 import re
@@ -28,8 +30,9 @@ _OTHER_ESCAPES = {"m": _TIME, "t": _TIME, "s": _TIME, "p": r"\d{1,9}", "b": ".*?
 LONGEST_PREFIX = 400
 _CSV_FIELD = r'("(?:[^"]++|"")*+"|[^,"\n]*),'
 _CSV_RECORD = rf'{_CSV_FIELD * 23}("[^"]+")'
-"""Matches the first 24 columns of csvlog. A record that a client has forged in a statement has its quotes doubled, and does
-not match.
+"""Matches the first 24 columns of csvlog.
+
+A record that a client has forged in a statement has its quotes doubled, and does not match.
 """
 
 
@@ -66,10 +69,10 @@ class Parser:
         self._server_prefix = _prefix_pattern(prefix.partition("%q")[0], of_session=False)
         self._session_prefix = _prefix_pattern(prefix, of_session=True)
         addition_label = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
-        first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label_pattern.pattern)
+        up_to_first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label_pattern.pattern)
         # A line of stderr begins a record unless it is indented, or its first label is that of an addition.
         beginnings = {
-            "stderr": rb"(?!\t|%b(?:%b))" % (first_label, addition_label),
+            "stderr": rb"(?!\t|%b(?:%b))" % (up_to_first_label, addition_label),
             "csvlog": f"(?={_TIME},)".encode(),
         }
         self.boundary = re.compile(b"\n" + beginnings.get(kind, b""))
@@ -111,7 +114,7 @@ class Parser:
         is_ambiguous = len(labels) > 1 and (any(later_matches) or not prefix)
         if prefix_shows_sessions and is_ambiguous:
             return None
-        fields = prefix.groupdict() if prefix else {}
+        fields = prefix.groupdict() if prefix else {}  # `p` is the pid, and `b` the type of the process
         first_label = labels[0]
         text = _decode(line[first_label.end() :])
         return Entry(

@@ -49,7 +49,7 @@ class Language:
     def original(self, message: str) -> str:
         """Returns the English format string that a message was made from, or the message itself if none fits."""
         candidates = (*self._by_beginning.get(message[:_KEY_LENGTH], ()), *self._by_beginning.get("", ()))
-        matches = [
+        matches: list[tuple[int, str]] = [
             (sum(map(len, fragments)), original) for original, fragments in candidates if _has_fragments(message, fragments)
         ]
         if not matches:

@@ -56,7 +56,7 @@ class Tail:
         self._positions = {path: position for path, position in self._positions.items() if path in current}
         return entries
 
-    def read_and_bound(self, instance: Instance) -> list[Entry]:
+    def read_and_truncate(self, instance: Instance) -> list[Entry]:
         """Returns the new entries, and truncates `start_log` if it has grown large.
 
         The end of that file is kept as `<name>.old`. Lines that are written during the truncation are lost.

@@ -15,8 +15,7 @@ from pgctl.model.values import json_values
 from pgctl.postgresql import conninfo, files, pg_options, run
 from pgctl.postgresql.config import dcs_copies, parameters, paths, settings_copy
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import copy_isolation, login, outside, restored, script, staging
-from pgctl.postgresql.operations import remove_data
+from pgctl.postgresql.operations import copy_isolation, login, outside, remove_data, restored, script, staging
 from pgctl.postgresql.process import parameter_check, postmasters, start
 from pgctl.postgresql.sql import connection, roles
 from pgctl.primitives.errors import ServerError
@@ -61,7 +60,7 @@ def _run_custom_method(instance: Instance, name: str, method: Mapping[str, objec
     settings_copy.remove(instance.data_dir)
     dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
     if _recovery_settings(method):
-        files.write(instance.data_dir / "recovery.signal", "")  # only now: the server removes it when recovery ends
+        files.write(instance.data_dir / "recovery.signal", "")  # not at each start: it must go when recovery ends
 
 
 def _recovery_settings(method: Mapping[str, object]) -> dict[str, str] | None:
@@ -94,11 +93,9 @@ def _run_initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -
         )
     if not result.ok:
         is_disk_full = any("No space left on device" in line for line in result.lines)
-        hint = (
-            "Free space on the disk of the data directory."
-            if is_disk_full
-            else "Check bootstrap.initdb and the data directory."
-        )
+        hint = "Check bootstrap.initdb and the data directory."
+        if is_disk_full:
+            hint = "Free space on the disk of the data directory."
         raise ServerError("initdb failed", detail=result.quote, hint=hint)
 
 
@@ -117,9 +114,8 @@ def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConf
         needs_tcp = bool(section.post_bootstrap)
         is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()
         server_arguments = outside_links.NO_WORKERS if is_copy else ()
-        with restored.running_privately(
-            instance, _recovery_settings(method), conf, extra=server_arguments, tcp=needs_tcp
-        ) as host:
+        recovery = _recovery_settings(method)
+        with restored.running_privately(instance, recovery, conf, extra=server_arguments, tcp=needs_tcp) as host:
             if is_copy:
                 copy_isolation.switch_off(instance, host)
             _create_roles(instance, section, host)
@@ -180,7 +176,10 @@ def _run_post_bootstrap(instance: Instance, section: BootstrapSection, host: str
 
 
 def set_aside(instance: Instance) -> None:
-    """Kills the server of a failed bootstrap and renames its data. Errors are only logged: the bootstrap's matters more."""
+    """Kills the server of a failed bootstrap, and renames its data.
+
+    An error here is only logged, so that the caller can report why the bootstrap has failed.
+    """
     try:
         postmasters.kill_tree(instance, postmasters.find(instance))
         remove_data.set_aside(instance.data_dir)

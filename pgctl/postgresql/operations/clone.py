@@ -23,8 +23,7 @@ from pgctl.model.server.server_config import Upstream
 from pgctl.postgresql import conninfo, files, pg_options, programs, run, version
 from pgctl.postgresql.config import config_files, settings_copy
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.operations import disk_space, login, outside, script, source_size, staging
-from pgctl.postgresql.operations import remove_data
+from pgctl.postgresql.operations import disk_space, login, outside, remove_data, script, source_size, staging
 from pgctl.postgresql.operations.disk_space import Need
 from pgctl.postgresql.process import postmasters
 from pgctl.postgresql.slots import physical_slots
@@ -109,9 +108,10 @@ def end_abandoned(instance: Instance) -> None:
     That clone would hold the replication slot, and write to the data directory along with the next one.
     """
     data_dir = instance.data_dir
-    postmasters.end_programs(
-        instance, (f"\0--pgdata={data_dir / staging.PREFIX}", f"\0--role=replica\0--datadir={data_dir}\0")
-    )
+    # These are parts of command lines, in which a NUL separates the arguments.
+    pg_basebackup = f"\0--pgdata={data_dir / staging.PREFIX}"
+    custom_method = f"\0--role=replica\0--datadir={data_dir}\0"
+    postmasters.end_programs(instance, (pg_basebackup, custom_method))
 
 
 def usable_methods(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None) -> list[str]:
@@ -252,9 +252,8 @@ def _run_base_backup(instance: Instance, section: object, source: Upstream, leav
     with files.writing(instance.data_dir):
         staged = staging.prepare(instance.data_dir, tablespaces, major)
     for source_location, local_location in locations.items():
-        arguments.append(
-            f"--tablespace-mapping={_escaped(source_location)}={_escaped(staging.staged_tablespace(staged, local_location))}"
-        )
+        staged_location = staging.staged_tablespace(staged, local_location)
+        arguments.append(f"--tablespace-mapping={_escaped(source_location)}={_escaped(staged_location)}")
     command = [instance.program("pg_basebackup"), f"--pgdata={staged}", f"--dbname={connection_string}", "-X", "stream"]
     try:
         with login.files_for([(source.host, source.port)], role) as environment:

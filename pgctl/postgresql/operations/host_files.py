@@ -35,9 +35,8 @@ def save(instance: Instance) -> None:
     """
     data_dir = instance.data_dir.resolve()
     saved = _saved_directory(instance)
-    names = sorted(
-        set(_relative_paths_inside(data_dir, [*_keys_and_certificates(instance), *_operator_config_files(instance)]))
-    )
+    host_paths = [*_keys_and_certificates(instance), *_operator_config_files(instance)]
+    names = sorted(set(_relative_paths_inside(data_dir, host_paths)))
     if saved.exists() or not names:
         return
     unfinished = saved.with_name(f"{saved.name}.new")

@@ -80,7 +80,7 @@ def move_orphans_away(data_dir: Path, now: Wall) -> None:
 
 
 def _is_own_wal_or_empty(wal: Path, system_identifier: str) -> bool:
-    """Returns whether a directory holds WAL with this system identifier, or no WAL files at all."""
+    """Returns whether a directory holds WAL with this system identifier, or is empty."""
     is_own = _wal_system_identifier(wal) == system_identifier and system_identifier != ""
     return is_own or set(os.listdir(wal)) <= remove_data.NEVER_REMOVED
 

@@ -101,7 +101,10 @@ def _write_wal_on_source(instance: Instance, source: Upstream) -> None:
 
 
 def _has_wal_to_replay(instance: Instance, control: ControlData) -> bool:
-    """Returns whether the data are on a later timeline than their last checkpoint, or are a standby's with unreplayed WAL."""
+    """Returns whether cleanly stopped data still need a recovery before pg_rewind.
+
+    They do if they are on a later timeline than their last checkpoint, or if a standby has WAL that it did not replay.
+    """
     if control.behind_timeline or control.state != "shut down in recovery":
         return control.behind_timeline
     end = waldump.read_end(instance, instance.after(_ANSWER_WITHIN))
@@ -202,9 +205,8 @@ def command(instance: Instance, source: Upstream, conf: ServerConfig) -> list[st
     can_name_config = major >= version.REWIND_CONFIG_FILE
     if not is_config_in_data_dir and can_name_config:
         command_line.append(f"--config-file={paths.main(instance)}")
-    if config_text.recovery_settings(instance, conf, major).get("restore_command") and (
-        is_config_in_data_dir or can_name_config
-    ):
+    can_read_config = is_config_in_data_dir or can_name_config
+    if config_text.recovery_settings(instance, conf, major).get("restore_command") and can_read_config:
         command_line.append("--restore-target-wal")
     if _syncs_file_systems(instance):
         command_line.append("--no-sync")

@@ -62,9 +62,8 @@ def move_in_inner_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
         destination = staged / inner_path
         destination.mkdir(mode=0o700, parents=True, exist_ok=True)
         for entry in copy.iterdir():
-            if (
-                destination / entry.name
-            ).exists():  # the source sends it twice if it knows its data directory by another path
+            # The source sends such a tablespace twice if it knows its data directory by another path.
+            if (destination / entry.name).exists():
                 shutil.rmtree(destination / entry.name)
             entry.rename(destination / entry.name)
         files.sync_directory(destination)
@@ -99,15 +98,22 @@ def finish(staged: Path) -> None:
     if (staged / remove_data.SHELTER).exists():  # a copy of what the source keeps aside would collide with our shelter
         shutil.rmtree(staged / remove_data.SHELTER)
     for link in (staged / "pg_tblspc").iterdir():
-        if link.is_symlink() and (path := Path(os.readlink(link))).name == staged.name:
-            for entry in path.iterdir():
-                entry.rename(path.parent / entry.name)
-            path.rmdir()
-            files.sync_directory(path.parent)
-            link.unlink()
-            link.symlink_to(path.parent)
+        if link.is_symlink() and Path(os.readlink(link)).name == staged.name:
+            _unstage_tablespace(link)
     files.sync_directory(staged / "pg_tblspc")
     put_in_place(staged)
+
+
+def _unstage_tablespace(link: Path) -> None:
+    """Moves a staged tablespace's files up into the tablespace's own directory, and points the link there."""
+    staged = Path(os.readlink(link))
+    tablespace = staged.parent
+    for entry in staged.iterdir():
+        entry.rename(tablespace / entry.name)
+    staged.rmdir()
+    files.sync_directory(tablespace)
+    link.unlink()
+    link.symlink_to(tablespace)
 
 
 def put_in_place(staged: Path) -> None:

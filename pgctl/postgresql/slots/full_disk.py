@@ -65,7 +65,7 @@ def _restart_lsns(instance: Instance) -> dict[str, Lsn]:
 
 
 def _remove_before(instance: Instance, oldest_needed: Lsn, segment_size: int) -> int:
-    """Removes the segments before `oldest_needed` that await no archiving, and returns their size in bytes. Raises OSError."""
+    """Removes the segments before `oldest_needed` that await no archiving. Returns the bytes freed. Raises OSError."""
     removed_bytes = 0
     archive_status_dir = instance.wal_dir / "archive_status"
     for name in segments.names(instance):

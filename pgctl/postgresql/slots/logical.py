@@ -195,7 +195,7 @@ def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> No
 
 
 def _request_running_transactions(instance: Instance, leader: Upstream | None) -> None:
-    """Makes the leader log its running transactions, for which a new slot waits. Tries the rewind role, then the superuser."""
+    """Makes the leader log its running transactions, for a new slot's sake. Tries the rewind role, then the superuser."""
     if leader is None:
         return
     for role in (connection.rewind_role(instance), instance.section.superuser):

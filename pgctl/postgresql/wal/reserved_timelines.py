@@ -30,7 +30,7 @@ _COMMANDS = "SELECT current_setting('archive_mode'), current_setting('restore_co
 
 
 def missing_files(instance: Instance, current_timeline: int, timeline: int) -> tuple[str, ...]:
-    """Returns the placeholders needed for a promotion from `current_timeline` to get `timeline`. For timeline 0 there are none."""
+    """Returns the placeholders that a promotion from `current_timeline` needs to get `timeline`; none if that is 0."""
     names = (f"{skipped:08X}.history" for skipped in range(current_timeline + 1, timeline))
     return tuple(name for name in names if not (instance.wal_dir / name).exists())
 

@@ -51,8 +51,8 @@ def find_divergence(
 ) -> Parting | None:
     """Returns how the local WAL has diverged from that of `upstream`, or None if no divergence is visible.
 
-    `upstream_history` is the upstream's timeline history. `replayed` is the replay position of a standby that
-    receives nothing. The result says whether pg_rewind would see the divergence too.
+    The result says whether pg_rewind would see the divergence too. `replayed` is the replay position of a standby that
+    receives nothing.
     """
     if control is None:
         return None

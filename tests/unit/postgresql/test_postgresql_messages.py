@@ -258,7 +258,7 @@ class Logs:
         (self.instance.data_dir / "current_logfiles").write_text(f"{kind} {name}\n")
 
     def read(self):
-        return [entry.message for entry in self.tail.read_and_bound(self.instance)]
+        return [entry.message for entry in self.tail.read_and_truncate(self.instance)]
 
 
 def test_the_tail_follows_the_collector_through_rotation_and_truncation(tmp_path):
