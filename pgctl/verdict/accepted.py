@@ -1,6 +1,7 @@
-"""Says which findings the setting `accepted_findings` declares intended. They become advice, and `doctor` still shows them.
+"""Says which findings the operator has declared intended, by the setting `accepted_findings`. It does no I/O.
 
-An entry names a check, as `successor`, or a check and a member, as `standby/db3`. Pure.
+An accepted finding no longer makes the cluster degraded, and `doctor` still shows it. An entry of the setting names a check,
+as `successor`, or a check and a member, as `standby/db3`.
 """
 
 from collections.abc import Collection, Iterator
@@ -26,7 +27,7 @@ def is_accepted(reading: Reading, finding: Finding) -> bool:
 
 
 def how_to_accept(reading: Reading, check: str) -> str:
-    """Returns a sentence with the command that adds an entry."""
+    """Returns a sentence with the command that adds a check to `accepted_findings`."""
     entries = ", ".join(dict.fromkeys((*reading.picture.cluster.settings.accepted_findings, check)))
     return f"If the finding is intended, run `{reading.command('edit-config', '-s', f'{SETTING}=[{entries}]')}`"
 

@@ -30,17 +30,17 @@ from pgctl.verdict.finding import Severity
 from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading
 
-WORSE_FOR = 20.0
+TROUBLE_DELAY_S = 20.0
 """A trouble is reported once it has lasted this many seconds. A switchover or a restart is over sooner."""
-RESTLESS_FOR = 60.0
+FLAPPING_DELAY_S = 60.0
 """Shorter troubles are reported once they have followed one another for this many seconds. A rolling restart ends sooner."""
-BETTER_FOR = 60.0
+RECOVERY_DELAY_S = 60.0
 """A recovery is reported once it has lasted this many seconds."""
-RELAPSE = 900.0
+RELAPSE_WINDOW_S = 900.0
 """If a trouble returns within this many seconds of a recovery, the next recovery must last as long. This stops flapping."""
 _BACKOFF = Backoff(5.0, 300.0)
-_MOST_FINDINGS = 5
-_NEW_CLUSTER_FOR = 120.0
+_MAX_FINDINGS = 5
+_NEW_CLUSTER_S = 120.0
 """A cluster counts as new for this many seconds: nothing can have been reported before its agents started."""
 
 
@@ -48,8 +48,10 @@ class Record(NamedTuple):
     """A record says what has been reported so far, by any member."""
 
     serial: int = 0
+    """This counts the changes of the record, so that members can tell which record is the latest."""
     level: Level = Level.HEALTHY
     findings: frozenset[str] = frozenset()
+    """These are the keys of the reported findings, as `_finding_keys` makes them."""
     failover: str | None = None
     """This is the time of the last known failover. It is "" without one, and None until the event history has been read."""
 
@@ -59,14 +61,17 @@ class Alerting(NamedTuple):
 
     record: Record = Record()
     reads_dcs: bool = True
+    """This member could read the DCS at its last poll."""
     failure: str = ""
     """If this member's last delivery failed, this says why."""
     retry_at: float = 0.0
     failures: int = 0
     worse_since: float | None = None
+    """Since then the cluster has been worse than the record says."""
     better_since: float | None = None
+    """Since then the cluster has been better than the record says."""
     recovered_at: float | None = None
-    calm_for: float = BETTER_FOR
+    recovery_delay_s: float = RECOVERY_DELAY_S
     """The next recovery is reported once it has lasted this many seconds."""
     restarted: bool = False
     """Alerts were on when this agent started, so it may have forgotten a record."""
@@ -96,26 +101,26 @@ class _Trend(Enum):
     FEWER_FINDINGS = auto()  # the level is the same
 
 
-def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerting, Alert | None]:
+def step(state: Alerting, local_name: str, reading: Reading, now: float) -> tuple[Alerting, Alert | None]:
     """Returns this member's state after one poll, and the alert that it has to send now, if there is one."""
-    others = _states_of_others(reading, me)
+    others = _states_of_others(reading, local_name)
     known_records = [state.record, *(other.record for other in others.values())]
     state = _with_record(state, _latest_record(known_records), now)
     state = _with_baseline(state, reading)
 
-    verdict = _verdict(reading)
+    verdict = _verdict_to_report(reading)
     trend = _trend(verdict, state.record)
     state = _with_timers(state, verdict, trend, now)
 
     was_sender = state.is_sender
     state = state._replace(reads_dcs=reading.cluster is not None)
-    members = {**others, me: state}
-    state = state._replace(is_sender=_is_sender(me, members), first_member=_first_in_line(members))
+    members = {**others, local_name: state}
+    state = state._replace(is_sender=_is_sender(local_name, members), first_member=_first_in_line(members))
     if not state.is_sender or now < state.retry_at:
         return state, None
 
     if (failover := _unreported_failover(reading, state.record)) is not None:
-        return state, _failover_alert(failover, verdict, state.record, me, reading)
+        return state, _failover_alert(failover, verdict, state.record, local_name, reading)
     # A new sender waits for one poll, because the former one may be sending, or may only seem absent.
     if not was_sender or not _has_lasted(state, verdict, trend, now):
         return state, None
@@ -123,23 +128,26 @@ def step(state: Alerting, me: str, reading: Reading, now: float) -> tuple[Alerti
     if trend is _Trend.FEWER_FINDINGS:
         # That is not worth an alert. It is recorded, so that a finding that has ended is reported when it returns.
         return _with_record(state, record, now), None
-    text = _with_restart_notice(_text(verdict, me), state.record, reading.scope)
+    text = _with_restart_notice(_alert_text(verdict, local_name), state.record, reading.scope)
     return state, Alert(verdict.level, reading.scope, text, record)
 
 
 def trusted_sender(state: Alerting) -> str | None:
-    """Returns the member whose answer may spare this one the next `step`. The sender, and a member in doubt, have none."""
+    """Returns the sender's name if this member may poll the sender alone, and skip `step` while `confirms_calm` holds.
+
+    It returns None if this member is the sender itself, or if its own state is not calm.
+    """
     return state.first_member if state.first_member and not state.is_sender and _is_calm(state) else None
 
 
 def confirms_calm(state: Alerting, answer: PeerStatus) -> bool:
-    """Returns whether the member that this one relies on still sends the alerts, and has found nothing new."""
+    """Returns whether the sender's answer says that it can still deliver alerts, and has found nothing new."""
     published = answer.report.alerts or {}
     return json_values.flag(published.get("calm")) and _from_mapping(published).record == state.record
 
 
 def _is_calm(state: Alerting) -> bool:
-    """Returns whether the cluster is healthy, that is on record, and this member could report a change."""
+    """Returns whether the cluster is healthy, the record says so, and this member could report a change."""
     is_pending = bool(state.troubles) or state.worse_since is not None or state.better_since is not None
     is_on_record = state.record.level is Level.HEALTHY and state.record.failover is not None
     return is_on_record and not is_pending and state.reads_dcs and not state.failure
@@ -156,9 +164,11 @@ def after_failed_delivery(state: Alerting, why: str, now: float) -> Alerting:
     return state._replace(failure=why, retry_at=now + _BACKOFF.after(failures), failures=failures)
 
 
-def sample_alert(me: str, reading: Reading) -> Alert:
+def sample_alert(local_name: str, reading: Reading) -> Alert:
     """Returns the alert that `pgctl notify --test` sends."""
-    return Alert("test", reading.scope, f"This is a test of pgctl's alerts.\n{_text(judge.judge(reading), me)}")
+    return Alert(
+        "test", reading.scope, f"This is a test of pgctl's alerts.\n{_alert_text(judge.judge(reading), local_name)}"
+    )
 
 
 # --- what the members share -------------------------------------------------------------------------------------------
@@ -186,18 +196,21 @@ def _from_mapping(published: Mapping[str, object]) -> Alerting:
     )
 
 
-def _states_of_others(reading: Reading, me: str) -> dict[str, Alerting]:
+def _states_of_others(reading: Reading, local_name: str) -> dict[str, Alerting]:
     """Returns the state of each other member that has answered. One that sends no alerts, such as Patroni, is left out."""
     states = {}
     for answer in reading.answers:
         published = answer.report.alerts
-        if published is not None and answer.name != me:
+        if published is not None and answer.name != local_name:
             states[answer.name] = _from_mapping(published)
     return states
 
 
 def _first_in_line(members: Mapping[str, Alerting]) -> str:
-    """A member whose deliveries work goes first, and then one that reads the DCS, because it knows more."""
+    """Returns the member that should send the alerts.
+
+    A member whose deliveries work goes first, and then one that reads the DCS, because it knows more. The name breaks a tie.
+    """
 
     def rank(name: str) -> tuple[bool, bool, str]:
         return bool(members[name].failure), not members[name].reads_dcs, name
@@ -205,15 +218,15 @@ def _first_in_line(members: Mapping[str, Alerting]) -> str:
     return min(members, key=rank)
 
 
-def _is_sender(me: str, members: Mapping[str, Alerting]) -> bool:
+def _is_sender(local_name: str, members: Mapping[str, Alerting]) -> bool:
     """Returns whether it is this member's turn to send.
 
     If no member can deliver, all those that know as much as the first one keep trying.
     """
     first = _first_in_line(members)
     all_have_failed = bool(members[first].failure)
-    knows_as_much = members[me].reads_dcs or not members[first].reads_dcs
-    return first == me or (all_have_failed and knows_as_much)
+    knows_as_much = members[local_name].reads_dcs or not members[first].reads_dcs
+    return first == local_name or (all_have_failed and knows_as_much)
 
 
 # --- the record of what has been reported -----------------------------------------------------------------------------
@@ -240,8 +253,8 @@ def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
         return Alerting(record, state.reads_dcs, recovered_at=now)
     if record.level is previous.level and record.findings < previous.findings:
         return Alerting(record, state.reads_dcs, state.failure, recovered_at=now)
-    is_relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE
-    return Alerting(record, state.reads_dcs, calm_for=RELAPSE if is_relapse else state.calm_for)
+    is_relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE_WINDOW_S
+    return Alerting(record, state.reads_dcs, recovery_delay_s=RELAPSE_WINDOW_S if is_relapse else state.recovery_delay_s)
 
 
 def _with_baseline(state: Alerting, reading: Reading) -> Alerting:
@@ -264,14 +277,14 @@ def _next_record(reported: Record, verdict: Verdict) -> Record:
 def _cluster_is_new(reading: Reading) -> bool:
     """Returns whether the event history has only recent events."""
     times = (json_values.timestamp(event.at)[0] for event in _events(reading))
-    return all(time is None or (reading.now - time).total_seconds() <= _NEW_CLUSTER_FOR for time in times)
+    return all(time is None or (reading.now - time).total_seconds() <= _NEW_CLUSTER_S for time in times)
 
 
 # --- what has changed, and for how long -------------------------------------------------------------------------------
 
 
-def _verdict(reading: Reading) -> Verdict:
-    """Returns the verdict to report. Of a cluster that was stopped on purpose that is only its maintenance mode."""
+def _verdict_to_report(reading: Reading) -> Verdict:
+    """Returns the verdict for an alert. A cluster that was stopped on purpose is reported as degraded, not as down."""
     verdict = judge.judge(reading)
     if verdict.level is not Level.DOWN or not _was_stopped(reading):
         return verdict
@@ -284,11 +297,14 @@ def _verdict(reading: Reading) -> Verdict:
 def _was_stopped(reading: Reading) -> bool:
     """Returns whether an operator has shut down the last leader's server in maintenance mode, as `pgctl stop` does."""
     cluster = reading.cluster
-    leader = cluster.member(membership.last_leader(cluster)) if cluster is not None and cluster.settings.pause else None
+    if cluster is None or not cluster.settings.pause:
+        return False
+    leader = cluster.member(membership.last_leader(cluster))
     if leader is None or leader.state == State.RUNNING or not leader.recent_events:
         return False
-    last = leader.recent_events[-1]
-    return last.what in STOPS and last.noticed and not last.rule
+    last_event = leader.recent_events[-1]
+    # The agent has only noticed the stop: none of its own rules has caused it.
+    return last_event.what in STOPS and last_event.noticed and not last_event.rule
 
 
 def _finding_keys(verdict: Verdict) -> frozenset[str]:
@@ -325,13 +341,13 @@ def _with_timers(state: Alerting, verdict: Verdict, trend: _Trend, now: float) -
     """Starts a timer for the trend and for each trouble that is new, and drops the timers of what has ended."""
     is_better = trend in (_Trend.BETTER_LEVEL, _Trend.FEWER_FINDINGS)
     return state._replace(
-        worse_since=_since(state.worse_since, now) if trend is _Trend.WORSE else None,
-        better_since=_since(state.better_since, now) if is_better else None,
+        worse_since=_timer_start(state.worse_since, now) if trend is _Trend.WORSE else None,
+        better_since=_timer_start(state.better_since, now) if is_better else None,
         troubles={trouble: state.troubles.get(trouble, now) for trouble in _troubles(verdict)},
     )
 
 
-def _since(began: float | None, now: float) -> float:
+def _timer_start(began: float | None, now: float) -> float:
     """Returns when a timer began. One that was not running begins now."""
     return now if began is None else began
 
@@ -340,18 +356,18 @@ def _has_lasted(state: Alerting, verdict: Verdict, trend: _Trend, now: float) ->
     """Returns whether the change since the last report has lasted long enough to count."""
     if trend is _Trend.UNCHANGED:
         return False
-    lasting_troubles = {trouble for trouble, began in state.troubles.items() if now - began >= WORSE_FOR}
+    lasting_troubles = {trouble for trouble, began in state.troubles.items() if now - began >= TROUBLE_DELAY_S}
     if trend is _Trend.WORSE:
         unreported_troubles = lasting_troubles - state.record.findings
-        worse_for = now - _since(state.worse_since, now)
-        # An alert that is due for a finding must not take the level of a moment, as during a restart.
-        level_is_new = verdict.level in state.troubles and now - state.troubles[verdict.level] < WORSE_FOR / 4
-        return (bool(unreported_troubles) and not level_is_new) or worse_for >= RESTLESS_FOR
-    better_for = now - _since(state.better_since, now)
+        worse_for = now - _timer_start(state.worse_since, now)
+        # An alert about a lasting finding must not say `down` only because a restart is under way at this moment.
+        level_is_new = verdict.level in state.troubles and now - state.troubles[verdict.level] < TROUBLE_DELAY_S / 4
+        return (bool(unreported_troubles) and not level_is_new) or worse_for >= FLAPPING_DELAY_S
+    better_for = now - _timer_start(state.better_since, now)
     if verdict.level is Level.HEALTHY or trend is _Trend.FEWER_FINDINGS:
-        return better_for >= state.calm_for
+        return better_for >= state.recovery_delay_s
     # The level is better, but not `healthy`. What remains may be a passing stage of the recovery, so it must last too.
-    return bool(lasting_troubles) and better_for >= WORSE_FOR
+    return bool(lasting_troubles) and better_for >= TROUBLE_DELAY_S
 
 
 # --- failovers --------------------------------------------------------------------------------------------------------
@@ -377,29 +393,29 @@ def _unreported_failover(reading: Reading, reported: Record) -> Event | None:
     return failover
 
 
-def _failover_alert(failover: Event, verdict: Verdict, reported: Record, me: str, reading: Reading) -> Alert:
+def _failover_alert(failover: Event, verdict: Verdict, reported: Record, local_name: str, reading: Reading) -> Alert:
     """Returns the alert about a failover, which also says how the cluster is now."""
     record = _next_record(reported, verdict)._replace(failover=failover.at)
     if verdict.level is Level.HEALTHY:
         # The recovery stays unreported, so that it gets an alert of its own once it has lasted.
         record = record._replace(level=reported.level, findings=reported.findings)
     description = event_text.of_failover(reading.known_cluster.event_history, failover) if reading.known_cluster else ""
-    text = _with_restart_notice(_text(verdict, me, description), reported, reading.scope)
+    text = _with_restart_notice(_alert_text(verdict, local_name, description), reported, reading.scope)
     return Alert("failover", reading.scope, text, record)
 
 
 # --- the text ---------------------------------------------------------------------------------------------------------
 
 
-def _text(verdict: Verdict, me: str, failover: str = "") -> str:
+def _alert_text(verdict: Verdict, local_name: str, failover: str = "") -> str:
     """Returns the text of an alert: what happened, how the cluster is now, and what to do."""
     lines = [f"{verdict.scope}: {failover}"] if failover else []
     lines += [verdict.headline, f"Failover: {verdict.failover.text}"]
-    alerted = {judge.COMMITS, *(label for feature in judge.extensions() for label in feature.alerted)}
-    lines += [f"{label}: {text}" for label, text in verdict.lines if label in alerted]
-    for finding in verdict.needs_person[:_MOST_FINDINGS]:
+    alerted_labels = {judge.COMMITS, *(label for feature in judge.extensions() for label in feature.alerted)}
+    lines += [f"{label}: {text}" for label, text in verdict.lines if label in alerted_labels]
+    for finding in verdict.needs_person[:_MAX_FINDINGS]:
         lines += finding.summary
-    lines.append(f"As seen by {me}.")
+    lines.append(f"As seen by {local_name}.")
     return escape_lines("\n".join(lines))
 
 

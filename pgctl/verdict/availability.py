@@ -10,9 +10,15 @@ from pgctl.primitives.units import show_bytes, show_duration
 
 
 def problems(picture: Picture, excused: Collection[str] = ()) -> tuple[str, ...]:
-    """Returns a sentence for each problem of a member, and for a DCS that refuses writes. What is unknown is no problem."""
-    of_members = (problem for name, found in problems_by_member(picture).items() if name not in excused for problem in found)
-    return (*(f"{alarm.problem}, so no failover is possible" for alarm in picture.cluster.alarms), *of_members)
+    """Returns a sentence for each alarm of the DCS, and for each problem of a member that is not `excused`.
+
+    A state that is only unknown does not count as a problem.
+    """
+    sentences = [f"{alarm.problem}, so no failover is possible" for alarm in picture.cluster.alarms]
+    for name, member_problems in problems_by_member(picture).items():
+        if name not in excused:
+            sentences += member_problems
+    return tuple(sentences)
 
 
 def may_be_absent(picture: Picture, now: float) -> set[str]:
@@ -24,28 +30,35 @@ def problems_by_member(picture: Picture) -> Mapping[str, Sequence[str]]:
     """Returns the problems of each member that has any, the leader's first. A missing leader is listed under ""."""
     cluster = picture.cluster
     leader = cluster.leader_name or ""
-    keys = {str(member.name): member for member in cluster.members}
-    without_key = (shown for name, shown in picture.members.items() if name not in keys and name != leader)
-    found = {leader: _leader_problems(picture)}
-    found |= {shown.name: [f"{shown.name} {_why_no_key(shown)}"] for shown in without_key}
-    found |= {name: _standby_problems(picture, member) for name, member in keys.items() if name != leader}
-    return {name: wrong for name, wrong in found.items() if wrong}
+    members_with_key = {str(member.name): member for member in cluster.members}
+    by_member = {leader: _leader_problems(picture)}
+    for name, member_picture in picture.members.items():
+        if name not in members_with_key and name != leader:
+            by_member[member_picture.name] = [f"{member_picture.name} {_why_key_is_missing(member_picture)}"]
+    for name, member in members_with_key.items():
+        if name != leader:
+            by_member[name] = _standby_problems(picture, member)
+    return {name: sentences for name, sentences in by_member.items() if sentences}
 
 
 def delays(picture: Picture) -> dict[str, str]:
-    """Returns why standbys do not stream that are delayed, or may be. That is no problem."""
-    found = {}
-    for shown in picture.standbys:
-        if shown.expected is Expected.DELAYED and shown.upstream is not None:
-            delay = show_duration(shown.member.delayed_by)
-            found[shown.name] = f"it is delayed by {delay}, and streams again once it has replayed its WAL"
-        elif shown.expected is Expected.UNKNOWN and shown.streams is False:
-            found[shown.name] = "it does not stream, and may still have WAL to replay. Patroni does not report a delay"
-    return found
+    """Returns an explanation for each standby that has, or may have, a replay delay and therefore need not stream."""
+    explanations = {}
+    for standby in picture.standbys:
+        if standby.expected is Expected.DELAYED and standby.upstream is not None:
+            delay = show_duration(standby.member.delayed_by)
+            explanations[standby.name] = f"it is delayed by {delay}, and streams again once it has replayed its WAL"
+        elif standby.expected is Expected.UNKNOWN and standby.streams is False:
+            explanations[standby.name] = (
+                "it does not stream, and may still have WAL to replay. Patroni does not report a delay"
+            )
+    return explanations
 
 
-def _why_no_key(shown: MemberPicture | None) -> str:
-    return "does not report to the DCS" if shown is not None and shown.source is Source.ANSWER else "is unreachable"
+def _why_key_is_missing(member_picture: MemberPicture | None) -> str:
+    """Returns why a member has no key in the DCS, as words that follow its name."""
+    agent_answers = member_picture is not None and member_picture.source is Source.ANSWER
+    return "does not report to the DCS" if agent_answers else "is unreachable"
 
 
 def _leader_problems(picture: Picture) -> list[str]:
@@ -54,33 +67,36 @@ def _leader_problems(picture: Picture) -> list[str]:
     if name is None:
         return ["the cluster has no leader"]
     if leader is None:
-        return [f"{name} holds the leader lock and {_why_no_key(picture.members.get(name))}"]
+        return [f"{name} holds the leader lock and {_why_key_is_missing(picture.members.get(name))}"]
     if leader.state != State.RUNNING:
-        return [_with_problems(f"the leader {name} {state_phrase(leader.state)}", leader)]
+        return [_with_reported_problems(f"the leader {name} {state_phrase(leader.state)}", leader)]
     if not membership.is_leading(leader):
-        return [_with_problems(f"{name} holds the leader lock and runs as {leader.role or 'nothing known'}", leader)]
-    return _own_problems(leader)
+        return [
+            _with_reported_problems(f"{name} holds the leader lock and runs as {leader.role or 'nothing known'}", leader)
+        ]
+    return _reported_problems(leader)
 
 
 def _standby_problems(picture: Picture, member: Member) -> list[str]:
-    shown = picture.members[member.name]
+    standby = picture.members[member.name]
     if member.state != State.RUNNING:
-        return [_with_problems(f"{member.name} {state_phrase(member.state)}", member)]
-    may_be_delayed = shown.expected is Expected.UNKNOWN and member.tags.nofailover
-    if shown.expected is Expected.DELAYED or may_be_delayed:
-        return _own_problems(member)
-    if shown.lacks_stream:
-        return [_with_problems(f"{member.name} does not stream", member)]
+        return [_with_reported_problems(f"{member.name} {state_phrase(member.state)}", member)]
+    may_be_delayed = standby.expected is Expected.UNKNOWN and member.tags.nofailover
+    if standby.expected is Expected.DELAYED or may_be_delayed:
+        return _reported_problems(member)
+    if standby.lacks_stream:
+        return [_with_reported_problems(f"{member.name} does not stream", member)]
     limit = picture.cluster.settings.maximum_lag_on_failover
-    if shown.lag.at_least > limit:
-        behind = f"{member.name} is {show_bytes(max(shown.lag.receive or 0, shown.lag.at_least))} behind"
-        return [_with_problems(f"{behind}, more than maximum_lag_on_failover ({show_bytes(limit)})", member)]
-    return _own_problems(member)
+    if standby.lag.at_least > limit:
+        behind = f"{member.name} is {show_bytes(max(standby.lag.receive or 0, standby.lag.at_least))} behind"
+        return [_with_reported_problems(f"{behind}, more than maximum_lag_on_failover ({show_bytes(limit)})", member)]
+    return _reported_problems(member)
 
 
-def _with_problems(problem: str, member: Member) -> str:
+def _with_reported_problems(problem: str, member: Member) -> str:
+    """Appends to the sentence the problems that the member itself reports, which may explain it."""
     return f"{problem}: {'; '.join(member.problems)}" if member.problems else problem
 
 
-def _own_problems(member: Member) -> list[str]:
+def _reported_problems(member: Member) -> list[str]:
     return [f"{member.name}: {problem}" for problem in member.problems]

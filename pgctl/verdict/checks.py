@@ -1,6 +1,7 @@
-"""The table of the checks of a cluster, most urgent first. `pgctl doctor` adds those of the host that it runs on.
+"""The table of the checks of a cluster, most urgent first. `pgctl doctor` adds the checks of the host that it runs on.
 
-A check is a function from a reading to findings. Its row adds the severity, the risk, and an id that programs rely on.
+A check is a function from a `Reading` to findings. Its row adds the severity, the risk, and an id that programs rely on.
+Several rows may share an id.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -21,6 +22,7 @@ from pgctl.verdict import (
     commits,
     drained,
     failures,
+    member_problems,
     members,
     observed,
     parameters,
@@ -45,6 +47,8 @@ class Impact(StrEnum):
 
 
 class Check(NamedTuple):
+    """A row of the table. `risk` says what happens if a finding is ignored, and `find` yields the findings."""
+
     id: str
     severity: Severity
     risk: str
@@ -70,7 +74,9 @@ class Extension(NamedTuple):
 
 
 @dataclass(frozen=True)
-class _OfCluster:
+class _CheckNeedingDcs:
+    """A check that finds nothing without the DCS. It is a class so that `describe_skipped` can recognize it."""
+
     find: Callable[[Cluster, Reading], Iterable[Finding]]
 
     def __call__(self, reading: Reading) -> Iterable[Finding]:
@@ -79,24 +85,36 @@ class _OfCluster:
 
 def needing_dcs(find: Callable[[Cluster, Reading], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
     """Wraps a check so that it runs only if the DCS has answered."""
-    return _OfCluster(find)
+    return _CheckNeedingDcs(find)
 
 
-def _store(reading: Reading) -> Iterator[Finding]:
-    if (error := reading.store_error) and reading.is_denied:
+def _unreachable_dcs(reading: Reading) -> Iterator[Finding]:
+    """Reports a DCS that denies access or does not answer."""
+    error = reading.store_error
+    if not error:
+        return
+    if reading.is_denied:
         yield Finding(f"{error.message} of this login", error.detail, error.hint, risk=_WRONG_LOGIN)
-    elif error:
-        known = reading.host.certificates if reading.host else ()
-        own_etcd = reading.own_etcd or any(
-            each.place == "etcd3.cacert" and each.path == Layout().ca_certificate for each in known
-        )
-        remedy = _START_ETCD if own_etcd else error.hint or "check the servers of the DCS"
-        if own_etcd and certificates.NOT_YET_VALID in (error.detail or ""):
-            remedy = f"set the clock of this host if it is behind. {certificates.BEGIN_AGAIN}"
-        yield Finding(error.message, error.detail or "no answer in time", remedy)
+        return
+    if not _is_etcd_run_by_setup(reading):
+        remedy = error.hint or "check the servers of the DCS"
+    elif certificates.NOT_YET_VALID in (error.detail or ""):
+        remedy = f"set the clock of this host if it is behind. {certificates.BEGIN_AGAIN}"
+    else:
+        remedy = _START_ETCD
+    yield Finding(error.message, error.detail or "no answer in time", remedy)
 
 
-def _failsafe(reading: Reading) -> Iterator[Finding]:
+def _is_etcd_run_by_setup(reading: Reading) -> bool:
+    """Returns whether the DCS is the etcd that `pgctl setup` runs. A configuration with setup's own CA also shows that."""
+    host_certificates = reading.host.certificates if reading.host else ()
+    return reading.own_etcd or any(
+        certificate.config_key == "etcd3.cacert" and certificate.path == Layout().ca_certificate
+        for certificate in host_certificates
+    )
+
+
+def _failsafe_mode(reading: Reading) -> Iterator[Finding]:
     if reading.store_error and (names := [answer.name for answer in reading.answers if answer.failsafe is True]):
         remedy = "do not restart any server, agent or host until the DCS is back"
         yield Finding(
@@ -118,13 +136,14 @@ _PROBLEM, _RISK = Impact.PROBLEM, Impact.RISK
 
 CHECKS = (
     Check("store", _ERROR, "No standby can be promoted, and without failsafe_mode the primary refuses writes.",
-          _store, _PROBLEM),
-    Check("failsafe", _WARNING, "The primary stops accepting writes when one member does not answer it.", _failsafe, _RISK),
+          _unreachable_dcs, _PROBLEM),
+    Check("failsafe", _WARNING, "The primary stops accepting writes when one member does not answer it.",
+          _failsafe_mode, _RISK),
     Check("store-alarm", _ERROR, "No standby can be promoted, and no setting can be changed.",
           needing_dcs(cluster.alarms), _PROBLEM),
     Check("split-brain", _ERROR, "What clients write to one of them will be lost.",
           members.split_brain, _PROBLEM, needs="state"),
-    Check("leader", _ERROR, "Writes fail now, or may fail soon.", needing_dcs(cluster.leader_problems), _PROBLEM),
+    Check("leader", _ERROR, "Writes fail now, or may fail soon.", needing_dcs(member_problems.leader_problems), _PROBLEM),
     Check("leader", _ERROR, "It cannot replace a synchronous standby, and without failsafe_mode it stops the primary.",
           members.leader_partitioned, _RISK),
     Check("commits", _ERROR, "Clients that write hang.", commits.waiting_commits, _RISK),
@@ -140,7 +159,7 @@ CHECKS = (
           serving.wraparound, _RISK, needs="pgctl_version"),
     Check("successor", _ERROR, "If the leader fails now, writes fail until an operator helps.",
           needing_dcs(promises.no_candidate), _RISK),
-    Check("standby", _ERROR, "This standby cannot be promoted.", needing_dcs(cluster.standby_problems), _PROBLEM),
+    Check("standby", _ERROR, "This standby cannot be promoted.", needing_dcs(member_problems.standby_problems), _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests, and cannot be asked during a failover.",
           members.unreachable_agents, _PROBLEM),
     Check("agent", _ERROR, "It accepts no requests from here.", partial(members.unreachable_agents, from_here=True), _RISK),
@@ -227,62 +246,79 @@ CHECKS = (
 
 
 def with_added_checks(added: Iterable[Check]) -> list[Check]:
-    """Returns `CHECKS`, with the added checks in their places."""
-    places = {check.id: place for place, check in enumerate(CHECKS)}
-    return sorted((*CHECKS, *added), key=lambda check: places.get(check.after or check.id, len(CHECKS)))
+    """Returns `CHECKS` and the added checks. Each of these follows the row that its `after` or its id names, or is last."""
+    position_by_id = {check.id: position for position, check in enumerate(CHECKS)}
+    return sorted((*CHECKS, *added), key=lambda check: position_by_id.get(check.after or check.id, len(CHECKS)))
 
 
 def evaluate(checks: Iterable[Check], reading: Reading) -> list[tuple[Impact, Finding]]:
     """Runs the checks, and leaves out what only follows from another finding or from a drain.
 
-    Errors come first, and otherwise the order is that of the table. Accepted findings come last, as advice. They explain no
-    other finding, because its consequence may not be intended.
+    Errors come first, and otherwise the order is that of the table. Accepted findings come last, as advice. They hide no
+    other finding, because the operator may have intended the cause but not its consequence.
     """
-    found = (
-        (check, each.of_check(check.id, check.severity, check.risk)) for check in checks for each in check.find(reading)
-    )
-    yielded = [(check, finding) for check, finding in found if not drained.is_expected(reading, check.id, finding)]
-    intended = [finding for _, finding in yielded if accepted.is_accepted(reading, finding)]
-    yielded = [(check, finding) for check, finding in yielded if finding not in intended]
-    present = {(check.id, member) for check, finding in yielded for member in (finding.member, "")}
+    unexpected = list(_unexpected_findings(checks, reading))
+    intended = [finding for _, finding in unexpected if accepted.is_accepted(reading, finding)]
+    unintended = [(check, finding) for check, finding in unexpected if finding not in intended]
+    causes = [(check.impact, finding) for check, finding in _without_consequences(unintended)]
+    causes.sort(key=lambda impact_and_finding: impact_and_finding[1].severity is not Severity.ERROR)
+    advice = [(Impact.ADVICE, finding._replace(severity=Severity.ACCEPTED)) for finding in intended]
+    return causes + advice
+
+
+def _unexpected_findings(checks: Iterable[Check], reading: Reading) -> Iterator[tuple[Check, Finding]]:
+    """Runs the checks, and yields each finding with its check, unless a drain has announced it."""
+    for check in checks:
+        for bare_finding in check.find(reading):
+            finding = bare_finding.with_check(check.id, check.severity, check.risk)
+            if not drained.is_expected(reading, check.id, finding):
+                yield check, finding
+
+
+def _without_consequences(findings: list[tuple[Check, Finding]]) -> list[tuple[Check, Finding]]:
+    """Drops each finding that `follows` from another one, or whose message an earlier finding quotes already."""
+    present: set[tuple[str, str]] = set()
+    for check, finding in findings:
+        present |= {(check.id, finding.member), (check.id, "")}
     causes: list[tuple[Check, Finding]] = []
-    for check, finding in yielded:
-        earlier = (
-            other for other_check, other in causes if other_check is not check and other.member in ("", finding.member)
-        )
-        is_said = finding.quoted and any(
-            finding.quoted in other.cause or finding.quoted in other.problem for other in earlier
-        )
-        if present.isdisjoint(finding.follows) and not is_said:
+    for check, finding in findings:
+        is_consequence = not present.isdisjoint(finding.follows)
+        is_repeated = any(_quotes(earlier, finding) for earlier_check, earlier in causes if earlier_check is not check)
+        if not is_consequence and not is_repeated:
             causes.append((check, finding))
-    causes.sort(key=lambda pair: pair[1].severity is not Severity.ERROR)
-    as_advice = ((Impact.ADVICE, finding._replace(severity=Severity.ACCEPTED)) for finding in intended)
-    return [*((check.impact, finding) for check, finding in causes), *as_advice]
+    return causes
+
+
+def _quotes(earlier: Finding, finding: Finding) -> bool:
+    """Returns whether `earlier` is about the same member or the whole cluster, and contains the message of `finding`."""
+    if not finding.quoted or earlier.member not in ("", finding.member):
+        return False
+    return finding.quoted in earlier.cause or finding.quoted in earlier.problem
 
 
 def run(checks: Iterable[Check], reading: Reading) -> tuple[Finding, ...]:
-    """Returns the findings of `evaluate`."""
-    return tuple(each for _, each in evaluate(checks, reading))
+    """Runs the checks as `evaluate` does, and returns the findings without their impact."""
+    return tuple(finding for _, finding in evaluate(checks, reading))
 
 
 def describe_skipped(checks: Collection[Check], reading: Reading) -> list[str]:
     """Returns a sentence for each reason why checks could not be made, with their ids. Such a check has not passed."""
     sentences = []
     if reading.cluster is None:
-        skipped = _ids(check for check in checks if isinstance(check.find, _OfCluster))
+        skipped = _list_ids(check for check in checks if isinstance(check.find, _CheckNeedingDcs))
         sentences.append(f"checks that need the DCS were skipped: {skipped}")
     if not reading.answers:
-        sentences.append(f"no member could be asked for these checks: {_ids(check for check in checks if check.needs)}")
-    members_by_gap: dict[tuple[str, str], list[str]] = {}
+        sentences.append(f"no member could be asked for these checks: {_list_ids(check for check in checks if check.needs)}")
+    members_by_reason_and_ids: dict[tuple[str, str], list[str]] = {}
     for answer in reading.answers:
-        if ids := _ids(check for check in checks if check.needs and getattr(answer.report, check.needs) is None):
-            members_by_gap.setdefault((_why_unknown(answer), ids), []).append(answer.name)
+        if ids := _list_ids(check for check in checks if check.needs and getattr(answer.report, check.needs) is None):
+            members_by_reason_and_ids.setdefault((_why_unknown(answer), ids), []).append(answer.name)
     return sentences + [
-        f"not checked on {', '.join(names)}, because {why}: {ids}" for (why, ids), names in members_by_gap.items()
+        f"not checked on {', '.join(names)}, because {why}: {ids}" for (why, ids), names in members_by_reason_and_ids.items()
     ]
 
 
-def _ids(checks: Iterable[Check]) -> str:
+def _list_ids(checks: Iterable[Check]) -> str:
     return ", ".join(sorted({check.id for check in checks}))
 
 

@@ -9,11 +9,16 @@ from pgctl.verdict.reading import Reading
 
 
 def standbys_needed(cluster: Cluster | None, primary: PeerStatus) -> int:
-    """Returns how many standbys must confirm a commit. The DCS stands in for Patroni and for an earlier agent."""
+    """Returns how many standbys must confirm a commit.
+
+    Patroni and older agents do not report that number, so for them it is derived from `/sync` and the settings.
+    """
     published = primary.report.standbys_needed
-    if published is not None or cluster is None or not cluster.settings.synchronous or not primary.answered:
-        return published or 0
-    return int(bool(cluster.sync.standbys) or cluster.settings.synchronous_mode_strict)
+    if published is not None:
+        return published
+    if cluster is None or not cluster.settings.synchronous or not primary.answered:
+        return 0
+    return 1 if cluster.sync.standbys or cluster.settings.synchronous_mode_strict else 0
 
 
 def confirming_standbys(primary: PeerStatus, states: tuple[str, ...] = ("sync", "quorum")) -> list[str]:
@@ -32,19 +37,25 @@ def why_waiting(cluster: Cluster | None, primary: PeerStatus) -> str | None:
     return f"commits wait for {needed} synchronous standbys, and the primary has only {present}"
 
 
-def would_wait_without(cluster: Cluster, primary: PeerStatus, *gone: str) -> bool:
-    """Returns whether commits depend on these standbys, by a synchronous_standby_names that no agent adjusts."""
+def would_wait_without(cluster: Cluster, primary: PeerStatus, *absent: str) -> bool:
+    """Returns whether commits would hang without these standbys, by a synchronous_standby_names that was set by hand.
+
+    In synchronous mode the answer is no, because then the agent adjusts that parameter.
+    """
     listed = confirming_standbys(primary, ("sync", "quorum", "potential"))
-    left = [name for name in listed if name not in gone]
-    return not cluster.settings.synchronous and len(left) < min(len(listed), standbys_needed(cluster, primary))
+    remaining = [name for name in listed if name not in absent]
+    return not cluster.settings.synchronous and len(remaining) < min(len(listed), standbys_needed(cluster, primary))
 
 
 def waiting_commits(reading: Reading) -> Iterator[Finding]:
     """Reports commits that wait although synchronous mode is off, so that no agent will release them."""
     cluster = reading.cluster
-    primary = reading.answer_by_name.get(reading.last_leader)
+    primary = reading.leader_answer
     if cluster and primary and not cluster.settings.synchronous and (problem := why_waiting(cluster, primary)):
-        shown = reading.command("query", "-m", primary.name, "-c", "SHOW synchronous_standby_names")
-        managed = reading.command("edit-config", "-s", "synchronous_mode=on")
-        remedy = f"start the standbys that `{shown}` lists, or remove that parameter. Or let pgctl manage it: `{managed}`"
+        show_names = reading.command("query", "-m", primary.name, "-c", "SHOW synchronous_standby_names")
+        turn_on_sync_mode = reading.command("edit-config", "-s", "synchronous_mode=on")
+        remedy = (
+            f"start the standbys that `{show_names}` lists, or remove that parameter. "
+            f"Or let pgctl manage it: `{turn_on_sync_mode}`"
+        )
         yield Finding(problem, "synchronous_standby_names is set, and synchronous_mode is off", remedy, primary.name)

@@ -1,4 +1,7 @@
-"""What drained members mean for the verdict: which findings are expected, and when a drain needs a person. Pure."""
+"""Says which findings are expected of a drained member, and when a drain itself needs a person. It does no I/O.
+
+With `pgctl drain` an operator takes a member out of service until an announced time, usually for work on its host.
+"""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -27,15 +30,21 @@ def may_be_absent(reading: Reading) -> set[str]:
 def is_expected(reading: Reading, check: str, finding: Finding) -> bool:
     """Returns whether a finding of that check only says what an operator has announced by a drain."""
     absent = may_be_absent(reading)
-    if not absent or check != "successor":
-        return check in ABSENCE_CHECKS and finding.member in absent
-    cluster = reading.picture.cluster
-    others = (each for each in membership.with_silent(cluster) if each.name not in (cluster.leader_name, *absent))
-    return all(each.tags.nofailover for each in others) and not all(cluster.drains[name].nofailover for name in absent)
+    if absent and check == "successor":
+        return _are_all_candidates_drained(reading.picture.cluster, absent)
+    return check in ABSENCE_CHECKS and finding.member in absent
+
+
+def _are_all_candidates_drained(cluster: Cluster, drained: set[str]) -> bool:
+    """Returns whether these drains alone leave the cluster without a standby that may be promoted."""
+    undrained = (member for member in membership.with_silent(cluster) if member.name not in (cluster.leader_name, *drained))
+    if any(not member.tags.nofailover for member in undrained):
+        return False
+    return any(not cluster.drains[name].nofailover for name in drained)
 
 
 def overdue_or_ignored_drains(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
-    """Reports the marks that are overdue, and those that have no effect."""
+    """Reports the drains whose time has run out, and those of members that run Patroni, which ignores them."""
     for name, drain in cluster.drains.items():
         answer = reading.answer_by_name.get(name)
         if answer is not None and answer.answered and answer.patroni:
@@ -43,31 +52,37 @@ def overdue_or_ignored_drains(cluster: Cluster, reading: Reading) -> Iterator[Fi
             yield Finding(problem, f"it is {drain}", reading.command("undrain", name, "--no-wait"), name, risk=_IN_SERVICE)
         elif reading.now.timestamp() >= drain.until:
             is_back = answer is not None and answer.answered
-            undrain = reading.command("undrain", name, *(() if is_back else ("--no-wait",)))
-            longer = reading.command("drain", name, "--for", "1h")
+            options = () if is_back else ("--no-wait",)
+            undrain = reading.command("undrain", name, *options)
+            extend_drain = reading.command("drain", name, "--for", "1h")
             yield Finding(
                 f"{name} is still drained, and was due back at {show_moment(drains.moment(drain.until))}",
                 f"it is {drain}",
-                f"run `{undrain}`, or `{longer}` if the work continues",
+                f"run `{undrain}`, or `{extend_drain}` if the work continues",
                 name,
             )
 
 
 def lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    """Yields the label and text of the line of `pgctl status` that names the drained members, if there are any."""
     if reading.known_cluster is not None and reading.known_cluster.drains:
         yield "Drain", "; ".join(f"{name} is {drain}" for name, drain in reading.known_cluster.drains.items())
 
 
 def takeover_advice(cluster: Cluster, reading: Reading) -> str | None:
     """Returns how a drained member could replace the lost leader, or None if none could."""
-    names = [name for name, drain in cluster.drains.items() if not drain.nofailover and name in reading.statuses]
-    statuses = {**reading.statuses, **{name: replace(reading.statuses[name], tags=Tags()) for name in names}}
-    forced = election.of_answers(cluster, statuses, FailoverRequest(None, None))
-    best = next(iter(election.eligible(forced, election.candidates(cluster, statuses))), None)
-    if best is None or best not in names:
+    drained_candidates = [
+        name for name, drain in cluster.drains.items() if not drain.nofailover and name in reading.statuses
+    ]
+    # A drain sets the tag nofailover, so the election is held as if these members had no tags.
+    untagged = {name: replace(reading.statuses[name], tags=Tags()) for name in drained_candidates}
+    statuses = {**reading.statuses, **untagged}
+    manual_election = election.of_answers(cluster, statuses, FailoverRequest(leader=None, candidate=None))
+    best = next(iter(election.eligible(manual_election, election.candidates(cluster, statuses))), None)
+    if best is None or best not in drained_candidates:
         return None
     advice = f"{best} could take over, but is drained: run `{reading.command('undrain', best)}`"
     if best in failover_outcome.if_leader_fails(cluster, statuses).candidates:
         return f"{advice}."
-    loss = forecast.of_switchover(cluster, FailoverRequest(None, best), statuses, "failover").loss
+    loss = forecast.of_switchover(cluster, FailoverRequest(leader=None, candidate=best), statuses, "failover").loss
     return f"{advice}, and then `{reading.command('failover', '--candidate', best)}`. {loss}"

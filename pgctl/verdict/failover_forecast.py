@@ -11,11 +11,11 @@ from pgctl.verdict.observation import Seen
 from pgctl.verdict.promises import Promise, Result
 from pgctl.verdict.reading import Reading
 
-_MOST_TOPICS = 2
+_MAX_TOPICS = 2
 
 
 class Failover(NamedTuple):
-    """This names the candidates of an automatic failover, best first, and says whether it would lose nothing."""
+    """The forecast of an automatic failover: its sentence, its candidates (best first), and whether it is lossless."""
 
     text: str
     candidates: tuple[str, ...] = ()
@@ -33,46 +33,57 @@ def failover(reading: Reading) -> Failover:
             return Failover(f"unknown: {why}")
         if seen is Seen.FAILS and condition.denial is not None:
             return Failover(condition.denial.format(why=why, leader=reading.last_leader))
-    of_readiness = [result for result in results if result.condition.promise is Promise.READY]
-    of_data = [result for result in results if result.condition.promise is Promise.NO_LOSS]
-    caveats = " and ".join(result.why for result in of_readiness if result.seen is Seen.FAILS)
-    text = f"{_describe_candidates(reading)} ({_describe_losses(reading, of_data)})"
+    readiness_results = [result for result in results if result.condition.promise is Promise.READY]
+    data_loss_results = [result for result in results if result.condition.promise is Promise.NO_LOSS]
+    caveats = " and ".join(result.why for result in readiness_results if result.seen is Seen.FAILS)
+    text = f"{_describe_candidates(reading)} ({_describe_losses(reading, data_loss_results)})"
     if caveats:
         text += f", but {caveats}"
     if topics := [result.condition.topic for result in promises.unchecked_assumptions(results)]:
-        more = len(topics) - _MOST_TOPICS
-        text += f"; not checked: {', '.join(topics[:_MOST_TOPICS])}{f' and {more} more' if more > 0 else ''}"
-    return Failover(text, reading.outcome.candidates, lossless=all(result.seen is Seen.HOLDS for result in of_data))
+        text += f"; not checked: {', '.join(topics[:_MAX_TOPICS])}"
+        if len(topics) > _MAX_TOPICS:
+            text += f" and {len(topics) - _MAX_TOPICS} more"
+    return Failover(
+        text, reading.outcome.candidates, lossless=all(result.seen is Seen.HOLDS for result in data_loss_results)
+    )
 
 
 def _describe_candidates(reading: Reading) -> str:
+    """Says which standbys could be promoted, as in "ready, to db2 or db3"."""
     outcome = reading.outcome
-    wal_source = f" with the last WAL of {outcome.source}" if outcome.source else ""
-    awaited = f", unless {' or '.join(outcome.awaited)} comes up with more WAL" if outcome.awaited else ""
-    ready = f"ready, to {' or '.join(outcome.candidates)}{wal_source}{awaited}"
-    if unheard := [
-        name for name in outcome.candidates if name in reading.answer_by_name and not reading.answer_by_name[name].answered
-    ]:
-        ready += (
-            f", by what {show_list(unheard)} told the DCS up to {show_duration(reading.picture.cluster.settings.ttl)} ago"
-        )
-    return ready
+    text = f"ready, to {' or '.join(outcome.candidates)}"
+    if outcome.source:
+        text += f" with the last WAL of {outcome.source}"
+    if outcome.awaited:
+        text += f", unless {' or '.join(outcome.awaited)} comes up with more WAL"
+    answers = reading.answer_by_name
+    if unreachable := [name for name in outcome.candidates if name in answers and not answers[name].answered]:
+        ttl = show_duration(reading.picture.cluster.settings.ttl)
+        text += f", by what {show_list(unreachable)} told the DCS up to {ttl} ago"
+    return text
 
 
-def _known_loss(reading: Reading, outcome: Outcome) -> int:
-    """Returns the bytes that the winner is known to lack. The election may have compared positions of different ages."""
+def _bytes_known_lost(reading: Reading, outcome: Outcome) -> int:
+    """Returns the bytes of WAL that the best candidate is known to lack.
+
+    The election may have compared positions of different ages, so its figure is capped by the measured lag.
+    """
     lag = reading.picture.members[outcome.source or outcome.candidates[0]].lag
     return min(outcome.behind, max(lag.receive or 0, lag.at_least))
 
 
-def _describe_losses(reading: Reading, of_data: Sequence[Result]) -> str:
+def _describe_losses(reading: Reading, data_loss_results: Sequence[Result]) -> str:
     """Says what the failover could lose."""
-    failed = {result.condition: result.why for result in of_data if result.seen is Seen.FAILS}
+    failed = {result.condition: result.why for result in data_loss_results if result.seen is Seen.FAILS}
     if not failed:
-        return "synchronous: no data loss" if all(result.seen is Seen.HOLDS for result in of_data) else "synchronous"
+        return (
+            "synchronous: no data loss" if all(result.seen is Seen.HOLDS for result in data_loss_results) else "synchronous"
+        )
     keeps_commits = promises.SYNCHRONOUS not in failed and promises.COMMITS_WAIT not in failed
-    behind = _known_loss(reading, reading.outcome)
-    clauses = ", and ".join(_describe_loss(loss, behind) for loss in promises.losses(reading, keeps_commits=keeps_commits))
+    lost_bytes = _bytes_known_lost(reading, reading.outcome)
+    clauses = ", and ".join(
+        _describe_loss(loss, lost_bytes) for loss in promises.losses(reading, keeps_commits=keeps_commits)
+    )
     if keeps_commits:
         return f"synchronous, but {clauses}"
     if reading.picture.cluster.synchronous and promises.COMMITS_WAIT in failed:
@@ -80,7 +91,7 @@ def _describe_losses(reading: Reading, of_data: Sequence[Result]) -> str:
     return f"asynchronous: {clauses}"
 
 
-def _describe_loss(loss: Loss, behind: int) -> str:
-    if loss.kind is Kind.COMMITS and behind:
-        return f"{show_bytes(behind)} of WAL would be lost"
+def _describe_loss(loss: Loss, lost_bytes: int) -> str:
+    if loss.kind is Kind.COMMITS and lost_bytes:
+        return f"{show_bytes(lost_bytes)} of WAL would be lost"
     return "unlogged tables are emptied" if loss.kind is Kind.UNLOGGED_ROWS else f"{loss.what} may be lost"

@@ -8,8 +8,8 @@ from pgctl.model.server.error_messages import ErrorMessage, Subject
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
-RECENT = 3600.0
-"""If work that is not repeated fails, the failure counts in full for so many seconds."""
+RECENT_S = 3600.0
+"""A failure of work that the agent does not repeat counts as recent for this many seconds."""
 KEEPS_TRYING = "fix the cause that the message names. {member} keeps trying by itself"
 
 _PROBLEMS = {
@@ -29,16 +29,22 @@ def failed_work(subject: Subject, reading: Reading, *, recent: bool | None = Non
     for answer in reading.answers:
         if answer.state != State.RUNNING and subject is not Subject.SCRIPT:
             continue  # the finding about its server quotes the cause
-        earlier = reading.failures(answer.name, Subject.REQUEST) if subject is Subject.JOB else ()
-        for error in (*earlier, *reading.failures(answer.name, subject)):
+        failed_requests = reading.failures(answer.name, Subject.REQUEST) if subject is Subject.JOB else ()
+        for error in (*failed_requests, *reading.failures(answer.name, subject)):
             if subject is Subject.TASK and error.work in error_messages.OPTIONAL_TASKS:
                 continue  # an earlier release reports this also if the work is only postponed
-            if error.work and recent in (None, reading.now.timestamp() - error.last < RECENT):
-                problem = _PROBLEMS[subject].format(work=error.work, member=answer.name)
-                finding = Finding(problem, "its agent reports this", _remedy(reading, answer.name, error), answer.name)
-                follows = tuple((check, "") for check in error.covered_by)
-                yield finding._replace(
-                    cause=error_messages.show([error], reading.now), follows=follows, quoted=error.message
+            if not error.work:
+                continue
+            is_recent = reading.now.timestamp() - error.last < RECENT_S
+            if recent is None or recent == is_recent:
+                yield Finding(
+                    _PROBLEMS[subject].format(work=error.work, member=answer.name),
+                    "its agent reports this",
+                    _remedy(reading, answer.name, error),
+                    answer.name,
+                    cause=error_messages.show([error], reading.now),
+                    follows=tuple((check, "") for check in error.covered_by),
+                    quoted=error.message,
                 )
 
 
@@ -50,7 +56,7 @@ def _remedy(reading: Reading, member: str, error: ErrorMessage) -> str:
 
 
 def pre_promote_failures(reading: Reading, member: str) -> list[ErrorMessage]:
-    """Returns the failures of the member's pre_promote script. They are kept longer than that of the promotion."""
+    """Returns the failures of the member's pre_promote script. The agent reports them longer than the failed promotion."""
     return [error for error in reading.failures(member, Subject.SCRIPT) if error.work == "pre_promote"]
 
 

@@ -14,7 +14,11 @@ class Severity(StrEnum):
 
 
 class Finding(NamedTuple):
-    """Something that a check found. `remedy` is the command that fixes it, or says where to look."""
+    """Something that a check found.
+
+    `problem` says what is wrong, `evidence` how that is known, and `remedy` which command fixes it or where to look.
+    `member` is empty for a finding about the whole cluster.
+    """
 
     problem: str
     evidence: str
@@ -31,9 +35,11 @@ class Finding(NamedTuple):
     may_be_lost_writes: bool = False
     """The finding may be the only sign of lost writes, so it cannot be accepted."""
     check: str = ""
+    """This is the id of the check. `with_check` fills it in."""
     risk: str = ""
+    """This says what happens if the finding is ignored. A check sets it only if it differs from that of the check's row."""
 
-    def of_check(self, check: str, severity: Severity, risk: str) -> "Finding":
+    def with_check(self, check: str, severity: Severity, risk: str) -> "Finding":
         """Returns the finding with what the row of its check says. Its own severity and risk take precedence."""
         return self._replace(check=check, severity=self.severity or severity, risk=self.risk or risk)
 
@@ -47,8 +53,8 @@ class Finding(NamedTuple):
     @property
     def one_line(self) -> str:
         """The line that `list --check` shows: the problem and, if PostgreSQL has said why, that and what to do."""
-        said = "; ".join(line.strip() for line in self.cause_lines)
-        return f"{self.problem} ({said}): {self.remedy}" if said else self.problem
+        cause = "; ".join(line.strip() for line in self.cause_lines)
+        return f"{self.problem} ({cause}): {self.remedy}" if cause else self.problem
 
     @property
     def summary(self) -> tuple[str, ...]:

@@ -1,22 +1,32 @@
-"""Which member requests the heartbeat URL. Pure."""
+"""Decides which member sends the heartbeat. It does no I/O.
+
+The heartbeat is a regular request to the URL of an outside monitor, which raises an alarm when the requests stop.
+"""
 
 from pgctl.verdict import judge
 from pgctl.verdict.judge import Level
 from pgctl.verdict.reading import Reading
 
-INTERVAL_S, RETRY_INTERVAL_S = 60.0, 15.0
-"""Seconds between two heartbeats, and after one that failed."""
+INTERVAL_S = 60.0
+RETRY_INTERVAL_S = 15.0
 
 
-def should_send(me: str, reading: Reading) -> bool:
-    """Only while the cluster serves. The leader sends it; for one that runs Patroni, the first member that does not."""
-    agents = [each.name for each in reading.answers if each.report.is_from_pgctl]
+def should_send(local_name: str, reading: Reading) -> bool:
+    """Returns whether this member sends the heartbeat now. No member does while the cluster does not serve.
+
+    The sender is the leader. If no pgctl-agent answers for the leader, it is the first member by name for which one does.
+    """
+    agents = [answer.name for answer in reading.answers if answer.report.is_from_pgctl]
     sender = min(agents, key=lambda name: (name != reading.last_leader, name), default=None)
-    return sender == me and _serves(reading)
+    return sender == local_name and _is_cluster_serving(reading)
 
 
-def _serves(reading: Reading) -> bool:
-    """The clusters of a pair share the URL, so the standby cluster's requests would hide an outage of the other one."""
+def _is_cluster_serving(reading: Reading) -> bool:
+    """Returns whether the cluster works well enough for a heartbeat.
+
+    The two clusters of a pair share the URL. So only the one that accepts writes counts, or else the standby cluster's
+    heartbeats would hide an outage of the primary cluster.
+    """
     verdict = judge.judge(reading)
     if reading.known_cluster is not None and reading.known_cluster.settings.pair is not None:
         return verdict.writes.work

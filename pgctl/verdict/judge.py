@@ -10,7 +10,7 @@ from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.failover import fast_failover
 from pgctl.model.members.member import Role, State, state_phrase
 from pgctl.model.overview import pictures
-from pgctl.model.overview.pictures import Source
+from pgctl.model.overview.pictures import MemberPicture, Source
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.serving import Wraparound
 from pgctl.model.stored.cluster import Cluster
@@ -100,23 +100,23 @@ def judge(reading: Reading) -> Verdict:
     feature_extensions = extensions()
     table = checks.with_added_checks(check for extension in feature_extensions for check in extension.checks)
     findings = checks.evaluate(table, reading)
-    problems, risks, advice = (tuple(finding for impact, finding in findings if impact is wanted) for wanted in Impact)
+    problems = _with_impact(findings, Impact.PROBLEM)
     site_losses = sites.losses(reading)
-    lines = (
-        *_commits_line(reading),
-        *scheduled.lines(reading),
-        *drained.lines(reading),
-        *(line for extension in feature_extensions for line in extension.lines(reading)),
-        *_fast_failover_line(reading),
-        *quorum.line(reading),
-        *kept_data.lines(reading),
-        *trials.lines(reading),
-        *((f"Site {loss.site}", loss.text) for loss in site_losses),
-    )
+    lines = _status_lines(reading, feature_extensions, site_losses)
     # The level and the summary follow from the other fields, so they are filled in last.
     draft = Verdict(
-        reading.scope, Level.HEALTHY, "", writes(reading), failover(reading), lines, problems, risks, advice, site_losses
-    )._replace(conditions=promises.evaluate(reading))
+        scope=reading.scope,
+        level=Level.HEALTHY,
+        summary="",
+        writes=writes(reading),
+        failover=failover(reading),
+        lines=lines,
+        problems=problems,
+        risks=_with_impact(findings, Impact.RISK),
+        advice=_with_impact(findings, Impact.ADVICE),
+        site_losses=site_losses,
+        conditions=promises.evaluate(reading),
+    )
     if (why_unknown := _why_writes_unknown(reading, draft.writes)) is not None:
         return _as_unknown(draft, why_unknown)
     outage_checks = {check.id for check in table if check.is_outage}
@@ -125,6 +125,10 @@ def judge(reading: Reading) -> Verdict:
         return draft._replace(level=Level.DOWN, summary=f"No writes: {outage.problem}.")
     level = _level(reading, draft)
     return draft._replace(level=level, summary=_summary(reading, draft, level))
+
+
+def _with_impact(findings: list[tuple[Impact, Finding]], impact: Impact) -> tuple[Finding, ...]:
+    return tuple(finding for finding_impact, finding in findings if finding_impact is impact)
 
 
 def document(verdict: Verdict) -> dict[str, object]:
@@ -148,65 +152,81 @@ def document(verdict: Verdict) -> dict[str, object]:
 
 def _why_writes_unknown(reading: Reading, writes: Writes) -> str | None:
     """Returns why the reading does not show whether writes work, or None if it does."""
-    any_agent_answers = any(answer.answered for answer in reading.answers)
-    if writes.primary is None and _is_down(reading, writes) and (sign := _sign_of_unseen_primary(reading)):
+    seems_down = _is_cluster_down(reading, writes)
+    if writes.primary is None and seems_down and (sign := _sign_of_unseen_primary(reading)):
         return f"No primary answers, but one may run: {sign}."
-    if reading.cluster is not None:
-        # The DCS lists a lost leader for a ttl. So it can prove that the cluster is down, but not that it serves.
-        if _is_down(reading, writes):
-            return None
-        leader = reading.answer_by_name.get(reading.last_leader)
-        if leader is not None and leader.refused:
-            return f"The agent of {leader.name} refuses this command: {leader.problem}."
-        unverified = next((answer for answer in reading.answers if answer.access_problem and not answer.refused), None)
-        if unverified is not None and not any_agent_answers:
-            return f"This host cannot verify the certificate of {unverified.name} (see ctl.cacert): {unverified.problem}."
-        return None if any_agent_answers else f"The DCS lists {reading.last_leader} as the leader, but no agent answers."
+    if reading.cluster is None:
+        return _why_unknown_without_dcs(reading, leader_runs=writes.primary is not None or not seems_down)
+    # The DCS lists a lost leader for a ttl. So it can prove that the cluster is down, but not that it serves.
+    return None if seems_down else _why_leader_unconfirmed(reading)
+
+
+def _why_leader_unconfirmed(reading: Reading) -> str | None:
+    """Returns why the agents do not confirm the leader that the DCS lists, or None if their answers can be relied on."""
+    leader = reading.leader_answer
+    if leader is not None and leader.refused:
+        return f"The agent of {leader.name} refuses this command: {leader.problem}."
+    if any(answer.answered for answer in reading.answers):
+        return None
+    unverified = next((answer for answer in reading.answers if answer.access_problem and not answer.refused), None)
+    if unverified is not None:
+        return f"This host cannot verify the certificate of {unverified.name} (see ctl.cacert): {unverified.problem}."
+    return f"The DCS lists {reading.last_leader} as the leader, but no agent answers."
+
+
+def _why_unknown_without_dcs(reading: Reading, *, leader_runs: bool) -> str | None:
+    """Returns why the members' answers alone do not show whether writes work, or None if they do."""
     if not reading.answers:
         return f"The DCS {reading.dcs_trouble}. To see whether writes work, run this on a host with a running agent."
-    if not any_agent_answers:
-        return (
-            "The DCS denies access, and no agent answers." if reading.is_denied else "Neither the DCS nor any agent answers."
-        )
-    all_were_asked = reading.earlier_cluster is not None and all(
-        member.name in reading.answer_by_name for member in reading.earlier_cluster.members
-    )
-    leader_runs = writes.primary is not None or not _is_down(reading, writes)
+    if not any(answer.answered for answer in reading.answers):
+        if reading.is_denied:
+            return "The DCS denies access, and no agent answers."
+        return "Neither the DCS nor any agent answers."
+    earlier = reading.earlier_cluster
+    all_were_asked = earlier is not None and all(member.name in reading.answer_by_name for member in earlier.members)
     return None if leader_runs or all_were_asked else f"The DCS {reading.dcs_trouble}, and the other members were not asked."
 
 
 def _sign_of_unseen_primary(reading: Reading) -> str | None:
-    """Returns why a primary may run that neither the answers nor the DCS show, or None if nothing points to one.
+    """Returns why a primary may run that neither the answers nor the DCS show, or None if nothing points to one."""
+    cluster = reading.cluster
+    if cluster is None and reading.listening:
+        return f"the server of {show_list(sorted(reading.listening))} accepts connections"
+    leader_answer = reading.leader_answer
+    if leader_answer is not None and not leader_answer.probe_failure:
+        if pictures.is_unobserved(reading.picture.cluster, leader_answer):
+            return f"the agent of {leader_answer.name} has not probed its server lately"
+        if leader_answer.primary and leader_answer.state == pictures.UNKNOWN:
+            return f"the server of {leader_answer.name} has not answered the last query of its agent"
+    leader = reading.picture.members.get(reading.last_leader)
+    is_leader_state_known = leader is not None and leader.source is not Source.NONE
+    is_lock_held = cluster is not None and cluster.leader is not None
+    if is_leader_state_known or _is_standby_cluster(reading) or is_lock_held:
+        return None
+    return _sign_of_primary_without_lock(reading, leader)
+
+
+def _sign_of_primary_without_lock(reading: Reading, last_leader: MemberPicture | None) -> str | None:
+    """Returns why the last leader may still be a primary, although its state is unknown and no leader lock is seen.
 
     A primary outlives its leader lock and its key in failsafe mode, and in maintenance mode.
     """
     cluster = reading.cluster
-    if cluster is None and reading.listening:
-        return f"the server of {show_list(sorted(reading.listening))} accepts connections"
-    of_leader = reading.answer_by_name.get(reading.last_leader)
-    if of_leader is not None and not of_leader.probe_failure and pictures.is_unobserved(reading.picture.cluster, of_leader):
-        return f"the agent of {of_leader.name} has not probed its server lately"
-    if of_leader is not None and not of_leader.probe_failure and of_leader.primary and of_leader.state == pictures.UNKNOWN:
-        return f"the server of {of_leader.name} has not answered the last query of its agent"
-    leader = reading.picture.members.get(reading.last_leader)
-    is_shown = leader is not None and leader.source is not Source.NONE
-    if is_shown or _is_standby_cluster(reading) or (cluster is not None and cluster.leader is not None):
-        return None
     settings = reading.picture.cluster.settings
     answers = [answer for answer in reading.answers if answer.answered]
     if any(answer.failsafe is True for answer in answers):
         return "it has lately asked the standbys to continue in failsafe mode"
     if cluster is not None and settings.pause and not answers:
         return "it needs no leader lock in maintenance mode, and no agent answers"
-    topology = cluster.failsafe if cluster is not None and settings.failsafe_mode else None
-    agent_has_ended = of_leader is not None and (of_leader.unserved or of_leader.other_agent)
-    if topology and not agent_has_ended and not any(answer.name in topology for answer in answers):
+    failsafe_members = cluster.failsafe if cluster is not None and settings.failsafe_mode else None
+    leader_answer = reading.leader_answer
+    agent_has_ended = leader_answer is not None and (leader_answer.unserved or leader_answer.other_agent)
+    if failsafe_members and not agent_has_ended and not any(answer.name in failsafe_members for answer in answers):
         return "it needs no leader lock in failsafe mode, and no member answers that would know"
-    may_stream = any(
-        each.streams is not False for each in reading.picture.members.values() if each.source is not Source.NONE
-    )
-    was_not_asked = cluster is None and leader is None
-    return "a standby may still stream from it" if may_stream and (settings.pause or was_not_asked) else None
+    known_members = (member for member in reading.picture.members.values() if member.source is not Source.NONE)
+    may_stream = any(member.streams is not False for member in known_members)
+    leader_was_not_asked = cluster is None and last_leader is None
+    return "a standby may still stream from it" if may_stream and (settings.pause or leader_was_not_asked) else None
 
 
 def _as_unknown(draft: Verdict, summary: str) -> Verdict:
@@ -216,13 +236,13 @@ def _as_unknown(draft: Verdict, summary: str) -> Verdict:
     return draft._replace(level=Level.UNKNOWN, summary=summary, writes=Writes(False, "that is unknown"))
 
 
-def _is_down(reading: Reading, writes: Writes) -> bool:
+def _is_cluster_down(reading: Reading, writes: Writes) -> bool:
     """Returns whether the cluster does not serve. A standby cluster serves without writes, as long as its leader runs."""
     return not writes.work and _standby_leader(reading) is None
 
 
 def _level(reading: Reading, draft: Verdict) -> Level:
-    if _is_down(reading, draft.writes):
+    if _is_cluster_down(reading, draft.writes):
         return Level.DOWN
     return Level.DEGRADED if draft.needs_person else Level.HEALTHY
 
@@ -317,6 +337,23 @@ def _why_not_serving(primary: PeerStatus) -> str | None:
 
 
 # --- the other lines --------------------------------------------------------------------------------------------------
+
+
+def _status_lines(
+    reading: Reading, feature_extensions: tuple[Extension, ...], site_losses: tuple[SiteLoss, ...]
+) -> tuple[tuple[str, str], ...]:
+    """Returns the label and text of each line that `pgctl status` shows after the one about failover."""
+    return (
+        *_commits_line(reading),
+        *scheduled.lines(reading),
+        *drained.lines(reading),
+        *(line for extension in feature_extensions for line in extension.lines(reading)),
+        *_fast_failover_line(reading),
+        *quorum.line(reading),
+        *kept_data.lines(reading),
+        *trials.lines(reading),
+        *((f"Site {loss.site}", loss.text) for loss in site_losses),
+    )
 
 
 def _commits_line(reading: Reading) -> tuple[tuple[str, str], ...]:

@@ -1,4 +1,4 @@
-"""The line of `pgctl status` about data that members keep aside until an operator deletes them. Pure."""
+"""Makes the line of `pgctl status` about old data directories that members keep until an operator deletes them."""
 
 import shlex
 from collections.abc import Iterator
@@ -10,11 +10,11 @@ from pgctl.verdict.reading import Reading
 
 def lines(reading: Reading) -> Iterator[tuple[str, str]]:
     """Yields the line with its label, if any member keeps such data."""
-    if copies := [text for answer in reading.answers for text in _copies(answer)]:
-        yield "Old data", "; ".join(copies)
+    if descriptions := [text for answer in reading.answers for text in _describe_kept_data(answer)]:
+        yield "Old data", "; ".join(descriptions)
 
 
-def _copies(answer: PeerStatus) -> Iterator[str]:
+def _describe_kept_data(answer: PeerStatus) -> Iterator[str]:
     for paths, size in answer.report.kept_data or ():
         if not paths:
             continue

@@ -1,4 +1,4 @@
-"""Checks of what the members answered. Pure."""
+"""These checks read the members' answers: their reachability, roles, clocks, replay, disks and versions. They do no I/O."""
 
 from collections.abc import Callable, Iterator
 from datetime import UTC
@@ -19,21 +19,24 @@ from pgctl.verdict import trials
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import MUCH_WAL, Reading
 
-APART = 5.0
+MAX_CLOCK_SKEW_S = 5.0
 """Seconds by which clocks may differ. Answers take up to three seconds, and their dates have whole seconds."""
-LOW_SPACE, NO_SPACE = 0.15, 0.05
-"""The free fractions of a file system that cause a warning, and an error."""
-SEGMENT, LATE = 16 * 1024**2, 300.0
-"""The replay lag in bytes, and in seconds. A busy standby normally stays below at least one of them."""
-_INSTALL = "install the newest version on every host, and then"
-_ONE_PROGRAM = "finish the move between Patroni and pgctl-agent on the other hosts, the leader's last"
+LOW_SPACE = 0.15
+"""A file system of which only this fraction is free causes a warning."""
+CRITICAL_SPACE = 0.05
+"""A file system of which only this fraction is free causes an error."""
+NORMAL_REPLAY_LAG_BYTES = 16 * 1024**2
+NORMAL_REPLAY_LAG_S = 300.0
+"""A busy standby normally stays below at least one of these two lags."""
+_INSTALL_NEWEST_AND_THEN = "install the newest version on every host, and then"
+_FINISH_MIGRATION = "finish the move between Patroni and pgctl-agent on the other hosts, the leader's last"
 
-_HOLDS_REPLAY = (
+_OLDEST_TRANSACTIONS = (
     "SELECT pid, usename, now() - xact_start AS since, left(query, 60) AS query FROM pg_stat_activity "
     "WHERE xact_start IS NOT NULL AND pid <> pg_backend_pid() ORDER BY xact_start LIMIT 5"
 )
-_HELD_BY_SLOTS = "SELECT slot_name, active, restart_lsn, wal_status FROM pg_replication_slots ORDER BY restart_lsn LIMIT 5"
-_SIZES = (
+_OLDEST_SLOTS = "SELECT slot_name, active, restart_lsn, wal_status FROM pg_replication_slots ORDER BY restart_lsn LIMIT 5"
+_LARGEST_DATABASES = (
     "SELECT datname, pg_size_pretty(pg_database_size(oid)) AS size FROM pg_database "
     "ORDER BY pg_database_size(oid) DESC LIMIT 5"
 )
@@ -42,21 +45,22 @@ _SIZES = (
 def unreachable_agents(reading: Reading, *, from_here: bool = False) -> Iterator[Finding]:
     """Reports agents that do not answer. Another check reports those whose key is also gone from the DCS.
 
-    `from_here` selects those for which the picture goes by the DCS, because they may be unreachable only for the caller.
+    With `from_here` it reports only the members whose key in the DCS is still trusted, because they may be unreachable from
+    this host alone. Otherwise it reports only the remaining ones.
     """
-    silent = membership.silent(reading.cluster) if reading.cluster else {}
+    without_key = membership.silent(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
-        shown = reading.picture.members.get(answer.name)
-        by_key = shown is not None and shown.source is Source.DCS
-        if not answer.answered and answer.name not in silent and from_here is by_key:
-            does = "answers, and refuses this command" if answer.refused else "is unreachable"
-            refusal = reading.agent_start_failure(answer.name)
+        member_picture = reading.picture.members.get(answer.name)
+        is_key_trusted = member_picture is not None and member_picture.source is Source.DCS
+        if not answer.answered and answer.name not in without_key and is_key_trusted == from_here:
+            symptom = "answers, and refuses this command" if answer.refused else "is unreachable"
+            start_failure = reading.agent_start_failure(answer.name)
             yield Finding(
-                f"the agent of {answer.name} {does}",
+                f"the agent of {answer.name} {symptom}",
                 answer.problem or "it has published no address of its API",
-                refusal.hint if refusal else _agent_fix(reading, answer),
+                start_failure.hint if start_failure else _agent_fix(reading, answer),
                 answer.name,
-                cause=error_messages.show([refusal], reading.now) if refusal else "",
+                cause=error_messages.show([start_failure], reading.now) if start_failure else "",
             )
 
 
@@ -66,16 +70,17 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
         return _ACCESS_FIXES[answer.access_problem]
     if answer.other_agent:
         return f"check restapi.connect_address of {answer.name}, because {answer.problem}"
-    shown = reading.picture.members.get(answer.name)
+    member_picture = reading.picture.members.get(answer.name)
     log = agent_advice.log(reading.picture.cluster, answer.name, reading.answers)
-    if shown is not None and shown.source is Source.DCS and shown.member.api_url:
-        runs = "its server answers, and its agent" if answer.name in reading.listening else "its agent"
+    if member_picture is not None and member_picture.source is Source.DCS and member_picture.member.api_url:
+        subject = "its server answers, and its agent" if answer.name in reading.listening else "its agent"
         return (
-            f"check whether a firewall blocks {shown.member.api_url}: {runs} has reported to the DCS within the last "
-            f"{show_duration(shown.age or 0)}. Otherwise read {log}"
+            f"check whether a firewall blocks {member_picture.member.api_url}: {subject} has reported to the DCS "
+            f"within the last {show_duration(member_picture.age or 0)}. Otherwise read {log}"
         )
-    if shown is not None and answer.name in reading.listening and not answer.unserved:
-        return f"check whether a firewall blocks {shown.member.api_url}, because its server answers. Otherwise read {log}"
+    if member_picture is not None and answer.name in reading.listening and not answer.unserved:
+        api_url = member_picture.member.api_url
+        return f"check whether a firewall blocks {api_url}, because its server answers. Otherwise read {log}"
     return agent_advice.find_cause(reading.known_cluster, answer.name, reading.answers)
 
 
@@ -90,7 +95,7 @@ _ACCESS_FIXES = {
 
 def split_brain(reading: Reading) -> Iterator[Finding]:
     """Reports a second server that accepts writes. Only answers count: a key in the DCS may be a former primary's."""
-    names = [each.name for each in reading.answers if each.role == Role.PRIMARY and each.state == State.RUNNING]
+    names = [answer.name for answer in reading.answers if answer.role == Role.PRIMARY and answer.state == State.RUNNING]
     plan = reading.known_cluster.upgrade if reading.known_cluster else UpgradePlan()
     names = [name for name in names if not plan.is_upgrade_subscriber(name)]
     if len(names) > 1:
@@ -104,7 +109,10 @@ def split_brain(reading: Reading) -> Iterator[Finding]:
 
 
 def leader_partitioned(reading: Reading) -> Iterator[Finding]:
-    """Reports a leader that does not read the DCS, although the caller can. Its key no longer shows its problems."""
+    """Reports a leader whose agent hangs, or cannot read the DCS although this process can.
+
+    Such a leader cannot update its key, so the checks that read the DCS do not see its problems.
+    """
     cluster = reading.cluster
     leader = reading.answer_by_name.get(cluster.leader_name or "") if cluster is not None else None
     if cluster is None or leader is None or not leader.primary:
@@ -126,20 +134,21 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
 
 def clock_skew(reading: Reading) -> Iterator[Finding]:
     """Reports clocks that differ from the median of all members and this host."""
-    ahead = {"this host": 0.0}
+    offset_by_host = {"this host": 0.0}
     for answer in reading.answers:
         try:
             date = parsedate_to_datetime(answer.date)
         except ValueError:
             continue
-        ahead[answer.name] = (date.replace(tzinfo=date.tzinfo or UTC) - reading.now).total_seconds()
-    usual = sorted(ahead.values())[(len(ahead) - 1) // 2]
-    for name, seconds in ahead.items():
-        if abs(seconds - usual) > APART:
-            word = "ahead" if seconds > usual else "behind"
+        offset_by_host[answer.name] = (date.replace(tzinfo=date.tzinfo or UTC) - reading.now).total_seconds()
+    median = sorted(offset_by_host.values())[(len(offset_by_host) - 1) // 2]
+    agreeing_hosts = [name for name, offset in offset_by_host.items() if abs(offset - median) <= MAX_CLOCK_SKEW_S]
+    for name, offset in offset_by_host.items():
+        if abs(offset - median) > MAX_CLOCK_SKEW_S:
+            direction = "ahead" if offset > median else "behind"
             yield Finding(
-                f"the clock of {name} is {show_duration(abs(seconds - usual))} {word}",
-                f"compared with {', '.join(other for other in ahead if abs(ahead[other] - usual) <= APART)}",
+                f"the clock of {name} is {show_duration(abs(offset - median))} {direction}",
+                f"compared with {', '.join(agreeing_hosts)}",
                 "run `timedatectl set-ntp true` on that host",
                 name if name in reading.answer_by_name else "",
             )
@@ -150,58 +159,61 @@ def replay_lag(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         wal = answer.report.wal or WalPositions()
         tags = answer.report.tags or {}
-        behind = (answer.received or 0) - (answer.replayed or 0)
-        if answer.replayed is None or behind <= 0 or tags.get("nofailover") or answer.restored_to:
+        lag_bytes = (answer.received or 0) - (answer.replayed or 0)
+        if answer.replayed is None or lag_bytes <= 0 or tags.get("nofailover") or answer.restored_to:
             continue
-        last, _ = json_values.timestamp(wal.replayed_timestamp)
-        late = (reading.now - last).total_seconds() if last else 0.0
-        paused = wal.paused
-        if not paused and behind <= MUCH_WAL and (behind <= SEGMENT or late <= LATE):
+        last_replayed_at, _ = json_values.timestamp(wal.replayed_timestamp)
+        lag_s = (reading.now - last_replayed_at).total_seconds() if last_replayed_at else 0.0
+        is_far_behind = lag_bytes > MUCH_WAL or (lag_bytes > NORMAL_REPLAY_LAG_BYTES and lag_s > NORMAL_REPLAY_LAG_S)
+        if wal.paused:
+            evidence = "replay is paused"
+            remedy = reading.command("query", "-m", answer.name, "-c", "SELECT pg_wal_replay_resume()")
+        elif is_far_behind:
+            evidence = "replay is slow, or waits for a query there"
+            list_oldest = reading.command("query", "-m", answer.name, "-c", _OLDEST_TRANSACTIONS)
+            remedy = f"if a query holds up replay, end it. To list the oldest ones, run `{list_oldest}`"
+        else:
             continue
-        sql = "SELECT pg_wal_replay_resume()" if paused else _HOLDS_REPLAY
-        remedy = reading.command("query", "-m", answer.name, "-c", sql)
-        yield Finding(
-            f"{answer.name} has {show_bytes(behind)} of WAL that it has not replayed",
-            ("replay is paused" if paused else "replay is slow, or waits for a query there")
-            + (f"; its data is from {show_moment(last)}" if last else ""),
-            remedy if paused else f"if a query holds up replay, end it. To list the oldest ones, run `{remedy}`",
-            answer.name,
-        )
+        if last_replayed_at:
+            evidence += f"; its data is from {show_moment(last_replayed_at)}"
+        problem = f"{answer.name} has {show_bytes(lag_bytes)} of WAL that it has not replayed"
+        yield Finding(problem, evidence, remedy, answer.name)
 
 
 def low_disk_space(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
-        for place, (free, total, _) in (answer.report.disk or {}).items():
+        for directory, (free, total, _) in (answer.report.disk or {}).items():
             if free is None or not total or free / total > LOW_SPACE:
                 continue
             yield Finding(
-                f"{answer.name} has {show_bytes(free)} left for its {place}",
+                f"{answer.name} has {show_bytes(free)} left for its {directory}",
                 f"{free / total:.0%} of {show_bytes(total)} is free",
-                disk_fix(reading, answer.name, place),
+                disk_fix(reading, answer.name, directory),
                 answer.name,
-                Severity.ERROR if free / total <= NO_SPACE else None,
+                Severity.ERROR if free / total <= CRITICAL_SPACE else None,
             )
 
 
-def disk_fix(reading: Reading, name: str, place: str) -> str:
-    """Returns the fix, with a query for the likely cause: slots on a file system for pg_wal alone, else tables."""
-    what = reading.command("query", "-m", name, "-c", _HELD_BY_SLOTS if place == "pg_wal" else _SIZES)
+def disk_fix(reading: Reading, name: str, directory: str) -> str:
+    """Returns the fix for a full disk, with a query for the likely cause: slots for pg_wal, and otherwise databases."""
+    show_usage = reading.command("query", "-m", name, "-c", _OLDEST_SLOTS if directory == "pg_wal" else _LARGEST_DATABASES)
     return (
         "make the file system larger, or free disk space on it. Never delete files in pg_wal. "
-        f"To see what uses the space, run `{what}`"
+        f"To see what uses the space, run `{show_usage}`"
     )
 
 
 def archive_failures(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         if failure := answer.report.archive_failure:
-            shown = reading.command("query", "-m", answer.name, "-c", "SHOW archive_command")
+            show_command = reading.command("query", "-m", answer.name, "-c", "SHOW archive_command")
             cause = error_messages.show(answer.report.errors_about(Subject.ARCHIVE), reading.now)
-            where = "" if cause else ". The server's log has its output"
+            see_log = "" if cause else ". The server's log has its output"
             yield Finding(
                 f"{answer.name} does not archive its WAL",
                 f"the archiver's last attempt failed, on {failure}",
-                f"fix what makes archive_command fail, and archiving resumes{where}. To see the command, run `{shown}`",
+                f"fix what makes archive_command fail, and archiving resumes{see_log}. "
+                f"To see the command, run `{show_command}`",
                 answer.name,
                 cause=cause,
             )
@@ -210,26 +222,26 @@ def archive_failures(reading: Reading) -> Iterator[Finding]:
 def undelivered_alerts(reading: Reading) -> Iterator[Finding]:
     for answer in reading.answers:
         published = answer.report.alerts or {}
-        for key, what in (("failure", "an alert"), ("heartbeat_failure", "the heartbeat")):
+        for key, message_kind in (("failure", "an alert"), ("heartbeat_failure", "the heartbeat")):
             if failure := json_values.text(published.get(key)):
                 test = reading.command("notify", "--test")
                 remedy = f"correct the setting `notify`, or make sure that the receiver can be reached. Then run `{test}`"
-                yield Finding(f"{answer.name} could not deliver {what}", failure, remedy, answer.name)
+                yield Finding(f"{answer.name} could not deliver {message_kind}", failure, remedy, answer.name)
 
 
 def unusable_rewind(reading: Reading) -> Iterator[Finding]:
+    """Reports the members on which pg_rewind cannot be used."""
     yield from trials.rewind_without_password(reading)
-    unable = [answer.name for answer in reading.answers if answer.report.can_rewind is False]
-    if not unable:
+    names = [answer.name for answer in reading.answers if answer.report.can_rewind is False]
+    if not names:
         return
-    wanted = reading.cluster is None or reading.cluster.settings.postgresql.get("use_pg_rewind")
-    yield Finding(
-        f"pg_rewind cannot be used on {', '.join(unable)}",
-        "pg_rewind is not installed there, or the server has neither data checksums nor wal_log_hints"
-        if wanted
-        else "the setting postgresql.use_pg_rewind is off",
-        reading.command("edit-config", *(("-p", "wal_log_hints=on") if wanted else ("-s", "postgresql.use_pg_rewind=true"))),
-    )
+    if reading.cluster is not None and not reading.cluster.settings.postgresql.get("use_pg_rewind"):
+        evidence = "the setting postgresql.use_pg_rewind is off"
+        remedy = reading.command("edit-config", "-s", "postgresql.use_pg_rewind=true")
+    else:
+        evidence = "pg_rewind is not installed there, or the server has neither data checksums nor wal_log_hints"
+        remedy = reading.command("edit-config", "-p", "wal_log_hints=on")
+    yield Finding(f"pg_rewind cannot be used on {', '.join(names)}", evidence, remedy)
 
 
 def server_versions(reading: Reading) -> Iterator[Finding]:
@@ -237,23 +249,27 @@ def server_versions(reading: Reading) -> Iterator[Finding]:
     plan = reading.cluster.upgrade if reading.cluster else UpgradePlan()
 
     def version(answer: PeerStatus) -> str:
-        meant = plan.is_upgrade_subscriber(answer.name)
-        return show_version(answer.version) if answer.version and not meant else ""
+        differs_on_purpose = plan.is_upgrade_subscriber(answer.name)
+        return show_version(answer.version) if answer.version and not differs_on_purpose else ""
 
-    return _apart(reading, "servers", version, f"{_INSTALL} run `{reading.command_to_update_servers()}`")
+    return _differing_versions(
+        reading, "servers", version, f"{_INSTALL_NEWEST_AND_THEN} run `{reading.command_to_update_servers()}`"
+    )
 
 
 def agent_versions(reading: Reading) -> Iterator[Finding]:
     is_mixed = len({answer.patroni for answer in reading.answers if answer.software}) > 1
-    remedy = _ONE_PROGRAM if is_mixed else f"{_INSTALL} {reading.how_to_update_agents()}"
-    return _apart(reading, "agents", lambda answer: answer.software, remedy)
+    remedy = _FINISH_MIGRATION if is_mixed else f"{_INSTALL_NEWEST_AND_THEN} {reading.how_to_update_agents()}"
+    return _differing_versions(reading, "agents", lambda answer: answer.software, remedy)
 
 
-def _apart(reading: Reading, what: str, version_of: Callable[[PeerStatus], str], remedy: str) -> Iterator[Finding]:
-    found: dict[str, list[str]] = {}
+def _differing_versions(
+    reading: Reading, programs: str, version_of: Callable[[PeerStatus], str], remedy: str
+) -> Iterator[Finding]:
+    members_by_version: dict[str, list[str]] = {}
     for answer in reading.answers:
-        if text := version_of(answer):
-            found.setdefault(text, []).append(answer.name)
-    if len(found) > 1:
-        evidence = "; ".join(f"{text} on {', '.join(names)}" for text, names in sorted(found.items()))
-        yield Finding(f"the {what} have different versions", evidence, remedy)
+        if version := version_of(answer):
+            members_by_version.setdefault(version, []).append(answer.name)
+    if len(members_by_version) > 1:
+        evidence = "; ".join(f"{version} on {', '.join(names)}" for version, names in sorted(members_by_version.items()))
+        yield Finding(f"the {programs} have different versions", evidence, remedy)

@@ -1,11 +1,11 @@
-"""What a reading shows of one condition of a promise. Values only."""
+"""This module has the type that says whether a condition of `promises` holds, such as "a standby is synchronous"."""
 
 from enum import StrEnum
 from typing import NamedTuple
 
 
 class Seen(StrEnum):
-    """The values are published."""
+    """Whether a condition holds, as far as the reading shows. The values are published."""
 
     HOLDS = "holds"
     FAILS = "fails"
@@ -14,6 +14,8 @@ class Seen(StrEnum):
 
 
 class Observation(NamedTuple):
+    """What was seen of a condition, with the reason unless it holds."""
+
     seen: Seen
     why: str = ""
 

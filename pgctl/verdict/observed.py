@@ -1,4 +1,4 @@
-"""Checks of what the members observe on their hosts and in their servers. Pure."""
+"""These checks read what the agents observe on their hosts and in their servers, such as crashes. They do no I/O."""
 
 import json
 import shlex
@@ -12,52 +12,57 @@ from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.observations import Edit, Limit, UnreachedAgent
 from pgctl.primitives.units import show_bytes, show_count
 from pgctl.verdict.finding import Finding, Severity
-from pgctl.verdict.members import NO_SPACE
+from pgctl.verdict.members import CRITICAL_SPACE
 from pgctl.verdict.reading import Reading
 
 REPEATED_CRASHES = 3
-_NEEDED = {"max_wal_senders": 2, "max_replication_slots": 1}
-"""How many must be free for a clone, which streams WAL beside the files, through a temporary slot."""
-_NEARLY = 0.8
+_NEEDED_FOR_CLONE = {"max_wal_senders": 2, "max_replication_slots": 1}
+"""A clone needs this many free WAL senders and slots: it streams WAL beside the files, through a temporary slot."""
+_SLOT_WARNING_FRACTION = 0.8
 """The fraction of max_slot_wal_keep_size from which a slot is about to be lost."""
-_WHO_USES = {
+_USAGE_QUERIES = {
     "max_wal_senders": "SELECT pid, usename, application_name, client_addr, state FROM pg_stat_replication",
     "max_replication_slots": "SELECT slot_name, slot_type, active FROM pg_replication_slots",
 }
 
 
-def _reports(reading: Reading) -> Iterator[tuple[str, MemberReport]]:
-    """Yields each running member's name and report. That of a server that is down is out of date."""
+def _running_reports(reading: Reading) -> Iterator[tuple[str, MemberReport]]:
+    """Yields each running member's name and report. The report about a server that is down is out of date."""
     return ((answer.name, answer.report) for answer in reading.answers if answer.state == State.RUNNING)
 
 
 def crashes(reading: Reading) -> Iterator[Finding]:
     """Reports servers that keep crashing. PostgreSQL recovers so quickly that a cycle may never see it."""
-    series = reading.cluster.backend_crash_counts(reading.now.timestamp()) if reading.cluster else {}
-    explained = series if len(series) > 1 else {}
-    if explained:
-        yield _crashes_follow_primary(reading, series)
+    crash_counts = reading.cluster.backend_crash_counts(reading.now.timestamp()) if reading.cluster else {}
+    follow_the_primary = len(crash_counts) > 1
+    if follow_the_primary:
+        yield _crashes_follow_primary(reading, crash_counts)
     for answer in reading.answers:
-        said = answer.report.errors_about(Subject.CRASH)
-        is_logged = any(error.times >= REPEATED_CRASHES for error in said)
-        is_counted = series.get(answer.name, 0) >= REPEATED_CRASHES  # the agent may be unable to read the log
-        if answer.name not in explained and (is_logged or is_counted):
+        if follow_the_primary and answer.name in crash_counts:
+            continue
+        crash_errors = answer.report.errors_about(Subject.CRASH)
+        is_logged = any(error.times >= REPEATED_CRASHES for error in crash_errors)
+        is_counted = crash_counts.get(answer.name, 0) >= REPEATED_CRASHES  # the agent may be unable to read the log
+        if is_logged or is_counted:
             remedy = (
                 "fix the cause that the message names. Signal 9 usually means that the host ran out of memory, which "
                 "`journalctl -k` shows. For another signal, the server's log has the statement that was running"
             )
-            cause = error_messages.show(said, reading.now)
+            cause = error_messages.show(crash_errors, reading.now)
             follows = (("standby", answer.name), ("leader", answer.name))
-            evidence = "its log says so" if is_logged else f"its agent has counted {series[answer.name]} crashes"
-            yield Finding(f"the server of {answer.name} keeps crashing", evidence, remedy, answer.name, None, cause, follows)
+            evidence = "its log says so" if is_logged else f"its agent has counted {crash_counts[answer.name]} crashes"
+            problem = f"the server of {answer.name} keeps crashing"
+            yield Finding(problem, evidence, remedy, answer.name, cause=cause, follows=follows)
 
 
-def _crashes_follow_primary(reading: Reading, series: Mapping[str, int]) -> Finding:
-    leader = reading.answer_by_name.get(reading.last_leader)
-    counted = ", ".join(f"{times} on {name}" for name, times in series.items())
+def _crashes_follow_primary(reading: Reading, crash_counts: Mapping[str, int]) -> Finding:
+    """Returns the one finding for crashes on several members, each of which was the primary at the time."""
+    leader = reading.leader_answer
+    total = sum(crash_counts.values())
+    per_member = ", ".join(f"{times} on {name}" for name, times in crash_counts.items())
     return Finding(
-        f"{sum(series.values())} crashes have followed the primary from member to member, so a query is the likely cause",
-        f"a server process of the primary has crashed {sum(series.values())} times ({counted})",
+        f"{total} crashes have followed the primary from member to member, so a query is the likely cause",
+        f"a server process of the primary has crashed {total} times ({per_member})",
         'find the statement after "Failed process was running" in the server\'s log, and keep the application from retrying '
         "it. Signal 9 usually means that it ran out of memory. A failover does not help",
         cause=error_messages.show(leader.report.errors_about(Subject.CRASH), reading.now) if leader else "",
@@ -65,104 +70,114 @@ def _crashes_follow_primary(reading: Reading, series: Mapping[str, int]) -> Find
 
 
 def checksum_failures(reading: Reading) -> Iterator[Finding]:
-    everyone = dict(_reports(reading))
-    for name, own in everyone.items():
-        if not (own.damaged_pages or own.checksum_failures):
+    """Reports members with pages that fail their checksum, and names the members that have a sound copy."""
+    reports = dict(_running_reports(reading))
+    for name, report in reports.items():
+        if not (report.damaged_pages or report.checksum_failures):
             continue
-        sound = [
-            other
-            for other, theirs in everyone.items()
-            if own.damaged_pages and {*own.damaged_pages} <= {*(theirs.sound_pages or ())} and not theirs.checksum_failures
-        ]
-        counted = (
+        sound_members = [other for other, other_report in reports.items() if _has_sound_copy(other_report, report)]
+        counts = (
             f"{show_count(row.failures, 'failure')} in {row.database or 'the shared catalogs'}"
-            for row in own.checksum_failures or ()
+            for row in report.checksum_failures or ()
         )
-        evidence = "; ".join((*map(str, own.damaged_pages or ()), *counted))
-        has = f"{' and '.join(sound)} {'has' if len(sound) == 1 else 'have'} a sound copy"
-        problem = f"pages of {name} fail their checksum, and {has if sound else 'no sound copy is known'}"
-        yield Finding(problem, evidence, _checksum_fix(reading, name, sound), name)
+        evidence = "; ".join((*map(str, report.damaged_pages or ()), *counts))
+        if sound_members:
+            copies = f"{' and '.join(sound_members)} {'has' if len(sound_members) == 1 else 'have'} a sound copy"
+        else:
+            copies = "no sound copy is known"
+        problem = f"pages of {name} fail their checksum, and {copies}"
+        yield Finding(problem, evidence, _checksum_fix(reading, name, sound_members), name)
 
 
-def _checksum_fix(reading: Reading, name: str, sound: list[str]) -> str:
-    if not sound:
+def _has_sound_copy(report: MemberReport, damaged: MemberReport) -> bool:
+    """Returns whether a member has verified all the pages that are damaged on another, and has no failure of its own."""
+    if not damaged.damaged_pages or report.checksum_failures:
+        return False
+    return set(damaged.damaged_pages) <= set(report.sound_pages or ())
+
+
+def _checksum_fix(reading: Reading, name: str, sound_members: list[str]) -> str:
+    if not sound_members:
         return (
             "keep the data of every member. `pg_basebackup` of another one verifies all of its pages; if none is sound, "
             "restore a backup. After a repair, `SELECT pg_stat_reset()` in that database ends this finding"
         )
-    replace = f"check the disk of {name}, and replace its data with `{reading.command('reinit', name, '--from-leader')}`"
-    if reading.last_leader in sound:
-        return replace
-    return f"`{reading.command('switchover', '--candidate', sound[0])}`. Then {replace}"
+    reinitialize = (
+        f"check the disk of {name}, and replace its data with `{reading.command('reinit', name, '--from-leader')}`"
+    )
+    if reading.last_leader in sound_members:
+        return reinitialize
+    return f"`{reading.command('switchover', '--candidate', sound_members[0])}`. Then {reinitialize}"
 
 
 def obstructing_files(reading: Reading) -> Iterator[Finding]:
     """Reports the first file on each member that would make a clone or a rewind fail."""
-    for name, own in _reports(reading):
-        files = sorted(
-            (each for each in own.obstacles or () if each.stops_clone or own.can_rewind),
-            key=lambda each: not each.stops_clone,
-        )
+    for name, report in _running_reports(reading):
+        files = [file for file in report.obstacles or () if file.stops_clone or report.can_rewind]
+        files.sort(key=lambda file: not file.stops_clone)
         if files:
-            what = f"a clone or rewind from {name}" if files[0].stops_clone else f"a rewind of {name}"
+            operation = f"a clone or rewind from {name}" if files[0].stops_clone else f"a rewind of {name}"
             evidence = "; ".join(f"{file.path}: {file.reason}" for file in files)
-            listed = shlex.join(file.path for file in files)
-            remedy = f"move these files out of the data directory, or let the server's user read and write them: {listed}"
-            yield Finding(f"{what} would fail on {files[0].path}: {files[0].reason}", evidence, remedy, name)
+            paths = shlex.join(file.path for file in files)
+            remedy = f"move these files out of the data directory, or let the server's user read and write them: {paths}"
+            yield Finding(f"{operation} would fail on {files[0].path}: {files[0].reason}", evidence, remedy, name)
 
 
 def exhausted_limits(reading: Reading) -> Iterator[Finding]:
-    for name, own in _reports(reading):
-        for limit in own.limits or ():
-            if limit.holder and limit.used >= _NEARLY * limit.most:
+    """Reports slots that are close to max_slot_wal_keep_size, and servers with too few free WAL senders or slots."""
+    for name, report in _running_reports(reading):
+        for limit in report.limits or ():
+            if limit.holder and limit.used >= _SLOT_WARNING_FRACTION * limit.most:
                 problem = f"the slot {limit.holder} on {name} has nearly used up {limit.parameter}"
                 evidence = f"it holds {show_bytes(limit.used)}, and is lost beyond {show_bytes(limit.most)}"
                 raise_limit = reading.command("edit-config", "-p", f"{limit.parameter}=SIZE")
                 remedy = f"let its standby catch up, or raise the limit with `{raise_limit}`"
                 yield Finding(problem, evidence, remedy, name)
-            elif limit.parameter in _NEEDED and limit.most - limit.used < _NEEDED[limit.parameter]:
+            elif limit.parameter in _NEEDED_FOR_CLONE and limit.most - limit.used < _NEEDED_FOR_CLONE[limit.parameter]:
                 problem = f"{name} uses {limit.used} of its {limit.most} {limit.parameter}"
-                evidence = (
-                    f"a clone needs {_NEEDED[limit.parameter]} of them, and a standby that reconnects may need as many"
-                )
+                needed = _NEEDED_FOR_CLONE[limit.parameter]
+                evidence = f"a clone needs {needed} of them, and a standby that reconnects may need as many"
                 yield Finding(problem, evidence, _limit_fix(reading, name, limit), name)
 
 
 def _limit_fix(reading: Reading, name: str, limit: Limit) -> str:
-    who = reading.command("query", "-m", name, "-c", _WHO_USES[limit.parameter])
-    more = reading.command("edit-config", "-p", f"{limit.parameter}={limit.most + 10}")
+    list_users = reading.command("query", "-m", name, "-c", _USAGE_QUERIES[limit.parameter])
+    raise_limit = reading.command("edit-config", "-p", f"{limit.parameter}={limit.most + 10}")
     restart = reading.command("restart", "--pending")
-    return f"list them with `{who}`, and free those that are not needed. Or raise the limit with `{more}` and `{restart}`"
+    return (
+        f"list them with `{list_users}`, and free those that are not needed. "
+        f"Or raise the limit with `{raise_limit}` and `{restart}`"
+    )
 
 
 def full_volumes(reading: Reading) -> Iterator[Finding]:
-    """Reports what `members.disks` does not: volumes of tablespaces and logs, and the inodes of all."""
+    """Reports what `members.low_disk_space` does not: full volumes of tablespaces and logs, and a lack of inodes on any."""
     for answer in reading.answers:
         for volume in answer.report.volumes or ():
             remedy = f"on its host, make the file system of {volume.path} larger, or remove what is not needed there"
-            if volume.place not in ("data", "pg_wal") and volume.total and volume.free / volume.total <= NO_SPACE:
+            if volume.place not in ("data", "pg_wal") and volume.total and volume.free / volume.total <= CRITICAL_SPACE:
                 problem = f"{answer.name} has {show_bytes(volume.free)} left for its {volume.place} in {volume.path}"
                 yield Finding(
                     problem, f"{volume.free / volume.total:.0%} of {show_bytes(volume.total)}", remedy, answer.name
                 )
-            elif volume.inodes and volume.free_inodes / volume.inodes <= NO_SPACE:
+            elif volume.inodes and volume.free_inodes / volume.inodes <= CRITICAL_SPACE:
                 problem = f"{answer.name} has {show_count(volume.free_inodes, 'inode')} left for its {volume.place}"
                 yield Finding(problem, f"of {volume.inodes} in {volume.path}; each file needs one", remedy, answer.name)
 
 
 def manual_edits(reading: Reading) -> Iterator[Finding]:
-    for name, own in _reports(reading):
-        for edit in own.edits or ():
+    """Reports changes by hand in the files that the agent writes."""
+    for name, report in _running_reports(reading):
+        for edit in report.edits or ():
             changes = (*(f"added: {line}" for line in edit.added), *(f"removed: {line}" for line in edit.removed))
             evidence = "; ".join(changes) or "its lines are in another order"
             problem = f"{edit.path} on {name} was changed by hand, and the agent will overwrite it"
-            drop = reading.command("reload", name)
-            yield Finding(
-                problem, evidence, f"to keep the change, {_keep(reading, name, edit)}. To undo it, run `{drop}`", name
-            )
+            reload = reading.command("reload", name)
+            remedy = f"to keep the change, {_how_to_keep_edit(reading, name, edit)}. To undo it, run `{reload}`"
+            yield Finding(problem, evidence, remedy, name)
 
 
-def _keep(reading: Reading, name: str, edit: Edit) -> str:
+def _how_to_keep_edit(reading: Reading, name: str, edit: Edit) -> str:
     if edit.is_local:
         return f"repeat it under postgresql.{edit.key} in the agent's configuration file on {name}, and reload"
     if not edit.values:
@@ -175,6 +190,7 @@ def _keep(reading: Reading, name: str, edit: Edit) -> str:
 
 
 def virtual_address(reading: Reading) -> Iterator[Finding]:
+    """Reports a virtual address that several hosts hold at once."""
     proxy = reading.known_cluster.settings.proxy if reading.known_cluster else None
     holders = [answer.name for answer in reading.answers if answer.report.holds_address]
     if proxy is not None and len(holders) > 1:
@@ -188,12 +204,12 @@ def virtual_address(reading: Reading) -> Iterator[Finding]:
 
 
 def unreached_agents(reading: Reading) -> Iterator[Finding]:
-    """Reports the agents that answer the caller, and that other members cannot reach."""
+    """Reports the agents that answer this process, but that other members cannot reach."""
+    if not reading.cluster:
+        return
     by_target: dict[str, dict[str, UnreachedAgent]] = {}
     for answer in reading.answers:
-        for agent in (
-            agent_links.unreached_by(answer.name, reading.cluster, reading.answer_by_name) if reading.cluster else ()
-        ):
+        for agent in agent_links.unreached_by(answer.name, reading.cluster, reading.answer_by_name):
             by_target.setdefault(agent.name, {})[answer.name] = agent
     for name, by_observer in by_target.items():
         address = next(iter(by_observer.values())).address

@@ -9,41 +9,46 @@ from pgctl.primitives import quoting
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import Reading
 
-_OF_ONE_HOST = r".*_(file|directory|directories)|listen_addresses|port|cluster_name|primary_.*|recovery_.*"
+_HOST_SPECIFIC_NAMES = r".*_(file|directory|directories)|listen_addresses|port|cluster_name|primary_.*|recovery_.*"
+"""These parameters normally differ between hosts, such as `hba_file` and `primary_conninfo`."""
 
 
 def exceeding_memory(reading: Reading) -> Iterator[Finding]:
-    """Reports cluster-wide sizes that a member's host cannot hold."""
+    """Reports cluster-wide memory parameters that are too large for a member's host, unless the member overrides them."""
     parameters = json_values.fields(reading.cluster.settings.postgresql.get("parameters")) if reading.cluster else {}
     for answer in reading.answers:
-        for each in memory_limits.too_large(parameters, answer.report.memory or 0):
-            if f"parameters.{each.name.lower()}" not in (answer.report.overrides or ()):
-                remedy = reading.command("edit-config", "-p", f"{each.name}=SIZE")
-                yield Finding(
-                    f"{answer.name} has too little memory for {each.name} = {each.value}", each.reason, remedy, answer.name
-                )
+        for parameter in memory_limits.too_large(parameters, answer.report.memory or 0):
+            if f"parameters.{parameter.name.lower()}" not in (answer.report.overrides or ()):
+                problem = f"{answer.name} has too little memory for {parameter.name} = {parameter.value}"
+                remedy = reading.command("edit-config", "-p", f"{parameter.name}=SIZE")
+                yield Finding(problem, parameter.reason, remedy, answer.name)
 
 
 def differing_between_members(reading: Reading) -> Iterator[Finding]:
-    """Reports parameters that a member has from its own files or ALTER SYSTEM, and another one has not.
+    """Reports parameters that differ between the servers, because one has them from its own files or from ALTER SYSTEM.
 
-    What an agent's configuration sets differs on purpose.
+    A difference that comes from the agents' configuration files is intended, and is not reported.
     """
     servers = reading.host.server_parameters if reading.host else {}
-    names = {name for found in servers.values() for name, (_, own) in found.items() if own}
-    for name in sorted(name for name in names if not re.fullmatch(_OF_ONE_HOST, name)):
-        values = {member: found.get(name, ("", False))[0] for member, found in servers.items()}
+    first_member_setting: dict[str, str] = {}
+    for member, parameters in servers.items():
+        for name, (_, is_set_by_hand) in parameters.items():
+            if is_set_by_hand and not re.fullmatch(_HOST_SPECIFIC_NAMES, name):
+                first_member_setting.setdefault(name, member)
+    for name, source in sorted(first_member_setting.items()):
+        values = {member: parameters[name][0] if name in parameters else "" for member, parameters in servers.items()}
         if len(set(values.values())) > 1:
-            hidden = any(quoting.of_setting(name, value) != value for value in values.values())
-            source = next(member for member, found in servers.items() if found.get(name, ("", False))[1])
-            remedy = reading.command("edit-config", "-p", f"{name}={'VALUE' if hidden else values[source]}")
-            yield Finding(
-                f"the members differ in {name}", _grouped(values, hidden), f"set it for all members with `{remedy}`"
-            )
+            is_secret = any(quoting.of_setting(name, value) != value for value in values.values())
+            command = reading.command("edit-config", "-p", f"{name}={'VALUE' if is_secret else values[source]}")
+            evidence = _describe_values(values, is_secret)
+            yield Finding(f"the members differ in {name}", evidence, f"set it for all members with `{command}`")
 
 
-def _grouped(values: Mapping[str, str], hidden: bool) -> str:
-    groups: dict[str, list[str]] = {}
-    for member, value in values.items():
-        groups.setdefault(value, []).append(member)
-    return "; ".join(f"{'one value' if hidden else repr(value)} on {', '.join(names)}" for value, names in groups.items())
+def _describe_values(value_by_member: Mapping[str, str], is_secret: bool) -> str:
+    """Says which members have which value, as in "'4MB' on db1; '8MB' on db2, db3"."""
+    members_by_value: dict[str, list[str]] = {}
+    for member, value in value_by_member.items():
+        members_by_value.setdefault(value, []).append(member)
+    return "; ".join(
+        f"{'one value' if is_secret else repr(value)} on {', '.join(names)}" for value, names in members_by_value.items()
+    )

@@ -1,7 +1,8 @@
-"""The table of what the two promises of `status` rest on: that a failover is ready, and that it loses no data. Pure.
+"""The table of the conditions behind the two promises of `pgctl status`: a failover is ready, and it loses no data.
 
-Both are about the loss of the leader's host, with all that runs on it. `failover_forecast` words them from this table, and
-the checks at the end of this file make findings of it.
+Both promises are about the loss of the leader's host, with all that runs on it. Each condition has a function that observes
+whether it holds. `failover_forecast` makes a sentence of the results, and the checks at the end of this file make findings
+of them. This module does no I/O.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -23,7 +24,7 @@ from pgctl.verdict.observation import HOLDS, Observation, Seen, fails, not_check
 from pgctl.verdict.reading import Reading
 
 NO_ANSWERS = "the agents give no answer"
-_LOWERED = "SELECT setdatabase, setrole, setconfig FROM pg_db_role_setting"
+_ROLE_SETTINGS_QUERY = "SELECT setdatabase, setrole, setconfig FROM pg_db_role_setting"
 
 
 class Promise(StrEnum):
@@ -42,10 +43,15 @@ class Condition(NamedTuple):
     """The few words by which `status` says that it was not checked."""
     observe: Callable[[Reading], Observation]
     denial: str | None = None
-    """What the forecast says if it fails. Without that a standby is still promoted, and the forecast adds why it fails."""
+    """The forecast's whole text if the condition fails, with the fields `why` and `leader`.
+
+    It is None if a standby would be promoted all the same. The forecast then adds the failure as a caveat.
+    """
 
 
 class Result(NamedTuple):
+    """A condition, and what the reading shows of it."""
+
     condition: Condition
     seen: Seen
     why: str
@@ -64,7 +70,7 @@ class Result(NamedTuple):
 # --- a failover is ready ----------------------------------------------------------------------------------------------
 
 
-def _dcs_answers(reading: Reading) -> Observation:
+def _observe_dcs(reading: Reading) -> Observation:
     if reading.cluster is not None:
         return HOLDS
     # The DCS may be unreachable only from here. A member that reads it knows of a leader.
@@ -73,11 +79,11 @@ def _dcs_answers(reading: Reading) -> Observation:
     return fails(f"the DCS {reading.dcs_trouble}") if is_outage else unknown("this host cannot read the DCS")
 
 
-def _is_automatic(reading: Reading) -> Observation:
+def _observe_automatic_failover(reading: Reading) -> Observation:
     return fails("the cluster is in maintenance mode") if reading.picture.cluster.settings.pause else HOLDS
 
 
-def _has_candidate(reading: Reading) -> Observation:
+def _observe_candidate(reading: Reading) -> Observation:
     outcome = reading.outcome
     if not outcome.blockers:  # every standby has an entry there, even an eligible one
         has_standby = bool(reading.picture.members.keys() - {reading.last_leader})
@@ -88,37 +94,43 @@ def _has_candidate(reading: Reading) -> Observation:
         return HOLDS
     if reading.in_doubt:
         return unknown("; ".join(reading.in_doubt.values()))
-    is_drained = reading.picture.cluster.is_drained
-    blockers = sorted(outcome.blockers.items())
-    return fails("; ".join(f"{name} {'is drained' if is_drained(name) else why.text}" for name, why in blockers if why))
+    reasons = []
+    for name, blocker in sorted(outcome.blockers.items()):
+        if blocker:
+            reason = "is drained" if reading.picture.cluster.is_drained(name) else blocker.text
+            reasons.append(f"{name} {reason}")
+    return fails("; ".join(reasons))
 
 
-def _dcs_accepts_writes(reading: Reading) -> Observation:
+def _observe_dcs_alarms(reading: Reading) -> Observation:
     alarms = reading.picture.cluster.alarms
     return fails(alarms[0].problem) if alarms else HOLDS
 
 
-def _keeps_quorum(reading: Reading) -> Observation:
+def _observe_quorum(reading: Reading) -> Observation:
     return quorum.survives_loss_of(reading, reading.picture.cluster.leader_name or "")
 
 
-def _has_no_hazard(reading: Reading) -> Observation:
-    if (candidate := _candidate(reading)) is None:
+def _observe_hazards(reading: Reading) -> Observation:
+    if (candidate := _best_candidate(reading)) is None:
         return _NO_CANDIDATE
-    leader = reading.answer_by_name.get(reading.last_leader)
+    leader = reading.leader_answer
     hazard = hazards.of_promotion(reading.picture.cluster, candidate, leader)
     hazard = hazard or failures.promotion_warning(reading, candidate.name)
     return fails(f"{candidate.name} {hazard}") if hazard else HOLDS
 
 
-def _commits_resume(reading: Reading) -> Observation:
+def _observe_strict_mode(reading: Reading) -> Observation:
+    """Observes whether the new primary would have the synchronous standby that synchronous_mode_strict requires."""
     settings = reading.picture.cluster.settings
     if not settings.synchronous or not settings.synchronous_mode_strict:
         return HOLDS
-    if (candidate := _candidate(reading)) is None:
+    if (candidate := _best_candidate(reading)) is None:
         return _NO_CANDIDATE
-    others = (each for each in reading.picture.members.values() if each.name not in (reading.last_leader, candidate.name))
-    present = (each.member for each in others if each.source is not Source.NONE)
+    others = (
+        standby for standby in reading.picture.members.values() if standby.name not in (reading.last_leader, candidate.name)
+    )
+    present = (standby.member for standby in others if standby.source is not Source.NONE)
     if any(sync_eligibility.may_confirm(reading.picture.cluster, member, candidate.name) for member in present):
         return HOLDS
     return fails("commits would then wait for a standby, because synchronous_mode_strict is on")
@@ -127,14 +139,14 @@ def _commits_resume(reading: Reading) -> Observation:
 _NO_CANDIDATE = not_checked("no member could take over")
 
 
-def _candidate(reading: Reading) -> PeerStatus | None:
+def _best_candidate(reading: Reading) -> PeerStatus | None:
     return next((reading.statuses.get(name) for name in reading.outcome.candidates), None)
 
 
 # --- it loses no data -------------------------------------------------------------------------------------------------
 
 
-def _is_synchronous(reading: Reading) -> Observation:
+def _observe_sync_standby(reading: Reading) -> Observation:
     cluster = reading.picture.cluster
     if not cluster.settings.synchronous:
         return fails("replication is asynchronous")
@@ -142,19 +154,22 @@ def _is_synchronous(reading: Reading) -> Observation:
     return HOLDS if has_standby else fails("no standby is synchronous")
 
 
-def _commits_wait(reading: Reading) -> Observation:
-    """Only pgctl's agent sees what ALTER SYSTEM, a database or a role sets, and it says so in the DCS."""
+def _observe_synchronous_commit(reading: Reading) -> Observation:
+    """Observes whether commits wait for the synchronous standby, or a lowered synchronous_commit lets them skip it.
+
+    Only pgctl's agent sees what ALTER SYSTEM, a database or a role sets, and it publishes that in the DCS.
+    """
     cluster = reading.picture.cluster
     if cluster.local_commits:
         return fails(f"{cluster.local_commits} lowers synchronous_commit")
     return _unreported(reading) if _may_run_patroni(reading) else HOLDS
 
 
-def _keeps(kinds: tuple[Kind, ...], field: str, reading: Reading) -> Observation:
-    """Returns whether a promotion would lose nothing of these kinds. The leader's report says so in that field."""
+def _observe_losses(kinds: tuple[Kind, ...], field: str, reading: Reading) -> Observation:
+    """Observes whether a promotion would lose nothing of these kinds. Unless the leader reports `field`, it is unchecked."""
     if lost := [loss.what for loss in losses(reading, keeps_commits=True) if loss.kind in kinds]:
         return fails(f"{' and '.join(lost)} may be lost")
-    leader = reading.answer_by_name.get(reading.last_leader)
+    leader = reading.leader_answer
     if leader is None or getattr(leader.report, field) is None:
         return _unreported(reading)
     if Kind.UNLOGGED_ROWS in kinds and leader.report.untried_databases:
@@ -164,8 +179,10 @@ def _keeps(kinds: tuple[Kind, ...], field: str, reading: Reading) -> Observation
 
 def losses(reading: Reading, *, keeps_commits: bool) -> tuple[Loss, ...]:
     """Returns what a failover is known to lose."""
-    leader = reading.answer_by_name.get(reading.last_leader)
-    return promotion_losses.of_failover(leader.report if leader else None, _candidate(reading), keeps_commits=keeps_commits)
+    leader = reading.leader_answer
+    return promotion_losses.of_failover(
+        leader.report if leader else None, _best_candidate(reading), keeps_commits=keeps_commits
+    )
 
 
 def _may_run_patroni(reading: Reading) -> bool:
@@ -173,7 +190,8 @@ def _may_run_patroni(reading: Reading) -> bool:
 
 
 def _unreported(reading: Reading) -> Observation:
-    leader = reading.answer_by_name.get(reading.last_leader)
+    """Returns "not checked", with the reason why the leader has not reported what a condition needs."""
+    leader = reading.leader_answer
     if leader is None or not leader.answered:
         return not_checked("the leader gives no answer")
     return not_checked("Patroni does not report that" if leader.patroni else "the leader's agent has not reported that")
@@ -185,36 +203,39 @@ _READY = Promise.READY
 _NO_LOSS = Promise.NO_LOSS
 _IMPOSSIBLE = "not possible: {why}"
 
-DCS = Condition("dcs", _READY, "the DCS answers", "the DCS", _dcs_answers, "not possible while {why}")
-CANDIDATE = Condition("candidate", _READY, "a standby could be promoted", "the standbys", _has_candidate, _IMPOSSIBLE)
+DCS = Condition("dcs", _READY, "the DCS answers", "the DCS", _observe_dcs, "not possible while {why}")
+CANDIDATE = Condition("candidate", _READY, "a standby could be promoted", "the standbys", _observe_candidate, _IMPOSSIBLE)
 QUORUM = Condition("quorum", _READY, "the DCS keeps its quorum without the leader's host", "the DCS's quorum",
-                   _keeps_quorum, "not possible if the host of {leader} is lost: {why}")  # fmt: skip
-SYNCHRONOUS = Condition("synchronous", _NO_LOSS, "a standby is synchronous", "replication", _is_synchronous)
+                   _observe_quorum, "not possible if the host of {leader} is lost: {why}")  # fmt: skip
+SYNCHRONOUS = Condition("synchronous", _NO_LOSS, "a standby is synchronous", "replication", _observe_sync_standby)
 COMMITS_WAIT = Condition("synchronous-commit", _NO_LOSS, "neither the server nor a database or role lowers "
-                         "synchronous_commit", "synchronous_commit", _commits_wait)  # fmt: skip
+                         "synchronous_commit", "synchronous_commit", _observe_synchronous_commit)  # fmt: skip
 
 CONDITIONS = (
     DCS,
-    Condition("automatic", _READY, "automatic failover is on", "maintenance mode", _is_automatic, "off: {why}"),
+    Condition("automatic", _READY, "automatic failover is on", "maintenance mode",
+              _observe_automatic_failover, "off: {why}"),
     CANDIDATE,
-    Condition("dcs-writes", _READY, "the DCS has raised no alarm", "the DCS's alarms", _dcs_accepts_writes, _IMPOSSIBLE),
+    Condition("dcs-writes", _READY, "the DCS has raised no alarm", "the DCS's alarms", _observe_dcs_alarms, _IMPOSSIBLE),
     QUORUM,
-    Condition("hazard", _READY, "no hazard of its promotion is known", "hazards", _has_no_hazard),
-    Condition("strict", _READY, "synchronous_mode_strict would not make commits wait", "strict mode", _commits_resume),
+    Condition("hazard", _READY, "no hazard of its promotion is known", "hazards", _observe_hazards),
+    Condition("strict", _READY, "synchronous_mode_strict would not make commits wait", "strict mode", _observe_strict_mode),
     SYNCHRONOUS,
     COMMITS_WAIT,
     Condition("subscriptions", _NO_LOSS, "no subscription confirms rows before a standby has them", "subscriptions",
-              partial(_keeps, (Kind.SUBSCRIBED_ROWS,), "async_subscriptions")),
+              partial(_observe_losses, (Kind.SUBSCRIBED_ROWS,), "async_subscriptions")),
     Condition("unlogged", _NO_LOSS, "no table is unlogged", "unlogged tables",
-              partial(_keeps, (Kind.UNLOGGED_ROWS,), "unlogged_tables")),
+              partial(_observe_losses, (Kind.UNLOGGED_ROWS,), "unlogged_tables")),
     Condition("slots", _NO_LOSS, "the standby has the leader's replication slots", "slots",
-              partial(_keeps, (Kind.UNREADY_SLOTS, Kind.UNMANAGED_SLOTS), "unmanaged_slots")),
+              partial(_observe_losses, (Kind.UNREADY_SLOTS, Kind.UNMANAGED_SLOTS), "unmanaged_slots")),
 )  # fmt: skip
 
 
 def observe(condition: Condition, reading: Reading) -> Result:
+    """Returns what the reading shows of one condition. Without the DCS, only the condition about the DCS is checked."""
     is_observable = condition is DCS or reading.cluster is not None
-    return Result(condition, *(condition.observe(reading) if is_observable else not_checked("the DCS was not read")))
+    observation = condition.observe(reading) if is_observable else not_checked("the DCS was not read")
+    return Result(condition, observation.seen, observation.why)
 
 
 def evaluate(reading: Reading) -> tuple[Result, ...]:
@@ -223,10 +244,13 @@ def evaluate(reading: Reading) -> tuple[Result, ...]:
 
 
 def unchecked_assumptions(results: Sequence[Result]) -> list[Result]:
-    """Returns the conditions that were not checked, of the promises that nothing speaks against."""
-    if any(seen is Seen.UNKNOWN or (seen is Seen.FAILS and condition.denial) for condition, seen, _ in results):
+    """Returns the unchecked conditions on which the forecast rests. Those of a promise that is not made are left out."""
+    failed = [result.condition for result in results if result.seen is Seen.FAILS]
+    is_unknown = any(result.seen is Seen.UNKNOWN for result in results)
+    is_impossible = any(condition.denial for condition in failed)
+    if is_unknown or is_impossible:
         return []
-    may_lose_data = any(seen is Seen.FAILS and condition.promise is _NO_LOSS for condition, seen, _ in results)
+    may_lose_data = any(condition.promise is _NO_LOSS for condition in failed)
     unchecked = (result for result in results if result.seen is Seen.NOT_CHECKED)
     return [result for result in unchecked if result.condition.promise is _READY or not may_lose_data]
 
@@ -235,34 +259,33 @@ def unchecked_assumptions(results: Sequence[Result]) -> list[Result]:
 
 
 def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
-    """Checks that a standby could take over if the leader failed now."""
+    """Reports that no standby could take over if the leader failed now. For a cluster of one member it is a warning."""
     if cluster.leader_name is None or observe(CANDIDATE, reading).seen is not Seen.FAILS:
         return
-    alone = len(cluster.members) < 2 and not membership.silent(cluster)
+    problem = f"no member could take over from {cluster.leader_name}"
+    follows = (("standby", ""),)
+    if len(cluster.members) < 2 and not membership.silent(cluster):
+        remedy = f"{agent_advice.start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
+        yield Finding(problem, "it is the only member", remedy, severity=Severity.WARNING, follows=follows)
+        return
     evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(reading.outcome.blockers.items()) if blocker)
-    add_one = f"{agent_advice.start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
-    yield Finding(
-        f"no member could take over from {cluster.leader_name}",
-        "it is the only member" if alone else evidence or "no other member reports to the DCS",
-        add_one if alone else reading.explain_command(),
-        severity=Severity.WARNING if alone else None,
-        follows=(("standby", ""),),
-    )
+    yield Finding(problem, evidence or "no other member reports to the DCS", reading.explain_command(), follows=follows)
 
 
 def no_quorum(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
-    """Checks that the DCS would outlast the leader's host, if a standby could then take over."""
+    """Reports that the DCS would lose its quorum with the leader's host, so that a ready standby could not take over."""
     result = observe(QUORUM, reading)
-    is_announced = any(each.is_lost_with(drained.may_be_absent(reading)) for each in reading.dcs_servers.having(Health.DOWN))
-    if result.seen is Seen.FAILS and reading.outcome.candidates and not is_announced:
+    down_servers = reading.dcs_servers.having(Health.DOWN)
+    is_due_to_drain = any(server.is_lost_with(drained.may_be_absent(reading)) for server in down_servers)
+    if result.seen is Seen.FAILS and reading.outcome.candidates and not is_due_to_drain:
         problem = f"{reading.dcs_servers.product} would not survive the loss of the host of {cluster.leader_name}"
         yield Finding(problem, result.why, quorum.how_to_add_redundancy(reading), follows=(("vote", ""),))
 
 
 def local_commits(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
-    """Reports commits that do not wait for the synchronous standby that there is."""
+    """Reports commits that do not wait for the synchronous standby, because synchronous_commit is lowered."""
     result = observe(COMMITS_WAIT, reading)
     if result.seen is Seen.FAILS and observe(SYNCHRONOUS, reading).seen is Seen.HOLDS:
-        listed = reading.command("query", "-r", "leader", "-c", _LOWERED)
-        remedy = f"set it to `on` wherever every commit matters. `{listed}` lists the settings of databases and roles"
+        list_settings = reading.command("query", "-r", "leader", "-c", _ROLE_SETTINGS_QUERY)
+        remedy = f"set it to `on` wherever every commit matters. `{list_settings}` lists the settings of databases and roles"
         yield Finding(result.why, "it is `local` or `off`, so those commits wait for no standby", remedy)

@@ -1,4 +1,4 @@
-"""Checks of what a promotion would harm, although the standby has all WAL. Pure."""
+"""These checks report what a promotion would lose or damage, even if the standby has all WAL. They do no I/O."""
 
 from collections.abc import Iterator
 
@@ -11,49 +11,53 @@ from pgctl.verdict.reading import Reading
 
 
 def subscriptions(reading: Reading, *, synchronous: bool) -> Iterator[Finding]:
-    """Reports subscriptions whose publisher forgets rows that no standby has, in a cluster that is or is not `synchronous`.
+    """Reports logical subscriptions that confirm rows to their publisher before a standby has them.
 
-    Source: PostgreSQL 15, CREATE SUBSCRIPTION, synchronous_commit.
+    It reports them only if `synchronous` matches the cluster's mode, because the impact differs between the two. Source:
+    PostgreSQL 15, CREATE SUBSCRIPTION, synchronous_commit.
     """
-    leader = reading.answer_by_name.get(reading.last_leader)
+    leader = reading.leader_answer
     if leader is None or reading.known_cluster is None or reading.known_cluster.settings.synchronous is not synchronous:
         return
     for database, name in leader.report.async_subscriptions or ():
         sql = f"ALTER SUBSCRIPTION {pg_syntax.quoted(name)} SET (synchronous_commit = on)"
-        cure = reading.command("query", "-r", "leader", "-d", database, "-c", sql)
+        remedy = reading.command("query", "-r", "leader", "-d", database, "-c", sql)
+        if not synchronous:
+            remedy = f"run `{reading.command('edit-config', '-s', 'synchronous_mode=on')}`, and then `{remedy}`"
         yield Finding(
             f'a failover can lose rows of the subscription "{name}" in the database "{database}"',
             "the subscription confirms rows to its publisher before a standby has them",
-            cure
-            if synchronous
-            else f"run `{reading.command('edit-config', '-s', 'synchronous_mode=on')}`, and then `{cure}`",
+            remedy,
         )
 
 
 def primary_with_only_copy(reading: Reading) -> str | None:
     """Returns the primary's name if synchronous mode is on, and it acknowledges commits that no standby has confirmed."""
     cluster = reading.cluster
-    leader = reading.answer_by_name.get(reading.last_leader)
+    leader = reading.leader_answer
     if cluster is None or leader is None or not leader.primary or not cluster.settings.synchronous:
         return None
     return None if commits.confirming_standbys(leader) or commits.standbys_needed(cluster, leader) else leader.name
 
 
 def unlogged_tables(reading: Reading) -> Iterator[Finding]:
-    leader = reading.answer_by_name.get(reading.last_leader)
+    leader = reading.leader_answer
     if leader is not None and (tables := leader.report.unlogged_tables):
         remedy = "run `ALTER TABLE name SET LOGGED` for each table whose rows matter"
         yield Finding("a switchover or failover empties unlogged tables", f"they include {', '.join(tables)}", remedy)
 
 
 def collations(reading: Reading) -> Iterator[Finding]:
-    leader = reading.answer_by_name.get(reading.last_leader)
+    """Reports members whose collation library has another version than the leader's."""
+    leader = reading.leader_answer
     for answer in reading.answers:
-        published = answer.hazard == Hazard.COLLATION and "has found another collation version than the last leader's"
-        if differs := hazards.other_collation(answer, leader) or published:
+        difference = hazards.other_collation(answer, leader)
+        if not difference and answer.hazard == Hazard.COLLATION:
+            difference = "has found another collation version than the last leader's"
+        if difference:
             remedy = (
                 "install the leader's version of the C library or ICU on its host, and restart its server. To move the "
                 "cluster to its version instead, switch over with --allow-hazard, and REINDEX every database before "
                 "clients write"
             )
-            yield Finding(f"{answer.name} may sort text differently", f"{answer.name} {differs}", remedy, answer.name)
+            yield Finding(f"{answer.name} may sort text differently", f"{answer.name} {difference}", remedy, answer.name)

@@ -9,9 +9,9 @@ from pgctl.verdict.finding import Finding
 from pgctl.verdict.observation import HOLDS, Observation, fails, not_checked, unknown
 from pgctl.verdict.reading import FRESH_POLL_S, Reading
 
-_MOST_ETCD = 2 * 1024**3
-"""Bytes. This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
-_MUCH_ETCD = _MOST_ETCD * 3 // 4
+_ETCD_QUOTA_BYTES = 2 * 1024**3
+"""This is etcd's default quota-backend-bytes, beyond which it accepts no writes."""
+_ETCD_WARNING_BYTES = _ETCD_QUOTA_BYTES * 3 // 4
 
 
 def survives_loss_of(reading: Reading, *names: str) -> Observation:
@@ -36,21 +36,24 @@ def survives_loss_of(reading: Reading, *names: str) -> Observation:
 
 
 def line(reading: Reading) -> Iterator[tuple[str, str]]:
-    """Yields the line of `status` that says how many servers work."""
+    """Yields the label and text of the line of `pgctl status` that says how many servers of the DCS work."""
     dcs = reading.dcs_servers
     if reading.cluster is None:
         yield "DCS", reading.dcs_trouble
     elif dcs.servers and dcs.having(Health.UNCHECKED) == dcs.servers:
         yield dcs.product, f"{len(dcs.servers)} {'member' if len(dcs.servers) == 1 else 'members'}, health not checked"
     elif dcs.servers:
-        age = f", {show_duration(reading.dcs_poll_age)} ago" if reading.dcs_poll_age > FRESH_POLL_S else ""
-        remarks = (("unknown", dcs.having(Health.IN_DOUBT)), ("not checked", dcs.having(Health.UNCHECKED)))
-        rest = "".join(f"; {word} on {', '.join(each.place for each in servers)}" for word, servers in remarks if servers)
-        yield dcs.product, f"{len(dcs.having(Health.UP))} of {len(dcs.servers)} members{age}{rest}"
+        text = f"{len(dcs.having(Health.UP))} of {len(dcs.servers)} members"
+        if reading.dcs_poll_age > FRESH_POLL_S:
+            text += f", {show_duration(reading.dcs_poll_age)} ago"
+        for remark, health in (("unknown", Health.IN_DOUBT), ("not checked", Health.UNCHECKED)):
+            if servers := dcs.having(health):
+                text += f"; {remark} on {', '.join(server.place for server in servers)}"
+        yield dcs.product, text
 
 
 def lost_servers(reading: Reading) -> Iterator[Finding]:
-    """Reports the servers that are down in a DCS that others run."""
+    """Reports the servers of the DCS that are down, unless it is the etcd that `pgctl setup` runs."""
     dcs = reading.dcs
     for server in dcs.having(Health.DOWN):
         remedy = (
@@ -74,10 +77,10 @@ def how_to_add_redundancy(reading: Reading) -> str:
 def lost_etcd_members(reading: Reading) -> Iterator[Finding]:
     for status in reading.etcd_members:
         if status.problem:
-            gone = reading.command("forget", status.name)
+            forget = reading.command("forget", status.name)
             remedy = (
                 f"on the host of {status.name}, read `journalctl -u pgctl-etcd`, and check with `df` whether a disk "
-                f"is full. If the host is permanently lost, run `{gone}`"
+                f"is full. If the host is permanently lost, run `{forget}`"
             )
             yield Finding(
                 f"etcd on {status.name} is unreachable",
@@ -88,22 +91,27 @@ def lost_etcd_members(reading: Reading) -> Iterator[Finding]:
 
 
 def few_etcd_members(reading: Reading) -> Iterator[Finding]:
-    """Checks that etcd can keep a quorum. Another check warns of a cluster with only one member."""
-    have = {status.name for status in reading.etcd_members}
-    others = [member.name for member in reading.cluster.members if member.name not in have] if reading.cluster else []
-    print_line = "run `pgctl token new` here, and the line that it prints on"
-    if len(have) == 1 and others:
-        yield Finding("etcd has only one member", f"etcd does not run on {', '.join(others)}", f"{print_line} each of them")
-    if len(have) == 2:
+    """Reports an etcd with too few members to survive the loss of one. Another check reports a cluster of one host."""
+    etcd_hosts = {status.name for status in reading.etcd_members}
+    hosts_without_etcd = (
+        [member.name for member in reading.cluster.members if member.name not in etcd_hosts] if reading.cluster else []
+    )
+    how_to_join = "run `pgctl token new` here, and the line that it prints on"
+    if len(etcd_hosts) == 1 and hosts_without_etcd:
+        evidence = f"etcd does not run on {', '.join(hosts_without_etcd)}"
+        yield Finding("etcd has only one member", evidence, f"{how_to_join} each of them")
+    if len(etcd_hosts) == 2:
         evidence = "a quorum is more than half of the members, so both have to answer"
-        where = others[0] if others else "a third host. A small one is enough, if you add --witness"
-        yield Finding("etcd has only two members, so neither may fail", evidence, f"{print_line} {where}")
+        new_host = (
+            hosts_without_etcd[0] if hosts_without_etcd else "a third host. A small one is enough, if you add --witness"
+        )
+        yield Finding("etcd has only two members, so neither may fail", evidence, f"{how_to_join} {new_host}")
 
 
 def full_etcd(reading: Reading) -> Iterator[Finding]:
     size = largest(reading.etcd_members)
-    if size > _MUCH_ETCD:
-        evidence = f"its database has {show_bytes(size)}, and etcd refuses writes at {show_bytes(_MOST_ETCD)}"
+    if size > _ETCD_WARNING_BYTES:
+        evidence = f"its database has {show_bytes(size)}, and etcd refuses writes at {show_bytes(_ETCD_QUOTA_BYTES)}"
         remedy = (
             "run `etcdctl defrag` on one host after another. "
             "Take the values for --endpoints, --cacert, --cert and --key from /etc/pgctl/etcd.conf"

@@ -1,4 +1,7 @@
-"""The input of the checks. Values only."""
+"""This module has `Reading`, the input of every check: what the DCS, the members and this host have answered.
+
+The properties of a reading derive what several checks need. They do no I/O.
+"""
 
 import shlex
 from collections.abc import Mapping
@@ -28,28 +31,30 @@ from pgctl.primitives.units import show_duration
 from pgctl.verdict.finding import Finding
 
 MUCH_WAL = 1024**3
-"""Bytes. This is PostgreSQL's default max_wal_size: a server keeps no more for itself."""
+"""This is PostgreSQL's default max_wal_size, in bytes. A server keeps no more WAL than that for its own needs."""
 FRESH_POLL_S = 2.0
-"""Seconds for which a poll of etcd's members counts as one that the caller has made itself."""
+"""A poll of the DCS's servers counts as current for this many seconds."""
 
 
 class Certificate(NamedTuple):
     """A certificate that this host's configuration names, and when it expires."""
 
-    place: str
+    config_key: str
+    """The setting that names the file, such as `restapi.certfile`."""
     path: str
-    ends: datetime
+    expires: datetime
 
 
 class LoginProblem(NamedTuple):
     """A login of this host's agent that was refused, or that succeeded only with the previous password."""
 
-    place: str
-    """The role's key in the configuration."""
+    config_key: str
+    """The role's section in the configuration, such as `postgresql.authentication.replication`."""
     role: str
     server: str
+    """The server in words, such as "the server of db2"."""
     refusal: str
-    by_previous: bool = False
+    previous_password_works: bool = False
 
 
 class LocalUnit(NamedTuple):
@@ -57,9 +62,9 @@ class LocalUnit(NamedTuple):
 
     unit: Unit
     variables: frozenset[str] = frozenset()
-    """The names of those that it sets."""
+    """The names of the environment variables that the unit sets."""
     is_own: bool = False
-    """Its file is the one that was read."""
+    """The unit's configuration file is the one that this command has read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +72,11 @@ class LocalAgent:
     """An agent's configuration on this host, as far as this user may read it."""
 
     source: str
+    """The configuration file and the user who has read it, in words."""
     scope: str
     name: str
     faults: tuple[Problem, ...] = ()
+    """The errors and warnings that the validation of the configuration has found."""
     certificates: tuple[Certificate, ...] = ()
     postgres: PostgresSection | None = None
     """None if the configuration does not say where the server listens."""
@@ -78,11 +85,12 @@ class LocalAgent:
     logins: tuple[LoginProblem, ...] = ()
     pooler_logins: tuple[LoginProblem, ...] = ()
     proxy_faults: tuple[Finding, ...] = ()
-    """Where a client on this host does not get through the proxies."""
+    """A finding for each proxy through which a client on this host does not get."""
     server_parameters: Mapping[str, Mapping[str, tuple[str, bool]]] = field(default_factory=dict)
-    """Member → parameter → its value, and whether another file than the agent's sets it."""
+    """For each member and parameter: its value, and whether a file that the agent does not write sets it."""
     units: tuple[LocalUnit, ...] = ()
     document: Mapping[str, object] = field(default_factory=dict, repr=False)
+    """The whole configuration, as it was parsed."""
 
 
 @dataclass(frozen=True)
@@ -96,6 +104,7 @@ class Reading:
     store_error: PgctlError | None = None
     answers: tuple[PeerStatus, ...] = ()
     host: LocalAgent | None = None
+    """The agent's configuration on this host. Only `pgctl doctor` reads it."""
     etcd_members: tuple[EtcdStatus, ...] = ()
     """The members of etcd, if `pgctl setup` runs it on the cluster's own hosts."""
     listening: frozenset[str] = frozenset()
@@ -113,7 +122,7 @@ class Reading:
 
     @cached_property
     def picture(self) -> Picture:
-        """What follows for each member from the DCS and the answers."""
+        """The state of each member, as it follows from the DCS and the answers."""
         known = self.known_cluster or Cluster(self.scope)
         return pictures.draw(known, self.answers, self.listening, dcs_answers=self.cluster is not None)
 
@@ -133,6 +142,7 @@ class Reading:
 
     @property
     def known_cluster(self) -> Cluster | None:
+        """The cluster as the DCS has it now, or else as it was last known."""
         return self.cluster or self.earlier_cluster
 
     @property
@@ -140,12 +150,23 @@ class Reading:
         """The leader, or the last one if there is none; empty if that is unknown."""
         return self.picture.last_leader
 
+    @property
+    def leader_answer(self) -> PeerStatus | None:
+        """The answer of `last_leader`, or None if that member was not asked."""
+        return self.answer_by_name.get(self.last_leader)
+
     @cached_property
     def statuses(self) -> Mapping[str, PeerStatus]:
-        """Each member's answer, for the election. Its key stands in where the picture goes by that."""
-        by_key = (each for each in self.picture.members.values() if each.source is Source.DCS)
-        stored = {each.name: election.stored_status(each.member) for each in by_key if each.name not in self.in_doubt}
-        return {**self.answer_by_name, **stored}
+        """Each member's status, as an election would see it.
+
+        It is the member's answer. If there is none and the picture trusts the member's key in the DCS, the key stands in.
+        """
+        from_keys = {
+            member.name: election.stored_status(member.member)
+            for member in self.picture.members.values()
+            if member.source is Source.DCS and member.name not in self.in_doubt
+        }
+        return {**self.answer_by_name, **from_keys}
 
     @cached_property
     def in_doubt(self) -> Mapping[str, str]:
@@ -169,36 +190,44 @@ class Reading:
         return doubts
 
     def _only_seems_behind(self, name: str) -> bool:
-        """Returns whether the position in a standby's key, of unknown age, would keep it out of an election."""
+        """Returns whether a standby's lag is unknown, and the position in its key is too far behind for an election.
+
+        The key may be as old as the ttl, so the standby may have caught up since.
+        """
         cluster = self.picture.cluster
-        shown = self.picture.members[name]
-        missing = cluster.status.optime - (shown.member.xlog_location or cluster.status.optime)
-        return shown.lag.receive is None and missing > cluster.settings.maximum_lag_on_failover
+        standby = self.picture.members[name]
+        missing_bytes = cluster.status.optime - (standby.member.xlog_location or cluster.status.optime)
+        return standby.lag.receive is None and missing_bytes > cluster.settings.maximum_lag_on_failover
 
     def cannot_read_dcs(self, answer: PeerStatus) -> bool:
-        """Returns whether that member fails to read the DCS, although the caller has read it."""
+        """Returns whether that member fails to read the DCS, although this process has read it."""
         if self.cluster is None or not answer.report.cluster_unlocked:
             return False
         settings = self.cluster.settings
-        if self.cluster.leader is None:  # it is right to know of no leader, so only the time tells
+        if self.cluster.leader is None:  # the member rightly reports no leader, so only the age of its last read counts
             return answer.dcs_unseen_for >= settings.loop_wait + settings.retry_timeout
         return answer.dcs_unseen_for > settings.loop_wait
 
     @cached_property
     def dcs_servers(self) -> DcsServers:
-        """The servers of the DCS, whoever runs it. An earlier poll does not vouch for a host that is silent now."""
+        """The servers of the DCS, whoever runs it.
+
+        If the poll is not current, a server that was up is in doubt once the member on its host has become unreachable.
+        """
         dcs = DcsServers("etcd", tuple(map(_as_server, self.etcd_members))) if self.etcd_members else self.dcs
         if self.dcs_poll_age <= FRESH_POLL_S:
             return dcs
-        silent = (each.name for each in self.picture.members.values() if each.source is Source.NONE)
-        lost = {name for name in silent if name not in self.answer_by_name or not self.answer_by_name[name].unserved}
-        doubted = (
-            each._replace(health=Health.IN_DOUBT, why="its host does not answer")
-            if each.health is Health.UP and each.is_lost_with(lost)
-            else each
-            for each in dcs.servers
-        )
-        return dcs._replace(servers=tuple(doubted))
+        unreachable = (member.name for member in self.picture.members.values() if member.source is Source.NONE)
+        # A host that refuses the connection is still up.
+        answers = self.answer_by_name
+        lost_hosts = {name for name in unreachable if name not in answers or not answers[name].unserved}
+        servers = []
+        for server in dcs.servers:
+            if server.health is Health.UP and server.is_lost_with(lost_hosts):
+                servers.append(server._replace(health=Health.IN_DOUBT, why="its host does not answer"))
+            else:
+                servers.append(server)
+        return dcs._replace(servers=tuple(servers))
 
     @property
     def dcs_hosts_in_doubt(self) -> tuple[str, ...]:
@@ -207,40 +236,40 @@ class Reading:
 
     def failures(self, name: str, subject: Subject) -> list[ErrorMessage]:
         """Returns the failures of that kind which a member has published, the latest last."""
-        wanted = self.answer_by_name[name].report.errors_about(subject) if name in self.answer_by_name else ()
-        return sorted(wanted, key=lambda error: error.last)
+        errors = self.answer_by_name[name].report.errors_about(subject) if name in self.answer_by_name else ()
+        return sorted(errors, key=lambda error: error.last)
 
     def agent_start_failure(self, name: str) -> ErrorMessage | None:
         """Returns why the agent of that member does not start, if it does not answer and the event history says so."""
-        answers = name in self.answer_by_name and self.answer_by_name[name].answered
+        has_answered = name in self.answer_by_name and self.answer_by_name[name].answered
         event = (
             events.agent_start_failure(self.known_cluster.event_history, name)
-            if self.known_cluster and not answers
+            if self.known_cluster and not has_answered
             else None
         )
         if event is None:
             return None
-        at = (json_values.timestamp(event.at)[0] or self.now).timestamp()
+        failed_at = (json_values.timestamp(event.at)[0] or self.now).timestamp()
         failure = Failure.parse(event.failed)
         hint = failure.hint or "Fix the cause that the message names, and start the agent."
-        return ErrorMessage(Subject.JOB, f"its agent could not start: {failure}", hint=hint, first=at, last=at)
+        return ErrorMessage(Subject.JOB, f"its agent could not start: {failure}", hint=hint, first=failed_at, last=failed_at)
 
     @cached_property
     def outcome(self) -> Outcome:
-        """What happens if the leader fails now, or does since it has."""
+        """The predicted outcome of an election, if the leader failed now or has failed already."""
         certain = {name: status for name, status in self.statuses.items() if name not in self.in_doubt}
         outcome = failover_outcome.if_leader_fails(self.picture.cluster, certain)
         doubted = {name: Blocker(Reason.UNREACHABLE, f"may miss an election: {why}") for name, why in self.in_doubt.items()}
         return outcome._replace(blockers={**outcome.blockers, **doubted})
 
     def quorum_loss_without(self, *names: str) -> str | None:
-        """Returns how the DCS would lose its quorum with these hosts, or None unless that is certain."""
+        """Returns a sentence if the loss of these hosts would certainly cost the DCS its quorum, and otherwise None."""
         dcs = self.dcs_servers
         not_down = (Health.UP, Health.IN_DOUBT, Health.UNCHECKED)
-        left = dcs.having(*not_down, without=names)
-        if left == dcs.having(*not_down) or len(left) >= dcs.quorum:
+        remaining = dcs.having(*not_down, without=names)
+        if remaining == dcs.having(*not_down) or len(remaining) >= dcs.quorum:
             return None
-        return f"{dcs.product} would lose its quorum: {len(left)} of its {len(dcs.servers)} members would be left"
+        return f"{dcs.product} would lose its quorum: {len(remaining)} of its {len(dcs.servers)} members would be left"
 
     def explain_command(self, name: str = "") -> str:
         """Returns the command that says why that member does what it does, or without a name why all do."""
@@ -252,8 +281,8 @@ class Reading:
         cluster = self.known_cluster
         if cluster is None or any(answer.patroni for answer in self.answers):
             return False
-        standbys = (each for each in membership.with_silent(cluster) if each.name != self.last_leader)
-        return any(each.drained or not each.tags.nofailover for each in standbys)
+        standbys = (member for member in membership.with_silent(cluster) if member.name != self.last_leader)
+        return any(member.drained or not member.tags.nofailover for member in standbys)
 
     def command_to_update_servers(self) -> str:
         """Returns the command after which every server runs the binaries that are installed on its host."""
@@ -271,7 +300,7 @@ class Reading:
 
 
 def _as_server(etcd_member: EtcdStatus) -> DcsServer:
-    """`pgctl setup` names each member of etcd after its host's member."""
+    """Converts a member of etcd. `pgctl setup` gives it the name of the cluster's member on the same host."""
     return DcsServer(
         etcd_member.name,
         etcd_member.url,

@@ -1,7 +1,8 @@
-"""Whether a host may go down now without an outage. Pure.
+"""Says whether a host may go down now without an outage. It does no I/O.
 
-Only what the host provides counts: a standby that is broken may be rebooted, however degraded the cluster is. A drained
-member counts as gone, because its host may go down at any moment.
+A *blocker* is a sentence that says why the host must stay up. Only what the host provides counts: a standby that is broken
+may be rebooted, however degraded the cluster is. A drained member counts as gone, because its host may go down at any
+moment.
 """
 
 import math
@@ -26,7 +27,7 @@ ETCD_MEMBERS_UNREAD = "the members of etcd could not be read, so its quorum is u
 
 
 def blockers(reading: Reading, name: str) -> tuple[str, ...]:
-    """A sentence for each reason why the host of that member, or of that etcd member, must stay up."""
+    """Returns a sentence for each reason why the host of that member, or of that etcd member, must stay up."""
     verdict = judge.judge(reading)
     cluster = reading.cluster
     if reading.is_denied:
@@ -35,26 +36,26 @@ def blockers(reading: Reading, name: str) -> tuple[str, ...]:
         return ("the DCS does not answer: no standby can be promoted, and failsafe mode needs every member",)
     if verdict.level is Level.UNKNOWN:
         return (f"the state of the cluster is unknown. {verdict.summary}",)
-    shortfall = reading.quorum_loss_without(name, *reading.dcs_hosts_in_doubt, *cluster.drains)
-    if name == cluster.leader_name:
-        failover = failover_forecast.failover(
-            replace(reading, etcd_members=(), dcs=NOT_REPLICATED)
-        )  # the quorum is `shortfall`
-        role = _of_leader(reading, cluster, failover)
+
+    reasons: list[str] = []
+    is_leader = name == cluster.leader_name
+    if is_leader:
+        # The forecast leaves out the servers of the DCS, because their quorum is judged below.
+        failover = failover_forecast.failover(replace(reading, etcd_members=(), dcs=NOT_REPLICATED))
+        reasons += _leader_blockers(reading, cluster, failover)
     else:
-        role = _of_standby(reading, cluster, name)
-    stays_down = (f"its {each.work} would stay down: {each.message}" for each in reading.failures(name, Subject.FILES))
-    is_in_service = name == cluster.leader_name or (name in _streaming(reading, cluster._replace(drains={})))
-    return (
-        *role,
-        *(stays_down if is_in_service else ()),
-        *((shortfall,) if shortfall else ()),
-        *_of_proxies(reading, cluster, name),
-    )
+        reasons += _standby_blockers(reading, cluster, name)
+    if is_leader or name in _streaming_standbys(reading, cluster._replace(drains={})):
+        for error in reading.failures(name, Subject.FILES):
+            reasons.append(f"its {error.work} would stay down: {error.message}")
+    if quorum_loss := reading.quorum_loss_without(name, *reading.dcs_hosts_in_doubt, *cluster.drains):
+        reasons.append(quorum_loss)
+    reasons += _proxy_blockers(reading, cluster, name)
+    return tuple(reasons)
 
 
 def unchecked_blockers(reading: Reading, name: str) -> tuple[str, ...]:
-    """Returns a sentence for each blocker that could not be looked for. Consent is given with that qualification."""
+    """Returns a sentence for each possible blocker that could not be checked. It does not forbid the reboot."""
     seen, why = quorum.survives_loss_of(reading, name, *reading.picture.cluster.drains)
     return (f"whether the DCS keeps its quorum without it, because {why}",) if seen is Seen.NOT_CHECKED else ()
 
@@ -62,50 +63,60 @@ def unchecked_blockers(reading: Reading, name: str) -> tuple[str, ...]:
 def drain_blockers(reading: Reading, name: str) -> tuple[str, ...]:
     """Returns a sentence for each reason why that member cannot be drained. A drain lasts, so it asks more than a reboot."""
     reasons = blockers(reading, name)
-    return reasons or tuple(_of_drain(reading, reading.picture.cluster, name))
+    return reasons or tuple(_further_drain_blockers(reading, reading.picture.cluster, name))
 
 
-def _of_drain(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+def _further_drain_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+    """Yields what forbids a drain of that member, although its host could be rebooted."""
     if cluster.upgrade.open or cluster.upgrade.is_upgrade_subscriber(name):
         yield "a major upgrade is not finished"
     if conflict := request_conflicts.against_stop_of(cluster, name, reading.now):
         yield f"a {conflict}"
-    others = _streaming(reading, cluster) - {name}
-    drained = sorted(cluster.drains.keys() - {name})
-    leads = name == cluster.leader_name
-    if cluster.leader_name in drained and name not in cluster.drains:
+    streaming = _streaming_standbys(reading, cluster)
+    others_streaming = streaming - {name}
+    others_drained = sorted(cluster.drains.keys() - {name})
+    is_leader = name == cluster.leader_name
+    is_new_drain = name not in cluster.drains
+    if is_new_drain and cluster.leader_name in others_drained:
         yield f"the leader {cluster.leader_name} is being drained"
-    elif leads and len(others) < 2 and (missing := sorted(set(_missing(cluster, name)) - others)):
-        yield f"the new leader would have no standby: wait for {', '.join(missing)}"
-    elif name not in cluster.drains and any(not cluster.drains[each].nofailover for each in drained):
-        candidates = {each for each in _streaming(reading, cluster) if not reading.statuses[each].tags.nofailover}
-        if len(candidates) == 1 and (leads or name in candidates):
-            yield f"no standby would be left that can take over, while {', '.join(drained)} is drained"
+        return
+    if is_leader and len(others_streaming) < 2:
+        missing = sorted(set(_other_expected_standbys(cluster, name)) - others_streaming)
+        if missing:
+            yield f"the new leader would have no standby: wait for {', '.join(missing)}"
+            return
+    is_candidate_drained = any(not cluster.drains[other].nofailover for other in others_drained)
+    if is_new_drain and is_candidate_drained:
+        candidates = {standby for standby in streaming if not reading.statuses[standby].tags.nofailover}
+        if len(candidates) == 1 and (is_leader or name in candidates):
+            yield f"no standby would be left that can take over, while {', '.join(others_drained)} is drained"
 
 
-def _streaming(reading: Reading, cluster: Cluster) -> set[str]:
-    """The standbys that have answered and stream, and are not drained."""
-    answering = (each for each in reading.picture.members.values() if each.source is Source.ANSWER)
-    return {each.name for each in answering if each.streams and each.name not in (cluster.leader_name, *cluster.drains)}
+def _streaming_standbys(reading: Reading, cluster: Cluster) -> set[str]:
+    """Returns the standbys that have answered and stream, and are not drained."""
+    answering = (member for member in reading.picture.members.values() if member.source is Source.ANSWER)
+    return {
+        member.name for member in answering if member.streams and member.name not in (cluster.leader_name, *cluster.drains)
+    }
 
 
 def _may_stream(reading: Reading, cluster: Cluster, name: str) -> bool:
-    """Whether the cluster may depend on that standby. One that gives no answer counts until its key says otherwise."""
+    """Returns whether that standby may be streaming. If it gives no answer, its key in the DCS decides."""
     member = cluster.member(name)
-    shown = reading.picture.members.get(name)
-    if shown is not None and shown.source is not Source.NONE:
-        return shown.streams is not False
+    member_picture = reading.picture.members.get(name)
+    if member_picture is not None and member_picture.source is not Source.NONE:
+        return member_picture.streams is not False
     return member is not None and (membership.is_streaming(member) or membership.omits_stream(member))
 
 
-def _commits_would_wait(reading: Reading, cluster: Cluster, *gone: str) -> bool:
-    """Whether strict mode would find no synchronous standby without these."""
-    left = (reading.answer_by_name[name] for name in _streaming(reading, cluster) - set(gone))
-    strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    return strict and not any(sync_eligibility.may_confirm(cluster, each) for each in left)
+def _commits_would_wait(reading: Reading, cluster: Cluster, *absent: str) -> bool:
+    """Returns whether synchronous_mode_strict would find no synchronous standby without these members."""
+    remaining = (reading.answer_by_name[name] for name in _streaming_standbys(reading, cluster) - set(absent))
+    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
+    return is_strict and not any(sync_eligibility.may_confirm(cluster, standby) for standby in remaining)
 
 
-def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterator[str]:
+def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> Iterator[str]:
     leader = reading.statuses.get(reading.last_leader)
     if not failover.candidates:
         yield f"it is the leader, and failover is {failover.text}"
@@ -113,8 +124,8 @@ def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterat
     best = failover.candidates[0]
     if not reading.statuses[best].answered:
         yield f"{best} would have to take over, and its agent does not answer"
-    if wait := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can release it earlier
-        yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait)} s"
+    if wait_s := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can end this wait
+        yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait_s)} s"
     if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader) or hazards.untried(reading.statuses[best]):
         yield f"{best} would take over, which {hazard}"
     if failure := failures.promotion_warning(reading, best):
@@ -123,8 +134,8 @@ def _of_leader(reading: Reading, cluster: Cluster, failover: Failover) -> Iterat
         yield f"{best} would take over without a synchronous standby, and with synchronous_mode_strict commits would wait"
 
 
-def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
-    streaming = _streaming(reading, cluster)
+def _standby_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+    streaming = _streaming_standbys(reading, cluster)
     status = reading.statuses.get(name)
     leader = reading.statuses.get(cluster.leader_name or "")
     if leader is None or leader.state != State.RUNNING:
@@ -140,24 +151,28 @@ def _of_standby(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
         yield "commits would wait for it, because synchronous_standby_names is set and synchronous_mode is off"
     elif cluster.settings.pause and cluster.synchronous and cluster.sync.is_standby(name):
         yield "it is a synchronous standby, and the cluster is in maintenance mode: commits could wait for it"
-    elif streaming <= {name} and (missing := _missing(cluster, name)):
-        awaited = (f"the end of the drain of {each}" if each in cluster.drains else each for each in missing)
+    elif streaming <= {name} and (missing := _other_expected_standbys(cluster, name)):
+        awaited = (f"the end of the drain of {other}" if other in cluster.drains else other for other in missing)
         kind = "in service" if cluster.drains.keys() & missing else "that streams"
         yield f"it is the last standby {kind}: wait for {', '.join(awaited)}"
 
 
-def _missing(cluster: Cluster, name: str) -> list[str]:
-    """The other standbys that are meant to stream."""
-    others = (each for each in membership.with_silent(cluster) if each.name not in (name, cluster.leader_name))
-    return [each.name for each in others if expectations.of_member(cluster, each).is_to_stream]
+def _other_expected_standbys(cluster: Cluster, name: str) -> list[str]:
+    """Returns the standbys other than `name` that are meant to stream, whether they do or not."""
+    others = (member for member in membership.with_silent(cluster) if member.name not in (name, cluster.leader_name))
+    return [member.name for member in others if expectations.of_member(cluster, member).is_to_stream]
 
 
-def _of_proxies(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+def _proxy_blockers(reading: Reading, cluster: Cluster, name: str) -> Iterator[str]:
+    """Yields a blocker if that member's host has the only working proxy."""
     proxy = cluster.settings.proxy
     leader = reading.answer_by_name.get(cluster.leader_name or "")
     if proxy is None or leader is None:
         return
-    hosts = proxy.hosts.keys() - (cluster.drains.keys() - {name})
-    up = (each for each in reading.answers if each.answered and each.name in hosts)
-    if [each.name for each in up if not hazards.no_proxy_reaches(cluster, each, leader)] == [name]:
-        yield f"no other host has a working proxy{f' for {proxy.virtual_address}' if proxy.virtual_address else ''}"
+    others_drained = cluster.drains.keys() - {name}
+    hosts = proxy.hosts.keys() - others_drained
+    answering = (answer for answer in reading.answers if answer.answered and answer.name in hosts)
+    working = [answer.name for answer in answering if not hazards.no_proxy_reaches(cluster, answer, leader)]
+    if working == [name]:
+        for_address = f" for {proxy.virtual_address}" if proxy.virtual_address else ""
+        yield f"no other host has a working proxy{for_address}"

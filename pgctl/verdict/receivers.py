@@ -11,7 +11,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives import quoting
 from pgctl.verdict.alerts import Alert
 
-_DOMAINS = {
+_FORMAT_BY_DOMAIN = {
     "chat.googleapis.com": WebhookFormat.GOOGLE_CHAT,
     "discord.com": WebhookFormat.DISCORD,
     "discordapp.com": WebhookFormat.DISCORD,
@@ -19,9 +19,9 @@ _DOMAINS = {
     "api.powerplatform.com": WebhookFormat.TEAMS,
     "webhook.office.com": WebhookFormat.TEAMS,
 }
-_DISCORD_LONGEST = 1900
-"""Characters of text. Discord refuses a message of more than 2000, and the code block adds some."""
-_ANSWER_LONGEST = 300
+_DISCORD_MAX_CHARS = 1900
+"""Discord refuses a message of more than 2000 characters, and the code block adds some."""
+_ANSWER_MAX_CHARS = 300
 _REFUSALS_WITH_200 = r"OK \((not found|rate limited)\)|Webhook message delivery failed"
 """The first two are those of Healthchecks, and the last is that of the connectors of Teams."""
 
@@ -34,33 +34,40 @@ def format_of(target: Notify) -> WebhookFormat:
     if parts.path.endswith("/slack"):  # there Discord takes Slack's format
         return WebhookFormat.JSON
     host = f".{parts.hostname}"
-    return next((known for domain, known in _DOMAINS.items() if host.endswith(f".{domain}")), WebhookFormat.JSON)
+    return next(
+        (webhook_format for domain, webhook_format in _FORMAT_BY_DOMAIN.items() if host.endswith(f".{domain}")),
+        WebhookFormat.JSON,
+    )
 
 
 def request(target: Notify, alert: Alert) -> tuple[str, dict[str, object]]:
     """Returns the URL and the body of the request that delivers an alert to a webhook."""
     match format_of(target):
         case WebhookFormat.JSON:
-            own = {"event": alert.kind, "cluster": alert.cluster, "message": alert.text}
-            return target.url, {"text": _code_block(alert.text), "pgctl": own}
+            details = {"event": alert.kind, "cluster": alert.cluster, "message": alert.text}
+            return target.url, {"text": _code_block(alert.text), "pgctl": details}
         case WebhookFormat.GOOGLE_CHAT:
             return target.url, {"text": _code_block(alert.text)}
         case WebhookFormat.DISCORD:
-            text = alert.text if len(alert.text) <= _DISCORD_LONGEST else f"{alert.text[:_DISCORD_LONGEST]}..."
-            return _confirmed(target.url), {"content": _code_block(text), "allowed_mentions": {"parse": []}}
+            text = alert.text if len(alert.text) <= _DISCORD_MAX_CHARS else f"{alert.text[:_DISCORD_MAX_CHARS]}..."
+            return _with_wait_parameter(target.url), {"content": _code_block(text), "allowed_mentions": {"parse": []}}
         case WebhookFormat.TEAMS:
             return target.url, _adaptive_card(alert.text)
 
 
 def _code_block(text: str) -> str:
+    """Wraps the text in a Markdown code block, and replaces the characters that could end the block or begin a mention."""
     inert = text.replace("`", "'").replace("<", "\u2039")  # an angle quotation mark
     return f"```\n{inert}\n```"
 
 
-def _confirmed(url: str) -> str:
-    """Adds `wait`, without which Discord also reports success for a message that it does not save."""
+def _with_wait_parameter(url: str) -> str:
+    """Adds `wait=true`, without which Discord also reports success for a message that it does not save."""
     query = urlsplit(url).query
-    return url if "wait" in dict(parse_qsl(query)) else f"{url}{'&' if query else '?'}wait=true"
+    if "wait" in dict(parse_qsl(query)):
+        return url
+    separator = "&" if query else "?"
+    return f"{url}{separator}wait=true"
 
 
 def _adaptive_card(text: str) -> dict[str, object]:
@@ -87,9 +94,13 @@ def is_delivered(status: int, body: str) -> bool:
 
 
 def show_answer(url: str, status: int, body: str) -> str:
-    """Returns an answer as one short line. The URL is a secret, and an error page often repeats it."""
+    """Returns a receiver's answer as one short line, without any part of the URL's path or query.
+
+    The URL is a secret, and an error page often repeats it.
+    """
     parts = urlsplit(url)
-    pieces = (*parts.path.split("/"), *(pair.partition("=")[2] or pair for pair in parts.query.split("&")))
-    spellings = {spelling for piece in pieces for spelling in (piece, unquote(piece))}
-    line = " ".join(quoting.without_secrets(body, spellings).split())
-    return f"{status} {line[:_ANSWER_LONGEST]}{'...' if len(line) > _ANSWER_LONGEST else ''}".rstrip()
+    query_values = [pair.partition("=")[2] or pair for pair in parts.query.split("&")]
+    url_pieces = parts.path.split("/") + query_values
+    secrets = {*url_pieces, *map(unquote, url_pieces)}
+    line = " ".join(quoting.without_secrets(body, secrets).split())
+    return f"{status} {line[:_ANSWER_MAX_CHARS]}{'...' if len(line) > _ANSWER_MAX_CHARS else ''}".rstrip()

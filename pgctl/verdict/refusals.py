@@ -12,6 +12,7 @@ from pgctl.model.values import pg_syntax
 from pgctl.verdict.reading import Reading
 
 TOO_MANY_CONNECTIONS = "53300"
+"""This is the SQLSTATE of that refusal."""
 _WORD = re.compile(r"[\w.:]+")
 _WHO_IS_CONNECTED = (
     "SELECT usename, application_name, state, count(*) FROM pg_stat_activity GROUP BY 1, 2, 3 ORDER BY 4 DESC LIMIT 10"
@@ -27,76 +28,83 @@ class Refusal(NamedTuple):
     expired: bool = False
 
 
-def fix(login: Refusal, member: str, reading: Reading, to_renew: str = "") -> str:
-    """Returns the fix for a login of this member's agent. `to_renew` says how to change the password on the other side."""
-    known = next((remedy for words, remedy in _OF_LOGINS if re.search(words, login.message)), None)
-    if known is not None:
-        return known(login, reading)
+def fix(login: Refusal, member: str, reading: Reading, password_advice: str = "") -> str:
+    """Returns the fix for a refused login of this member's agent.
+
+    `password_advice` says how to change the password where it is checked. By default that is the role's, on the leader.
+    """
+    for pattern, suggest_fix in _FIX_BY_MESSAGE:
+        if re.search(pattern, login.message):
+            return suggest_fix(login, reading)
     if login.expired:
         sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} VALID UNTIL $$infinity$$"
         return reading.command("query", "-r", "leader", "-c", sql)
     correct = f"correct the password in the configuration file of {member}, and run `{reading.command('reload', member)}`"
-    return f"{correct}. Or {to_renew or renewal(login.role)}"
+    return f"{correct}. Or {password_advice or how_to_set_password(login.role)}"
 
 
-def renewal(role: str) -> str:
+def how_to_set_password(role: str) -> str:
     """Returns how a role gets a new password."""
     return f"set the role's password with `\\password {pg_syntax.quoted(role)}` in psql on the leader"
 
 
-def _missing_line(login: Refusal, reading: Reading) -> str:
+def _add_hba_line(login: Refusal, reading: Reading) -> str:
     """Suggests a line for pg_hba.conf. It must come first, so that it also overrides a line that rejects the connection."""
     kind = "replication" if login.replication else "all"
     role = login.role if re.fullmatch(r"\w+", login.role) else pg_syntax.quoted(login.role)
-    line = f"host {kind} {role} {_address(login.message)} scram-sha-256"
-    stored = reading.cluster is not None and "pg_hba" in reading.cluster.settings.postgresql
+    line = f"host {kind} {role} {_client_cidr(login.message)} scram-sha-256"
+    is_cluster_wide = reading.cluster is not None and "pg_hba" in reading.cluster.settings.postgresql
     in_file = f"in its configuration file, and then run `{reading.command('reload')}`"
-    place = f"by running `{reading.command('edit-config')}`" if stored else in_file
-    return f"begin postgresql.pg_hba with the line `{line}`, {place}"
+    where = f"by running `{reading.command('edit-config')}`" if is_cluster_wide else in_file
+    return f"begin postgresql.pg_hba with the line `{line}`, {where}"
 
 
-def _address(refusal: str) -> str:
+def _client_cidr(refusal: str) -> str:
+    """Returns the first IP address in the server's message as a network of one host, or a placeholder."""
     for word in _WORD.findall(refusal):
         try:
-            found = ip_address(word)
+            address = ip_address(word)
         except ValueError:
             continue
-        return f"{found}/{found.max_prefixlen}"
+        return f"{address}/{address.max_prefixlen}"
     return "ADDRESS"
 
 
-def _too_many_connections(login: Refusal, reading: Reading) -> str:
-    who = reading.command("query", "-r", "leader", "-c", _WHO_IS_CONNECTED)
-    return f"end unneeded sessions, or raise max_connections. To list them, run `{who}`"
+def _free_connections(login: Refusal, reading: Reading) -> str:
+    list_sessions = reading.command("query", "-r", "leader", "-c", _WHO_IS_CONNECTED)
+    return f"end unneeded sessions, or raise max_connections. To list them, run `{list_sessions}`"
 
 
-def _not_ready(login: Refusal, reading: Reading) -> str:
+def _wait_for_server(login: Refusal, reading: Reading) -> str:
     return f"wait a moment, and run `{reading.command('doctor')}` again"
 
 
-def _unknown_name(login: Refusal, reading: Reading) -> str:
+def _create_role(login: Refusal, reading: Reading) -> str:
     create = f"CREATE ROLE {pg_syntax.quoted(login.role)} LOGIN"
     return f"correct the role's name in the agent's configuration file, or run `{create}` on the leader"
 
 
-def _no_free_sender(login: Refusal, reading: Reading) -> str:
-    who = reading.command(
+def _free_wal_senders(login: Refusal, reading: Reading) -> str:
+    list_sessions = reading.command(
         "query", "-r", "leader", "-c", "SELECT pid, application_name, client_addr FROM pg_stat_replication"
     )
-    return f"end unneeded replication connections, or raise max_wal_senders. To list them, run `{who}`"
+    return f"end unneeded replication connections, or raise max_wal_senders. To list them, run `{list_sessions}`"
 
 
-def _lacks_attribute(login: Refusal, reading: Reading) -> str:
+def _grant_attributes(login: Refusal, reading: Reading) -> str:
     sql = f"ALTER ROLE {pg_syntax.quoted(login.role)} LOGIN{' REPLICATION' if login.replication else ''}"
     return reading.command("query", "-r", "leader", "-c", sql)
 
 
-_OF_LOGINS: tuple[tuple[str, Callable[[Refusal, Reading], str]], ...] = (
-    (r"pg_hba\.conf", _missing_line),
-    (r"max_wal_senders", _no_free_sender),
-    (r"not permitted to log in|to start (walsender|WAL sender)", _lacks_attribute),
-    (r"too many (clients|connections)|connection slots", _too_many_connections),
-    (r"the database system is", _not_ready),
-    (r'role "[^"]*" does not exist', _unknown_name),
+_FIX_BY_MESSAGE: tuple[tuple[str, Callable[[Refusal, Reading], str]], ...] = (
+    (r"pg_hba\.conf", _add_hba_line),
+    (r"max_wal_senders", _free_wal_senders),
+    (r"not permitted to log in|to start (walsender|WAL sender)", _grant_attributes),
+    (r"too many (clients|connections)|connection slots", _free_connections),
+    (r"the database system is", _wait_for_server),
+    (r'role "[^"]*" does not exist', _create_role),
 )
-"""Pattern of the refusal → fix. Any other refusal counts as a wrong password."""
+"""Each row has a pattern of the server's message, and the function that words the fix.
+
+Any other refusal counts as a wrong password.
+"""

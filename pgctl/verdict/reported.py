@@ -4,7 +4,6 @@ No risk here says whether the member could be promoted. Only the election says t
 """
 
 from collections.abc import Mapping
-from itertools import repeat
 from typing import NamedTuple
 
 from pgctl.model.members.member import Member, ProblemKind
@@ -14,17 +13,21 @@ from pgctl.verdict.reading import Reading
 
 
 class Meaning(NamedTuple):
+    """What a kind of problem means for the operator: its risk, and its fix."""
+
     risk: str
     fix: str
-    """It may have the fields that `fix` fills in."""
+    """This is a template. The function `fix` fills in its fields, such as `{reinit}`."""
     may_be_lost_writes: bool = False
 
 
-SEARCH = "look for the cause in the server's log and in {log}"
+SEARCH_LOGS = "look for the cause in the server's log and in {log}"
 FAILED_START = Meaning("The new settings are not in effect there.", "correct them with `{edit_config}`")
-UNKNOWN = Meaning("Its agent cannot put this right by itself.", SEARCH, may_be_lost_writes=True)
+UNKNOWN = Meaning("Its agent cannot put this right by itself.", SEARCH_LOGS, may_be_lost_writes=True)
 _MEANINGS: Mapping[str, Meaning] = {
-    ProblemKind.NOT_SERVING: Meaning("Its clients hang, or cannot connect.", f"check its disks and its load, and {SEARCH}"),
+    ProblemKind.NOT_SERVING: Meaning(
+        "Its clients hang, or cannot connect.", f"check its disks and its load, and {SEARCH_LOGS}"
+    ),
     ProblemKind.WRAPAROUND: Meaning(
         "At the limit all writes fail, and no failover helps.",
         "end what holds VACUUM back, and then run VACUUM. The finding about the oldest ID in `{doctor}` has the commands",
@@ -43,7 +46,7 @@ _MEANINGS: Mapping[str, Meaning] = {
         "recover the rows that you need from a copy of that directory, and then delete it",
         may_be_lost_writes=True,
     ),
-    ProblemKind.FAILURE: Meaning("Its agent cannot manage its server until that works.", SEARCH),
+    ProblemKind.FAILURE: Meaning("Its agent cannot manage its server until that works.", SEARCH_LOGS),
     ProblemKind.NAME: Meaning(
         "Commits never wait for it, so it is not known to have them all.",
         "stop its agent, change `name` in its configuration file, and start it again",
@@ -82,39 +85,42 @@ _MEANINGS: Mapping[str, Meaning] = {
         "correct the value with `{edit_config}`, or in its configuration file if it is set there",
     ),
 }
-_EXPLAIN_ABSENCE = (ProblemKind.RESTORED, ProblemKind.NEEDS_DECISION, ProblemKind.HELD_REPLAY, ProblemKind.FULL_DISK)
+_CAUSES_OF_ABSENCE = (ProblemKind.RESTORED, ProblemKind.NEEDS_DECISION, ProblemKind.HELD_REPLAY, ProblemKind.FULL_DISK)
 _REPLAY_WAIT = "SELECT wait_event_type, wait_event FROM pg_stat_activity WHERE backend_type = $$startup$$"
 
 
 def meaning_of_cause(member: Member | None, sentence: str) -> Meaning | None:
-    """Returns the meaning of the member's own problem that a finding with this sentence is about, if it is about one.
+    """Returns the meaning of the member's reported problem that causes the finding with this sentence, or None.
 
-    A member in service has a finding for each of its problems. Any other has one for all, of which few explain its absence.
+    A member in service gets one finding for each problem that it reports, worded "NAME: PROBLEM". A member out of service
+    gets a single finding, and only a few kinds of problem can be the cause of that.
     """
     is_in_service = _is_of_member_in_service(member, sentence)
-    for problem, kind in _with_kinds(member):
-        is_cause = sentence.endswith(f": {problem}") if is_in_service else kind in _EXPLAIN_ABSENCE
+    for problem, kind in _problems_with_kinds(member):
+        is_cause = sentence.endswith(f": {problem}") if is_in_service else kind in _CAUSES_OF_ABSENCE
         if is_cause:
             return _MEANINGS.get(kind, UNKNOWN)
     return None
 
 
 def may_be_lost_writes(member: Member | None, sentence: str) -> bool:
-    """Returns whether a finding with this sentence may be all that tells of lost writes."""
+    """Returns whether the finding with this sentence may be the only sign of lost writes."""
     if _is_of_member_in_service(member, sentence):
         return (meaning_of_cause(member, sentence) or UNKNOWN).may_be_lost_writes
-    return any(_MEANINGS.get(kind, UNKNOWN).may_be_lost_writes for _, kind in _with_kinds(member))
+    return any(_MEANINGS.get(kind, UNKNOWN).may_be_lost_writes for _, kind in _problems_with_kinds(member))
 
 
 def _is_of_member_in_service(member: Member | None, sentence: str) -> bool:
     return member is not None and sentence.startswith(f"{member.name}: ")
 
 
-def _with_kinds(member: Member | None) -> list[tuple[str, str]]:
+def _problems_with_kinds(member: Member | None) -> list[tuple[str, str]]:
+    """Pairs each problem with its kind. The kinds are empty unless the member has published one for every problem."""
     if member is None:
         return []
-    has_kinds = len(member.problem_kinds) == len(member.problems)
-    return list(zip(member.problems, member.problem_kinds if has_kinds else repeat(""), strict=False))
+    if len(member.problem_kinds) != len(member.problems):
+        return [(problem, "") for problem in member.problems]
+    return list(zip(member.problems, member.problem_kinds, strict=True))
 
 
 def fix(reading: Reading, name: str, meaning: Meaning) -> str:

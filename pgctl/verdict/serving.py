@@ -10,8 +10,9 @@ from pgctl.verdict import members
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
-SOON, VERY_SOON = 12 * 3600.0, 3600.0
-"""Seconds until a disk is full that cause a warning, and an error."""
+FULL_WARNING_S = 12 * 3600.0
+FULL_ERROR_S = 3600.0
+"""A disk that will be full within these times causes a warning, or an error."""
 
 _FIXES: dict[str, str] = {
     Cause.DISK: "check the storage of its host with `journalctl -k` and `iostat -x 1`",
@@ -38,45 +39,52 @@ def probes(reading: Reading) -> Iterator[Finding]:
 
 
 def wraparound(reading: Reading) -> Iterator[Finding]:
+    """Reports a primary that is close to the wraparound of its transaction IDs or multixact IDs."""
     for answer in reading.answers:
-        found = answer.report.wraparound or Wraparound()
-        if answer.primary and found.age >= serving.WARNING_AGE:
+        usage = answer.report.wraparound or Wraparound()
+        if answer.primary and usage.age >= serving.WARNING_AGE:
             yield Finding(
-                f"{answer.name} {'refuses writes to prevent' if found.stopped else 'approaches'} {found.ids} wraparound",
-                f"{found.age:,} of {serving.ID_LIMIT:,} IDs are used, and {found.cause}",
-                _wraparound_fix(reading, answer.name, found),
+                f"{answer.name} {'refuses writes to prevent' if usage.stopped else 'approaches'} {usage.ids} wraparound",
+                f"{usage.age:,} of {serving.ID_LIMIT:,} IDs are used, and {usage.cause}",
+                _wraparound_fix(reading, answer.name, usage),
                 answer.name,
-                Severity.ERROR if found.age >= serving.CRITICAL_AGE else None,
+                Severity.ERROR if usage.age >= serving.CRITICAL_AGE else None,
             )
 
 
-def _wraparound_fix(reading: Reading, member: str, found: Wraparound) -> str:
-    def query(sql: str, database: str = "") -> str:
-        return reading.command("query", "-m", member, *(("-d", database) if database else ()), "-c", sql)
+def _wraparound_fix(reading: Reading, member: str, usage: Wraparound) -> str:
+    """Returns how to end what holds back VACUUM, if that is known, and the command for the VACUUM itself."""
 
-    name = "'" + found.holder_name.replace("'", "''") + "'"
-    process = found.holder_name if found.holder_name.isdecimal() else name
-    first: dict[str, str] = {
-        Holder.TRANSACTION: f"end that transaction with `{query(f'SELECT pg_terminate_backend({process})')}`",
-        Holder.PREPARED: f"commit that transaction, or run `{query(f'ROLLBACK PREPARED {name}', found.holder_database)}`",
-        Holder.SLOT: f"let its consumer catch up, or run `{query(f'SELECT pg_drop_replication_slot({name})')}`",
+    def query(sql: str, database: str = "") -> str:
+        options = ("-d", database) if database else ()
+        return reading.command("query", "-m", member, *options, "-c", sql)
+
+    holder_literal = "'" + usage.holder_name.replace("'", "''") + "'"
+    pid = usage.holder_name if usage.holder_name.isdecimal() else holder_literal
+    terminate = query(f"SELECT pg_terminate_backend({pid})")
+    roll_back = query(f"ROLLBACK PREPARED {holder_literal}", usage.holder_database)
+    drop_slot = query(f"SELECT pg_drop_replication_slot({holder_literal})")
+    advice_by_holder: dict[str, str] = {
+        Holder.TRANSACTION: f"end that transaction with `{terminate}`",
+        Holder.PREPARED: f"commit that transaction, or run `{roll_back}`",
+        Holder.SLOT: f"let its consumer catch up, or run `{drop_slot}`",
         Holder.STANDBY: "end the oldest transaction on that standby",
     }
-    vacuum = query("VACUUM", found.database)  # FULL needs a transaction ID, and FREEZE does more than is needed
-    return f"{first[found.holder]}. Then run `{vacuum}`" if found.holder in first else vacuum
+    vacuum = query("VACUUM", usage.database)  # FULL needs a transaction ID, and FREEZE does more than is needed
+    return f"{advice_by_holder[usage.holder]}. Then run `{vacuum}`" if usage.holder in advice_by_holder else vacuum
 
 
 def filling_disks(reading: Reading) -> Iterator[Finding]:
     """Reports disks that will be full soon at the present rate, however much is free."""
     for answer in reading.answers:
-        for place, space in (answer.report.disk or {}).items():
-            left = space.full_in_s
-            if left is not None and left < SOON:
+        for directory, space in (answer.report.disk or {}).items():
+            full_in_s = space.full_in_s
+            if full_in_s is not None and full_in_s < FULL_WARNING_S:
                 free = show_bytes(space.free or 0)
                 yield Finding(
-                    f"the disk of {answer.name} for its {place} will be full in about {show_duration(left)}",
+                    f"the disk of {answer.name} for its {directory} will be full in about {show_duration(full_in_s)}",
                     f"{free} are free, and the free space has been shrinking for ten minutes or more",
-                    members.disk_fix(reading, answer.name, place),
+                    members.disk_fix(reading, answer.name, directory),
                     answer.name,
-                    Severity.ERROR if left < VERY_SOON else None,
+                    Severity.ERROR if full_in_s < FULL_ERROR_S else None,
                 )

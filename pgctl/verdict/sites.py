@@ -39,31 +39,33 @@ def losses(reading: Reading) -> tuple[SiteLoss, ...]:
     if leader is None or not leader.reachable:
         return ()
     hosts = {*(member.name for member in cluster.members), *(etcd_member.name for etcd_member in reading.etcd_members)}
-    names = sorted({site for host, site in site_of.items() if host in hosts})
-    if unplaced := _without_site(reading, cluster, site_of):
+    site_names = sorted({site for host, site in site_of.items() if host in hosts})
+    if unplaced := _hosts_without_site(reading, cluster, site_of):
         text = f"it is unknown whether the cluster survives its loss, because no site is known for {', '.join(unplaced)}"
-        return tuple(SiteLoss(site, None, False, text) for site in names)
+        return tuple(SiteLoss(site, survived=None, lossless=False, text=text) for site in site_names)
     if doubtful := sorted({*reading.in_doubt, *reading.dcs_hosts_in_doubt}):
         text = f"it is unknown whether the cluster survives its loss, because of no answer from {', '.join(doubtful)}"
-        return tuple(SiteLoss(site, None, False, text) for site in names)
-    return tuple(_loss(reading, cluster, site, {host for host in site_of if site_of[host] == site}) for site in names)
+        return tuple(SiteLoss(site, survived=None, lossless=False, text=text) for site in site_names)
+    return tuple(
+        _site_loss(reading, cluster, site, {host for host in site_of if site_of[host] == site}) for site in site_names
+    )
 
 
-def _without_site(reading: Reading, cluster: Cluster, site_of: Mapping[str, str]) -> list[str]:
+def _hosts_without_site(reading: Reading, cluster: Cluster, site_of: Mapping[str, str]) -> list[str]:
     """Returns the hosts that count for the cluster now, and could be in any site."""
     members = {str(member.name) for member in cluster.members}
     etcd_hosts = {etcd_member.name for etcd_member in reading.etcd_members if not etcd_member.problem}
     return sorted((members | etcd_hosts) - site_of.keys())
 
 
-def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> SiteLoss:
-    """Returns what happens if the `lost` hosts, which are those of the site, fail at once."""
+def _site_loss(reading: Reading, cluster: Cluster, site: str, lost_hosts: Set[str]) -> SiteLoss:
+    """Returns what happens if the hosts of one site fail at once."""
     leader = cluster.leader_name or ""
-    obstacles = list(_of_etcd(reading, lost))
-    if leader in lost:
-        unreachable = {name: PeerStatus(name, reachable=False) for name in lost if name != leader}
+    obstacles = list(_quorum_obstacles(reading, lost_hosts))
+    if leader in lost_hosts:
+        unreachable = {name: PeerStatus(name, reachable=False) for name in lost_hosts if name != leader}
         outcome = failover_outcome.if_leader_fails(cluster, {**reading.statuses, **unreachable})
-        obstacles += _of_failover(cluster, outcome, lost)
+        obstacles += _failover_obstacles(cluster, outcome, lost_hosts)
         next_leader = outcome.candidates[0] if outcome.candidates else None
         lossless = outcome.lossless and promises.observe(promises.COMMITS_WAIT, reading).seen is Seen.HOLDS
         commits = "with every acknowledged commit" if lossless else "but the last commits may be lost"
@@ -72,24 +74,27 @@ def _loss(reading: Reading, cluster: Cluster, site: str, lost: Set[str]) -> Site
         next_leader = leader
         lossless = True
         result = f"{leader} remains the leader"
-    if next_leader is not None and _commits_would_wait(reading, cluster, next_leader, lost):
+    if next_leader is not None and _commits_would_wait(reading, cluster, next_leader, lost_hosts):
         obstacles.append("commits would wait, because synchronous_mode_strict is on and no standby would be left")
     if obstacles:
-        return SiteLoss(site, False, False, f"the cluster does not survive its loss: {', and '.join(obstacles)}")
+        return SiteLoss(
+            site, survived=False, lossless=False, text=f"the cluster does not survive its loss: {', and '.join(obstacles)}"
+        )
     # The sites of all servers of a DCS are known only if it is the etcd that `pgctl setup` runs.
     condition = "" if reading.etcd_members else " if the DCS keeps its quorum"
-    return SiteLoss(site, True, lossless, f"the cluster survives its loss{condition}: {result}")
+    return SiteLoss(site, survived=True, lossless=lossless, text=f"the cluster survives its loss{condition}: {result}")
 
 
-def _of_etcd(reading: Reading, lost: Set[str]) -> Iterator[str]:
-    left = sum(not etcd_member.problem and etcd_member.name not in lost for etcd_member in reading.etcd_members)
-    if reading.etcd_members and left <= len(reading.etcd_members) // 2:
-        yield f"etcd would have no quorum with {left} of its {len(reading.etcd_members)} members"
-    elif shortfall := reading.quorum_loss_without(*lost):  # servers of another DCS may run on the members' hosts
+def _quorum_obstacles(reading: Reading, lost_hosts: Set[str]) -> Iterator[str]:
+    """Yields a sentence if the DCS would have no quorum without these hosts."""
+    remaining = sum(not etcd_member.problem and etcd_member.name not in lost_hosts for etcd_member in reading.etcd_members)
+    if reading.etcd_members and remaining <= len(reading.etcd_members) // 2:
+        yield f"etcd would have no quorum with {remaining} of its {len(reading.etcd_members)} members"
+    elif shortfall := reading.quorum_loss_without(*lost_hosts):  # servers of another DCS may run on the members' hosts
         yield shortfall
 
 
-def _of_failover(cluster: Cluster, outcome: Outcome, lost: Set[str]) -> Iterator[str]:
+def _failover_obstacles(cluster: Cluster, outcome: Outcome, lost_hosts: Set[str]) -> Iterator[str]:
     """Yields why no member of another site would be promoted."""
     if cluster.settings.pause:
         yield "there is no automatic failover in maintenance mode"
@@ -97,10 +102,10 @@ def _of_failover(cluster: Cluster, outcome: Outcome, lost: Set[str]) -> Iterator
         yield cluster.alarms[0].problem
     if outcome.candidates:
         return
-    elsewhere = {name: blocker for name, blocker in sorted(outcome.blockers.items()) if name not in lost}
+    elsewhere = {name: blocker for name, blocker in sorted(outcome.blockers.items()) if name not in lost_hosts}
     if not elsewhere:
         yield "no other site has a standby"
-    elif cluster.synchronous and _copies_outside(cluster, lost) < 1:
+    elif cluster.synchronous and _copies_outside(cluster, lost_hosts) < 1:
         mode = cluster.settings.synchronous_cross_site
         by_choice = mode in (CrossSite.ANY, CrossSite.LOCAL_ONLY, CrossSite.PREFER_LOCAL)
         yield "a commit may have no copy in another site" + (f", as synchronous_cross_site is {mode}" if by_choice else "")
@@ -109,19 +114,19 @@ def _of_failover(cluster: Cluster, outcome: Outcome, lost: Set[str]) -> Iterator
         yield f"no standby in another site could take over ({reasons})"
 
 
-def _copies_outside(cluster: Cluster, lost: Set[str]) -> int:
-    """Returns how many other standbys than the `lost` ones are certain to have each acknowledged commit.
+def _copies_outside(cluster: Cluster, lost_hosts: Set[str]) -> int:
+    """Returns how many standbys outside the lost hosts are certain to have each acknowledged commit.
 
     With `ANY n` the lost standbys may have been the first to confirm, so each of them takes the place of one copy.
     """
     confirmations = len(cluster.sync.standbys) - cluster.sync.quorum
-    return confirmations - sum(cluster.sync.is_standby(name) for name in lost)
+    return confirmations - sum(cluster.sync.is_standby(name) for name in lost_hosts)
 
 
-def _commits_would_wait(reading: Reading, cluster: Cluster, primary: str, lost: Set[str]) -> bool:
+def _commits_would_wait(reading: Reading, cluster: Cluster, primary: str, lost_hosts: Set[str]) -> bool:
     """Returns whether strict mode would find no synchronous standby for that primary among the members that are left."""
     if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
         return False
-    others = (member for member in cluster.members if member.name not in (primary, *lost))
+    others = (member for member in cluster.members if member.name not in (primary, *lost_hosts))
     streaming = (member for member in others if membership.is_streaming(member) and reading.statuses[member.name].reachable)
     return not any(sync_eligibility.may_confirm(cluster, member, primary) for member in streaming)

@@ -10,7 +10,7 @@ from functools import partial
 from subprocess import check_call
 from typing import NamedTuple
 
-from pgctl.verdict.alerts import WORSE_FOR
+from pgctl.verdict.alerts import TROUBLE_DELAY_S
 from tests.docs.pages import blocks
 from tests.hosts.shell import Failed, wait_for
 from tests.rehearsal import hosts, pages
@@ -65,7 +65,7 @@ def patch_and_reboot(stage, section):
         *work, last_undrain = section.commands
         stage.play(work)
         hosts.control("crash", last_undrain.host)  # these hosts boot before any alert would be due
-        time.sleep(2 * WORSE_FOR)
+        time.sleep(2 * TROUBLE_DELAY_S)
         hosts.control("power", last_undrain.host)
         stage.play([last_undrain])
     moves = sum("virtual address has left" in command.printed for command in section.commands)

@@ -10,7 +10,7 @@ from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import LocalAgent, Reading
 
 
-def _local(find: Callable[[LocalAgent, Reading], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
+def _needing_local_agent(find: Callable[[LocalAgent, Reading], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
     """Wraps a check so that it runs only if this host has an agent's configuration."""
     return lambda reading: find(reading.host, reading) if reading.host else ()
 
@@ -19,23 +19,23 @@ _ERROR, _WARNING = Severity.ERROR, Severity.WARNING
 
 CHECKS = (
     Check("login", _ERROR, "The agent cannot query its server, or the server cannot follow another one.",
-          _local(host.logins), after="archive"),
+          _needing_local_agent(host.logins), after="archive"),
     Check("configuration", _ERROR, "The agent does not work as configured, or cannot restart.",
-          _local(host.errors), after="archive"),
+          _needing_local_agent(host.errors), after="archive"),
     Check("certificate", _WARNING, "Once it expires, connections that use it are refused.",
-          _local(host.certificates), after="archive"),
+          _needing_local_agent(host.certificates), after="archive"),
     Check("proxy", _ERROR, "Applications that connect this way get no server, now or after a failover.",
-          _local(lambda host, _: host.proxy_faults), after="archive"),
+          _needing_local_agent(lambda host, _: host.proxy_faults), after="archive"),
     Check("pooler", _WARNING, "Its clients see errors when the primary moves.",
-          _local(host.pooler_logins), after="open-api"),
+          _needing_local_agent(host.pooler_logins), after="open-api"),
     Check("lock-delay", _WARNING, "With pgctl-agent a lost primary is replaced later: after 50 s with a ttl of 30 s.",
           lambda reading: [Finding(*reading.failover_delay)] if reading.failover_delay else [], after="open-api"),
     Check("second-unit", _WARNING, "After a reboot, whichever starts first runs the member, each with its own file.",
-          _local(member_units.competing_units), after="open-api"),
+          _needing_local_agent(member_units.competing_units), after="open-api"),
     Check("unit-settings", _WARNING, "The server and its commands lack them, which may break archiving or the watchdog.",
-          _local(member_units.dropped_settings), after="open-api"),
+          _needing_local_agent(member_units.dropped_settings), after="open-api"),
     Check("local-settings", _WARNING, "It has no effect, or not the one that was meant.",
-          _local(host.warnings)),
+          _needing_local_agent(host.warnings)),
     Check("settings", _WARNING, "The finding that was meant still counts.",
           lambda reading: accepted.ineffective_entries({check.id for check in all_checks()}, reading)),
 )  # fmt: skip
@@ -43,7 +43,7 @@ CHECKS = (
 
 def all_checks() -> list[Check]:
     """Returns every check, in the order in which findings are shown."""
-    tables = (*(each.checks for each in judge.extensions()), *features.load("cli.doctor", "CHECKS"), CHECKS)
+    tables = (*(extension.checks for extension in judge.extensions()), *features.load("cli.doctor", "CHECKS"), CHECKS)
     return checks.with_added_checks(check for table in tables for check in table)
 
 

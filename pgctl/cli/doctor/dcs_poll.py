@@ -1,4 +1,4 @@
-"""Asks the DCS for its servers and their health, in the way that the configuration allows. Changes nothing."""
+"""Asks the DCS for its servers and their health: through an agent that relays the DCS, or directly. It changes nothing."""
 
 from collections.abc import Callable
 from typing import NamedTuple
@@ -13,35 +13,38 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives import threads
 from pgctl.primitives.units import Instant
 
-_WITHIN = 3.0
-_TO_CONNECT = 3.0
-"""Seconds that a new connection gets besides, because it may begin with a lost server."""
+_TIMEOUT_S = 3.0
+_CONNECT_TIMEOUT_S = 3.0
+"""A new connection gets this much more time, because it may try a lost server first."""
 
 
 class DcsPoll(NamedTuple):
-    """`servers_for` returns the field `dcs` of a cluster's `Reading`."""
+    """What one poll has found out about the servers of the DCS."""
 
     at: Instant
     servers_for: Callable[[Cluster], DcsServers]
+    """Returns the servers, each with the members of the given cluster that run on its host."""
     etcd_members: tuple[EtcdStatus, ...] = ()
+    """The members of etcd, if `pgctl setup` runs it. Then `servers_for` returns no servers."""
 
 
-def poll_for_cluster(context: CommandContext, scope: str, within: float = _WITHIN) -> DcsPoll:
+def poll_for_cluster(context: CommandContext, scope: str, within: float = _TIMEOUT_S) -> DcsPoll:
+    """Polls over the connection that the command has for this cluster, `within` so many seconds."""
     return _poll(context, context.store(scope), within)
 
 
-def shared_poll(context: CommandContext, within: float = _WITHIN) -> Callable[[], DcsPoll]:
+def shared_poll(context: CommandContext, within: float = _TIMEOUT_S) -> Callable[[], DcsPoll]:
     """Returns a function that polls once for all clusters of the namespace, when the first of them needs it."""
 
     def poll() -> DcsPoll:
         with context.open_namespace() as store:
-            return _poll(context, ClusterStore(store, ""), within + _TO_CONNECT)
+            return _poll(context, ClusterStore(store, ""), within + _CONNECT_TIMEOUT_S)
 
     return threads.once(poll)
 
 
 def skip() -> DcsPoll:
-    """Takes the place of a poll, for a caller that shows no forecast."""
+    """Returns an empty result without polling, for a command that shows no forecast of a failover."""
     return DcsPoll(Instant(0), placement.locator(DcsServers(unknown="this command does not ask")))
 
 
@@ -59,5 +62,7 @@ def _poll(context: CommandContext, store: ClusterStore, within: float) -> DcsPol
     else:
         dcs = store.servers(budget=context.budget(within))
     return DcsPoll(
-        Instant(context.clock.now() - age), placement.locator(NOT_REPLICATED if etcd_members else dcs), etcd_members
+        at=Instant(context.clock.now() - age),
+        servers_for=placement.locator(NOT_REPLICATED if etcd_members else dcs),
+        etcd_members=etcd_members,
     )

@@ -8,40 +8,49 @@ from pgctl.verdict import refusals
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import LocalAgent, LoginProblem, Reading
 
-SOON = timedelta(days=30)
+EXPIRY_WARNING = timedelta(days=30)
 
 
-def _faults(host: LocalAgent, reading: Reading, *, error: bool) -> Iterator[Finding]:
-    """Reports the errors of the configuration, except those that the member publishes: another check reports them."""
+def _configuration_problems(host: LocalAgent, reading: Reading, *, error: bool) -> Iterator[Finding]:
+    """Reports either the errors or the warnings of the configuration file.
+
+    It leaves out those that the member publishes in the DCS, because another check reports them.
+    """
     member = reading.cluster.member(host.name) if reading.cluster else None
-    published = member.warnings if member else ()
+    published_warnings = member.warnings if member else ()
     for fault in host.faults:
-        if fault.error is error and not any(warning in fault.message for warning in published):
-            then = reading.command("reload", host.name) if host.name else "pgctl-agent --validate-config"
-            remedy = f"{fault.hint or 'Correct the file.'} Then run `{then}`"
+        if fault.error is error and not any(warning in fault.message for warning in published_warnings):
+            next_command = reading.command("reload", host.name) if host.name else "pgctl-agent --validate-config"
+            remedy = f"{fault.hint or 'Correct the file.'} Then run `{next_command}`"
             yield Finding(f"{fault.place} {fault.message}", host.source, remedy, host.name)
 
 
-errors = partial(_faults, error=True)
-warnings = partial(_faults, error=False)
+errors = partial(_configuration_problems, error=True)
+warnings = partial(_configuration_problems, error=False)
 
 
 def certificates(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
-    for place, path, ends in host.certificates:
-        yield from _ending(f"the certificate {path}", f"{place} in {host.source}", ends, host, reading)
+    for config_key, path, expires in host.certificates:
+        yield from _expiry_finding(f"the certificate {path}", f"{config_key} in {host.source}", expires, host, reading)
     if host.server_certificate:
-        yield from _ending("the server's certificate", "the server's ssl_cert_file", host.server_certificate, host, reading)
+        yield from _expiry_finding(
+            "the server's certificate", "the server's ssl_cert_file", host.server_certificate, host, reading
+        )
 
 
-def _ending(what: str, place: str, ends: datetime, host: LocalAgent, reading: Reading) -> Iterator[Finding]:
-    if ends - reading.now > SOON:
+def _expiry_finding(
+    certificate: str, origin: str, expires: datetime, host: LocalAgent, reading: Reading
+) -> Iterator[Finding]:
+    """Yields a finding if the certificate has expired, or expires soon. `origin` names the setting that points to it."""
+    if expires - reading.now > EXPIRY_WARNING:
         return
-    expired = ends <= reading.now
-    left = (ends - reading.now).days
-    when = "has expired" if expired else f"expires in {left} {'day' if left == 1 else 'days'}"
+    expired = expires <= reading.now
+    days_left = (expires - reading.now).days
+    unit = "day" if days_left == 1 else "days"
+    when = "has expired" if expired else f"expires in {days_left} {unit}"
     yield Finding(
-        f"{what} {when}",
-        f"it is {place}, and is valid until {ends:%Y-%m-%d %H:%M} UTC",
+        f"{certificate} {when}",
+        f"it is {origin}, and is valid until {expires:%Y-%m-%d %H:%M} UTC",
         f"renew it, and then run `{reading.command('reload', host.name)}`",
         host.name,
         Severity.ERROR if expired else None,
@@ -50,24 +59,28 @@ def _ending(what: str, place: str, ends: datetime, host: LocalAgent, reading: Re
 
 def logins(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
     for login in host.logins:
-        yield _login(login, host, reading, refusals.renewal(login.role))
+        yield _login_finding(login, host, reading, refusals.how_to_set_password(login.role))
 
 
 def pooler_logins(host: LocalAgent, reading: Reading) -> Iterator[Finding]:
     for login in host.pooler_logins:
-        yield _login(login, host, reading, "put the new password into the pooler's auth_file, and reload the pooler")
+        yield _login_finding(login, host, reading, "put the new password into the pooler's auth_file, and reload the pooler")
 
 
-def _login(login: LoginProblem, host: LocalAgent, reading: Reading, to_renew: str) -> Finding:
-    place = f"{login.place} in {host.source}"
-    if login.by_previous:
+def _login_finding(login: LoginProblem, host: LocalAgent, reading: Reading, password_advice: str) -> Finding:
+    """Returns the finding for a refused login. `password_advice` says how to change the password where it is checked."""
+    origin = f"{login.config_key} in {host.source}"
+    if login.previous_password_works:
         problem = f"{login.server} accepts only the previous password of {login.role}"
-        return Finding(problem, place, to_renew, host.name, Severity.WARNING)
-    purpose = login.place.rpartition(".")[2]
-    remedy = refusals.fix(
-        refusals.Refusal(login.role, login.refusal, purpose == "replication"), host.name, reading, to_renew
-    )
-    follows = ((f"{purpose}-login", ""),) if purpose in ("replication", "rewind") else ()  # the agent's own trials
+        return Finding(problem, origin, password_advice, host.name, Severity.WARNING)
+    purpose = login.config_key.rpartition(".")[2]
+    refusal = refusals.Refusal(login.role, login.refusal, replication=purpose == "replication")
+    # The agent tries these two logins itself, and the findings of its trials hide this one.
+    follows = ((f"{purpose}-login", ""),) if purpose in ("replication", "rewind") else ()
     return Finding(
-        f"{login.server} refuses the login of {login.role}", f"{login.refusal} ({place})", remedy, host.name, follows=follows
+        f"{login.server} refuses the login of {login.role}",
+        f"{login.refusal} ({origin})",
+        refusals.fix(refusal, host.name, reading, password_advice),
+        host.name,
+        follows=follows,
     )

@@ -10,27 +10,28 @@ from pgctl.model.overview.agent_advice import AGENT
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.reading import LocalAgent, LocalUnit, Reading
 
-_FOR_PATRONI_ITSELF = (
+_SUPERVISION_PREFIXES = (
     "Type", "NotifyAccess", "ExecReload", "Kill", "Timeout", "Restart", "StartLimit", "OOM", "Syslog", "Standard",
     "RuntimeDirectory", "PermissionsStartOnly",
 )  # fmt: skip
 """The beginnings of the settings that say how systemd supervises the program. The agent's unit has its own."""
-_COMPARED_OTHERWISE = ("ExecStart", "Environment", "EnvironmentFile")
+_COMMAND_AND_ENVIRONMENT = ("ExecStart", "Environment", "EnvironmentFile")
+"""These are not compared as settings: the command differs anyway, and variables are compared by name."""
 _KEEP_UNIT = f"let that unit run the agent, with the drop-in {DROP_IN}: see docs/guide/from-patroni.md"
 
 
 def competing_units(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
     """Reports a second unit that is enabled or runs for the same data directory."""
-    in_use = [each.unit for each in host.units if each.unit.is_in_use]
+    in_use = [local_unit.unit for local_unit in host.units if local_unit.unit.is_in_use]
     if len(in_use) < 2:
         return
-    kept, *others = sorted(in_use, key=lambda unit: (not unit.is_running, not unit.runs_agent))
+    preferred, *others = sorted(in_use, key=lambda unit: (not unit.is_running, not unit.runs_agent))
     for other in others:
         remedy = f"run `systemctl disable {other.name}`"
         if not other.runs_agent:
             remedy += f". If a playbook enables it again, {_KEEP_UNIT}"
         yield Finding(
-            f"{other.name}.service {'is enabled' if other.is_enabled else 'runs'} beside {kept.name}.service",
+            f"{other.name}.service {'is enabled' if other.is_enabled else 'runs'} beside {preferred.name}.service",
             "the configuration files of both name the same data directory",
             remedy,
             host.name,
@@ -39,9 +40,9 @@ def competing_units(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
 
 def dropped_settings(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
     """Reports what Patroni's unit has and pgctl-agent.service lacks. It shows no values, which may be secrets."""
-    agent = next((each for each in host.units if each.is_own and each.unit.name == AGENT), None)
+    agent = next((local_unit for local_unit in host.units if local_unit.is_own and local_unit.unit.name == AGENT), None)
     for former in host.units:
-        if agent is not None and not former.unit.runs_agent and (lacking := _lacking(former, agent)):
+        if agent is not None and not former.unit.runs_agent and (lacking := _lacking_settings(former, agent)):
             files = ", ".join(value.removeprefix("-") for value in former.unit.values("EnvironmentFile"))
             yield Finding(
                 f"{AGENT}.service lacks what {former.unit.name}.service has: {', '.join(lacking)}",
@@ -51,8 +52,11 @@ def dropped_settings(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
             )
 
 
-def _lacking(former: LocalUnit, agent: LocalUnit) -> list[str]:
+def _lacking_settings(former: LocalUnit, agent: LocalUnit) -> list[str]:
+    """Returns the names of the variables and settings that the former unit has, and the agent's unit has not."""
     names = dict.fromkeys(name for name, _ in former.unit.lines)
-    relevant = (name for name in names if name not in _COMPARED_OTHERWISE and not name.startswith(_FOR_PATRONI_ITSELF))
+    relevant = (
+        name for name in names if name not in _COMMAND_AND_ENVIRONMENT and not name.startswith(_SUPERVISION_PREFIXES)
+    )
     settings = [name for name in relevant if former.unit.values(name) and not agent.unit.values(name)]
     return [*sorted(former.variables - agent.variables), *settings]

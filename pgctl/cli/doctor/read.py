@@ -1,4 +1,8 @@
-"""Reads all that the checks need: this host's configuration, the DCS, and every member at once. Changes nothing."""
+"""Reads all that the checks of `pgctl doctor` need. It changes nothing.
+
+`survey` reads the DCS and the members. This module adds the `LocalAgent`: the configuration of this host's agent, its
+certificates and systemd units, and the results of trying its logins.
+"""
 
 import os
 import socket
@@ -33,52 +37,53 @@ from pgctl.rest import certificates
 from pgctl.verdict.reading import Certificate, LocalAgent, LocalUnit, LoginProblem, Reading
 
 _SSL_REQUEST = struct.pack("!ii", 8, 80877103)
-_PARAMETERS = "SELECT lower(name), current_setting(name), sourcefile <> current_setting('config_file') FROM pg_settings"
-_MISMATCH = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
-"""OpenSSL's reasons; the last is that for a key of another algorithm."""
-_SHOWN_WITHIN = 3.0
-_BY_SERVER = "FATAL"
+"""This is the protocol's SSLRequest message: its length, and its code."""
+_PARAMETERS_QUERY = (
+    "SELECT lower(name), current_setting(name), sourcefile <> current_setting('config_file') FROM pg_settings"
+)
+_KEY_MISMATCH_REASONS = ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED")
+"""OpenSSL gives these reasons for a key that does not fit its certificate, the last for a key of another algorithm."""
+_TIMEOUT_S = 3.0
+_SERVER_REFUSAL_MARK = "FATAL"
 """Marks a refusal by the server itself. Other failures come from the network, and other checks report them."""
 
 
-def tried(host: LocalAgent, cluster: Cluster) -> LocalAgent:
-    """Tries the agent's logins, and returns the host with their results and the expiry of the server's certificate."""
+def _with_connection_tests(host: LocalAgent, cluster: Cluster) -> LocalAgent:
+    """Connects to the servers, poolers and proxies with the agent's logins, and returns the host with the results."""
     running = {str(member.name): member for member in cluster.members if member.state == State.RUNNING}
-    own = addresses.host_port(running[host.name].conn_url or "") if host.name in running else None
-    if host.postgres is None or own is None:
+    published_address = addresses.host_port(running[host.name].conn_url or "") if host.name in running else None
+    if host.postgres is None or published_address is None:
         return host
-    here = addresses.from_here(host.postgres.listen_hosts), own[1]
-    others = sorted((name for name in running if name != host.name), key=lambda name: name != cluster.leader_name)
-    other = running[others[0]] if others else None
+    _, port = published_address
+    local_address = (addresses.from_here(host.postgres.listen_hosts), port)
+    leader_first = sorted((name for name in running if name != host.name), key=lambda name: name != cluster.leader_name)
+    other = running[leader_first[0]] if leader_first else None
     return replace(
         host,
-        server_certificate=_shown(*here),
-        logins=tuple(_to_servers(host.postgres, cluster, here, other)),
-        pooler_logins=tuple(_to_poolers(host.postgres, cluster)),
+        server_certificate=_read_server_certificate_expiry(*local_address),
+        logins=tuple(_try_server_logins(host.postgres, cluster, local_address, other)),
+        pooler_logins=tuple(_try_pooler_logins(host.postgres, cluster)),
         proxy_faults=tuple(own_hosts.proxy_faults(host.postgres, cluster, host.name)),
-        server_parameters=dict(_server_parameters(host.postgres, cluster, running)),
+        server_parameters=dict(_read_server_parameters(host.postgres, cluster, running)),
     )
 
 
-def _server_parameters(
+def _read_server_parameters(
     postgres: PostgresSection, cluster: Cluster, running: Mapping[str, Member]
 ) -> Iterator[tuple[str, Mapping[str, tuple[str, bool]]]]:
     """Reads the parameters of each server that admits this host's agent. Other checks report those that do not."""
     role = postgres.superuser
     login = session.Login(role.username or None, role.password or None, postgres.database, role.options)
     for name, member in running.items():
-        if (
-            len(running) > 1
-            and not cluster.upgrade.is_upgrade_subscriber(name)
-            and (place := addresses.host_port(member.conn_url or ""))
-        ):
-            with suppress(SqlError), Session(*place, login) as opened:
-                rows = opened.run(_PARAMETERS, _SHOWN_WITHIN).rows
-                yield name, {str(parameter): (str(value), own is True) for parameter, value, own in rows}
+        is_comparable = len(running) > 1 and not cluster.upgrade.is_upgrade_subscriber(name)
+        if is_comparable and (address := addresses.host_port(member.conn_url or "")):
+            with suppress(SqlError), Session(*address, login) as connection:
+                rows = connection.run(_PARAMETERS_QUERY, _TIMEOUT_S).rows
+                yield name, {str(parameter): (str(value), is_by_hand is True) for parameter, value, is_by_hand in rows}
 
 
-def _to_servers(
-    postgres: PostgresSection, cluster: Cluster, here: tuple[str, int], other: Member | None
+def _try_server_logins(
+    postgres: PostgresSection, cluster: Cluster, local_address: tuple[str, int], other: Member | None
 ) -> Iterator[LoginProblem]:
     """Tries the logins to the local server and to `other`: the leader, or on the leader the first standby.
 
@@ -87,19 +92,24 @@ def _to_servers(
     """
     database = {"dbname": postgres.database}
     if parse_bool(_setting(postgres, cluster, "use_unix_socket")) is not True:
-        yield from _try("superuser", postgres.superuser, "its own server", here, database)
-    if other and (place := addresses.host_port(other.conn_url or "")):
+        yield from _try_login("superuser", postgres.superuser, "its own server", local_address, database)
+    if other and (address := addresses.host_port(other.conn_url or "")):
         server = f"the server of {other.name}"
-        yield from _try("replication", postgres.replication, server, place, {"replication": "true"})
-        yield from _try("rewind", postgres.rewind, server, place, database)
+        yield from _try_login("replication", postgres.replication, server, address, {"replication": "true"})
+        yield from _try_login("rewind", postgres.rewind, server, address, database)
 
 
-def _to_poolers(postgres: PostgresSection, cluster: Cluster) -> Iterator[LoginProblem]:
-    named = _setting(postgres, cluster, "poolers")
-    name, role = ("pooler", postgres.pooler) if postgres.pooler.username else ("superuser", postgres.superuser)
-    for pooler in filter(None, map(poolers.read, named if isinstance(named, (list, tuple)) else ())):
-        place = pooler.host, pooler.port
-        yield from _try(name, role, f"the pooler {pooler}", place, {"dbname": "pgbouncer"}, by="")
+def _try_pooler_logins(postgres: PostgresSection, cluster: Cluster) -> Iterator[LoginProblem]:
+    """Tries the agent's login to the admin console of each pooler. Any failure counts, also one of the network."""
+    entries = _setting(postgres, cluster, "poolers")
+    if not isinstance(entries, (list, tuple)):
+        return
+    role_key = "pooler" if postgres.pooler.username else "superuser"
+    role = postgres.pooler if postgres.pooler.username else postgres.superuser
+    for entry in entries:
+        if pooler := poolers.read(entry):
+            address = (pooler.host, pooler.port)
+            yield from _try_login(role_key, role, f"the pooler {pooler}", address, {"dbname": "pgbouncer"}, refusal_mark="")
 
 
 def _setting(postgres: PostgresSection, cluster: Cluster, key: str) -> object:
@@ -107,57 +117,61 @@ def _setting(postgres: PostgresSection, cluster: Cluster, key: str) -> object:
     return postgres.local.get(key, cluster.settings.postgresql.get(key))
 
 
-def _try(
-    name: str,
+def _try_login(
+    role_key: str,
     role: Credentials,
     server: str,
-    place: tuple[str, int],
+    address: tuple[str, int],
     keywords: Mapping[str, str],
-    by: str = _BY_SERVER,
+    refusal_mark: str = _SERVER_REFUSAL_MARK,
 ) -> Iterator[LoginProblem]:
-    """Tries a login, and yields a refusal whose message contains `by`.
+    """Tries a login, and yields a problem if it fails with a message that contains `refusal_mark`.
 
     A role without a password is skipped, because the agent may authenticate in a way that this command cannot.
     """
     if not role.username or not role.password:
         return
-    refusal = _refusal(role, role.password, place, keywords)
-    if refusal is not None and by in refusal:
-        previous = bool(role.previous_password) and _refusal(role, role.previous_password, place, keywords) is None
-        yield LoginProblem(f"postgresql.authentication.{name}", role.username, server, refusal, previous)
+    refusal = _login_error(role, role.password, address, keywords)
+    if refusal is not None and refusal_mark in refusal:
+        previous_works = (
+            bool(role.previous_password) and _login_error(role, role.previous_password, address, keywords) is None
+        )
+        yield LoginProblem(f"postgresql.authentication.{role_key}", role.username, server, refusal, previous_works)
 
 
-def _refusal(role: Credentials, password: str, place: tuple[str, int], keywords: Mapping[str, str]) -> str | None:
+def _login_error(role: Credentials, password: str, address: tuple[str, int], keywords: Mapping[str, str]) -> str | None:
+    """Logs in, and returns the error message without libpq's prefix, or None on success."""
     try:
-        with Session(*place, session.Login(role.username, password, options={**role.options, **keywords})):
+        with Session(*address, session.Login(role.username, password, options={**role.options, **keywords})):
             return None
     except SqlError as error:
         return error.message.rpartition("failed: ")[2]
 
 
-def _shown(host: str, port: int) -> datetime | None:
+def _read_server_certificate_expiry(host: str, port: int) -> datetime | None:
     """Returns when the server's certificate expires, or None if it presents none. Source: PostgreSQL 15, 55.2.10."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     try:
-        with socket.create_connection((host, port), _SHOWN_WITHIN) as plain:
+        with socket.create_connection((host, port), _TIMEOUT_S) as plain:
             plain.sendall(_SSL_REQUEST)
             if plain.recv(1) != b"S":
                 return None
             with context.wrap_socket(plain) as secured:
-                shown = secured.getpeercert(binary_form=True) or b""
-        return certificates.ends(ssl.DER_cert_to_PEM_cert(shown))[0]
+                certificate = secured.getpeercert(binary_form=True) or b""
+        return certificates.ends(ssl.DER_cert_to_PEM_cert(certificate))[0]
     except (OSError, ValueError, IndexError):
         return None
 
 
-_OWN = (".certfile", ".cert", ".sslcert")
-_AUTHORITIES = (".cafile", ".cacert", ".sslrootcert")
+_CERTIFICATE_SUFFIXES = (".certfile", ".cert", ".sslcert")
+_CA_SUFFIXES = (".cafile", ".cacert", ".sslrootcert")
 """Suffixes of the keys that name this host's own certificates, and of those that name CAs."""
 
 
-class _SeenByAnother(ThisMachine):
-    """This host for a user other than the agent's. Every existing file counts as readable, as it may be for the agent."""
+class _MachineOfOtherUser(ThisMachine):
+    """This host, for a user other than the agent's. Any existing file counts as readable, as it may be for the agent."""
 
     def readable(self, path: str) -> bool:
         try:
@@ -188,7 +202,9 @@ def read(context: CommandContext, name: str | None) -> Reading:
     if reading.cluster is None:
         return replace(reading, host=host)
     delay = _read_failover_delay(context, scope, has_members_login=host is not None)
-    return replace(reading, host=tried(host, reading.cluster) if host is not None else None, failover_delay=delay)
+    return replace(
+        reading, host=_with_connection_tests(host, reading.cluster) if host is not None else None, failover_delay=delay
+    )
 
 
 def _read_failover_delay(context: CommandContext, scope: str, *, has_members_login: bool) -> FailoverDelay | None:
@@ -209,28 +225,28 @@ def _now(context: CommandContext) -> datetime:
 
 def read_host(path: str | None) -> LocalAgent | None:
     """Reads the local agent's configuration, or returns None if there is none. Raises ConfigError for invalid YAML."""
-    services = _services()  # first, while root is still root
-    document, source, known = load.ctl_document(path)
+    services = _read_services()  # first, because `act_for_files` gives up root's rights
+    document, source, load_problems = load.ctl_document(path)
     section = document.get("postgresql")
     if not isinstance(section, dict) or section.keys() == {"authentication"}:  # a login alone is for `psql` and `query`
         return None
     load.act_for_files(document, agent=True)
     reader = Reader(document)
-    machine = ThisMachine() if _owns(reader.text("postgresql.data_dir")) else _SeenByAnother()
-    faults = check.problems(document, known, machine=machine, listen_ports=False)
+    machine = ThisMachine() if _is_owner_of(reader.text("postgresql.data_dir")) else _MachineOfOtherUser()
+    faults = check.problems(document, load_problems, machine=machine, listen_ports=False)
     return LocalAgent(
-        f"{source}, read by {local_user()}",
-        reader.text("scope"),
-        reader.text("name"),
-        (*_mismatched_keys(reader), *faults),
-        _certificates(reader),
-        build.postgres(reader, "") if reader.text("postgresql.listen") else None,
-        units=tuple(_units_of(reader.text("postgresql.data_dir"), path, services)),
+        source=f"{source}, read by {local_user()}",
+        scope=reader.text("scope"),
+        name=reader.text("name"),
+        faults=(*_mismatched_keys(reader), *faults),
+        certificates=_read_certificates(reader),
+        postgres=build.postgres(reader, "") if reader.text("postgresql.listen") else None,
+        units=tuple(_units_for_data_dir(reader.text("postgresql.data_dir"), path, services)),
         document=document,
     )
 
 
-def _services() -> list[tuple[str, Unit, Mapping[str, str]]]:
+def _read_services() -> list[tuple[str, Unit, Mapping[str, str]]]:
     """Returns the units of Patroni and of the agent, each with its configuration file and its variables."""
     services = [(path, unit, variables) for path, (unit, variables) in load.patroni_units().items()]
     with suppress(ConfigError):
@@ -240,32 +256,33 @@ def _services() -> list[tuple[str, Unit, Mapping[str, str]]]:
     return services
 
 
-def _units_of(
+def _units_for_data_dir(
     data_dir: str, own_path: str | None, services: list[tuple[str, Unit, Mapping[str, str]]]
 ) -> Iterator[LocalUnit]:
-    """Yields the services that are known to be for this data directory."""
+    """Yields the units whose configuration file names this data directory. `own_path` is the file that was read."""
     for path, unit, variables in services:
         with suppress(ConfigError):
-            theirs = Reader(load.document(path, variables)[0]).text("postgresql.data_dir")
-            if theirs and os.path.realpath(theirs) == os.path.realpath(data_dir):
+            unit_data_dir = Reader(load.document(path, variables)[0]).text("postgresql.data_dir")
+            if unit_data_dir and os.path.realpath(unit_data_dir) == os.path.realpath(data_dir):
                 yield LocalUnit(unit, frozenset(variables), is_own=path == own_path)
 
 
 def _mismatched_keys(reader: Reader) -> Iterator[Problem]:
     """Finds keys that do not belong to their certificate. A running agent keeps the former pair, and then cannot restart."""
     for section in ("restapi", "ctl"):
-        certificate, key, password = (
-            reader.text(f"{section}.{name}") for name in ("certfile", "keyfile", "keyfile_password")
-        )
+        certificate = reader.text(f"{section}.certfile")
+        key = reader.text(f"{section}.keyfile")
+        password = reader.text(f"{section}.keyfile_password")
+        # The password is given as a function, so that OpenSSL never asks for one on the terminal.
         try:
             ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(certificate, key or None, partial(str, password))
         except (OSError, ValueError) as error:  # missing and unreadable files have another check
-            if isinstance(error, ssl.SSLError) and error.reason in _MISMATCH:
+            if isinstance(error, ssl.SSLError) and error.reason in _KEY_MISMATCH_REASONS:
                 hint = "Install the key that the certificate was issued for, or the former certificate."
                 yield Problem(f"{section}.certfile", f"does not fit its key, {key or certificate}", hint=hint)
 
 
-def _owns(data_dir: str) -> bool:
+def _is_owner_of(data_dir: str) -> bool:
     """Whether this process runs as the agent's user, who owns the data directory."""
     try:
         return os.stat(data_dir).st_uid == os.geteuid()
@@ -273,16 +290,17 @@ def _owns(data_dir: str) -> bool:
         return False
 
 
-def _certificates(reader: Reader) -> tuple[Certificate, ...]:
+def _read_certificates(reader: Reader) -> tuple[Certificate, ...]:
     """Returns the configured certificates with their expiry: the earliest of a chain, the latest of several CAs."""
-    found = []
-    for place in (key.place for key in table.TABLE if key.place.endswith((*_OWN, *_AUTHORITIES))):
-        path = reader.text(place)
+    configured = []
+    for config_key in (key.place for key in table.TABLE if key.place.endswith((*_CERTIFICATE_SUFFIXES, *_CA_SUFFIXES))):
+        path = reader.text(config_key)
         try:
             with open(path, "rb") as file:
-                ends = certificates.ends(decode(file.read()))
+                expiry_times = certificates.ends(decode(file.read()))
         except (OSError, ValueError):
             continue
-        if ends:
-            found.append(Certificate(place, path, max(ends) if place.endswith(_AUTHORITIES) else min(ends)))
-    return tuple(found)
+        if expiry_times:
+            expires = max(expiry_times) if config_key.endswith(_CA_SUFFIXES) else min(expiry_times)
+            configured.append(Certificate(config_key, path, expires))
+    return tuple(configured)

@@ -21,10 +21,10 @@ from pgctl.verdict import availability
 
 SUBSCRIBER = "Subscriber"
 """The role of a member whose server follows one of another major version."""
-_LONGEST_REASON = 50
+_MAX_REASON_CHARS = 50
 _UNREACHABLE = "unreachable"
 """What people read for the state `silent`."""
-_DEEPEST = 20
+_MAX_DEPTH = 20
 """The deepest indentation in a tree. A deeper member shows its level as a number."""
 
 
@@ -60,23 +60,28 @@ class MemberRow(NamedTuple):
 
 
 def _tree_name(row: MemberRow) -> str:
-    if row.depth is None or row.depth <= _DEEPEST:
-        return row.name if row.depth is None else "  " * row.depth + f"+ {row.name}"
-    return "  " * _DEEPEST + f"+ {row.name} (level {row.depth})"
+    if row.depth is None:
+        return row.name
+    if row.depth <= _MAX_DEPTH:
+        return "  " * row.depth + f"+ {row.name}"
+    return "  " * _MAX_DEPTH + f"+ {row.name} (level {row.depth})"
 
 
-def _lsn(position: WalPosition, row: MemberRow) -> str:
-    if row.leader or (row.state in (SILENT, _UNREACHABLE) and not position.lsn) or row.role == SUBSCRIBER:
+def _lsn_text(position: WalPosition, row: MemberRow) -> str:
+    is_lost_without_lsn = row.state in (SILENT, _UNREACHABLE) and not position.lsn
+    if row.leader or is_lost_without_lsn or row.role == SUBSCRIBER:
         return ""
     return lsns.show(position.lsn) if position.lsn else "unknown"
 
 
-def _lag(position: WalPosition) -> str:
-    return "" if position.lag is None else show_bytes(position.lag) if position.lag else "0"
+def _lag_text(position: WalPosition) -> str:
+    if position.lag is None:
+        return ""
+    return show_bytes(position.lag) if position.lag else "0"
 
 
-def _megabytes(position: WalPosition) -> object:
-    return "" if position.lag is None else round(position.lag / 1048576)
+def _lag_in_megabytes(position: WalPosition) -> object:
+    return "" if position.lag is None else round(position.lag / 1024**2)
 
 
 def _site(row: MemberRow) -> str:
@@ -93,7 +98,7 @@ def _pending_reasons(row: MemberRow) -> list[str]:
 
 def _short_reasons(row: MemberRow) -> list[str]:
     lines = _pending_reasons(row)
-    return [line if len(line) <= _LONGEST_REASON else f"{line.split(':')[0]}: [hidden, too long]" for line in lines]
+    return [line if len(line) <= _MAX_REASON_CHARS else f"{line.split(':')[0]}: [hidden, too long]" for line in lines]
 
 
 def _scheduled_restart(row: MemberRow) -> str:
@@ -113,14 +118,19 @@ def _tags_in_line(row: MemberRow) -> str:
 
 
 class Column(NamedTuple):
-    """A column. JSON and YAML have `value` under `title`, unless it is "". The drawn table has `text` under `heading`."""
+    """A column of the table of members. Its functions make the cell of a row, for each format."""
 
     title: str
+    """The key in JSON and YAML, and the heading in TSV."""
     value: Callable[[MemberRow], object]
+    """The value in JSON and YAML, which is left out if it is ""."""
     heading: str = ""
+    """The heading in the drawn table, if it differs from `title`."""
     text: Callable[[MemberRow], object] | None = None
+    """The cell in the drawn table, if it differs from `value`."""
     tsv: Callable[[MemberRow], object] | None = None
-    right: bool = False
+    """The cell in TSV, if it differs from `value`."""
+    align_right: bool = False
     optional: Callable[[MemberRow], object] | None = None
     """The column is shown only if this is true for some member, or with --extended."""
     extended: bool = True
@@ -133,11 +143,23 @@ COLUMNS = (
     Column("Host", lambda row: row.host),
     Column("Role", lambda row: row.role),
     Column("State", lambda row: row.state),
-    Column("TL", lambda row: "" if row.member.timeline is None else row.member.timeline, right=True),
-    Column("Receive LSN", lambda row: _lsn(row.receive, row), right=True),
-    Column("Receive Lag", lambda row: _megabytes(row.receive), "Lag", lambda row: _lag(row.receive), right=True),
-    Column("Replay LSN", lambda row: _lsn(row.replay, row), right=True),
-    Column("Replay Lag", lambda row: _megabytes(row.replay), "Lag", lambda row: _lag(row.replay), right=True),
+    Column("TL", lambda row: "" if row.member.timeline is None else row.member.timeline, align_right=True),
+    Column("Receive LSN", lambda row: _lsn_text(row.receive, row), align_right=True),
+    Column(
+        "Receive Lag",
+        lambda row: _lag_in_megabytes(row.receive),
+        heading="Lag",
+        text=lambda row: _lag_text(row.receive),
+        align_right=True,
+    ),
+    Column("Replay LSN", lambda row: _lsn_text(row.replay, row), align_right=True),
+    Column(
+        "Replay Lag",
+        lambda row: _lag_in_megabytes(row.replay),
+        heading="Lag",
+        text=lambda row: _lag_text(row.replay),
+        align_right=True,
+    ),
     Column("Pending restart", _pending_restart, optional=_pending_restart),
     Column(
         "Pending restart reason",
@@ -156,8 +178,8 @@ COLUMNS = (
     ),
 )
 """The columns are patronictl's, and scripts read them by title. Add a value here, or to `FIELDS` for JSON and YAML only."""
-_SHORT = {"Pending restart": "Restart", "Pending restart reason": "Reason", "Scheduled restart": "Scheduled"}
-_SPARE = (
+_SHORT_HEADINGS = {"Pending restart": "Restart", "Pending restart reason": "Reason", "Scheduled restart": "Scheduled"}
+_SPARE_COLUMNS = (
     ("Receive LSN", "Receive Lag"),  # the other lag is never less
     ("Replay LSN",),
     ("Pending restart reason",),
@@ -170,30 +192,33 @@ _SPARE = (
 """Columns that are left out on a narrow terminal, the least important first."""
 
 FIELDS: Mapping[str, Callable[[MemberRow], object]] = {
-    "port": lambda row: row.address and row.address[1],
+    "port": lambda row: row.address[1] if row.address else None,
     "api_url": lambda row: row.member.api_url or None,
     "receive_lag_bytes": lambda row: row.receive.lag,
     "replay_lag_bytes": lambda row: row.replay.lag,
-    "silent": lambda row: row.state == SILENT or None,
+    "silent": lambda row: True if row.state == SILENT else None,
     "pending_restart_parameters": lambda row: (
         {reason.name: {"old_value": reason.old, "new_value": reason.new} for reason in row.member.pending_restart_reason}
         or None
     ),
     "delayed_by_s": lambda row: row.member.delayed_by or None,
     "replicatefrom": lambda row: row.member.tags.replicatefrom,
-    "drain": lambda row: row.drain and row.drain.to_output(),
+    "drain": lambda row: row.drain.to_output() if row.drain else None,
     "warnings": lambda row: list(row.member.warnings) or None,
 }
 """Further fields of JSON and YAML. A field that is None is left out."""
 
 
-def _with_hosts(rows: Sequence[MemberRow]) -> list[MemberRow]:
-    """Hosts are shown with their ports when one is not 5432, or when two members share a host."""
-    known = [row.address for row in rows if row.address]
-    ports = any(port != 5432 for _, port in known) or len({host for host, _ in known}) < len(known)
-    return [
-        row._replace(host=addresses.join(*row.address) if ports else row.address[0]) if row.address else row for row in rows
-    ]
+def _with_host_labels(rows: Sequence[MemberRow]) -> list[MemberRow]:
+    """Fills in each row's `host`. All include the port if one port is not 5432, or if two members share a host."""
+    known_addresses = [row.address for row in rows if row.address]
+    has_other_port = any(port != 5432 for _, port in known_addresses)
+    has_shared_host = len({host for host, _ in known_addresses}) < len(known_addresses)
+
+    def label(host: str, port: int) -> str:
+        return addresses.join(host, port) if has_other_port or has_shared_host else host
+
+    return [row._replace(host=label(*row.address)) if row.address else row for row in rows]
 
 
 def _shown_columns(rows: Sequence[MemberRow], extended: bool) -> list[Column]:
@@ -204,62 +229,68 @@ def _shown_columns(rows: Sequence[MemberRow], extended: bool) -> list[Column]:
 
 
 def table(title: str, rows: Sequence[MemberRow], *, extended: bool = False) -> Table:
-    """The drawn table: lag with its unit, and optional columns only if a member has a value."""
+    """Returns the drawn table. It shows each lag with its unit, and an optional column only if a member has a value."""
     columns = _shown_columns(rows, extended)
-    cells = tuple(tuple(_cell((column.text or column.value)(row)) for column in columns) for row in _with_hosts(rows))
-    right = frozenset(index for index, column in enumerate(columns) if column.right)
+    cells = tuple(tuple(_drawn_cell(column, row) for column in columns) for row in _with_host_labels(rows))
+    right = frozenset(index for index, column in enumerate(columns) if column.align_right)
     headings = tuple(column.heading or column.title for column in columns)
     return Table(headings, cells, right, title, Narrow() if extended else _narrow(columns, rows))
 
 
-def _cell(value: object) -> str:
+def _drawn_cell(column: Column, row: MemberRow) -> str:
+    """Returns the escaped text of a cell. A list becomes several lines."""
+    value = column.text(row) if column.text else column.value(row)
     return "\n".join(map(escape, value)) if isinstance(value, list) else escape(str(value))
+
+
+def _tsv_cell(column: Column, row: MemberRow) -> str:
+    return str(column.tsv(row) if column.tsv else column.value(row))
 
 
 def _narrow(columns: Sequence[Column], rows: Sequence[MemberRow]) -> Narrow:
     """Returns how these columns adapt to a narrow terminal."""
     titles = [column.title for column in columns]
-    spare = (tuple(titles.index(title) for title in group if title in titles) for group in _SPARE)
-    headings = tuple(_SHORT.get(column.title, column.heading or column.title) for column in columns)
-    instead = tuple((titles.index("Pending restart reason"), line) for line in _pending_restart_lines(rows))
-    instead += tuple((titles.index("Scheduled restart"), line) for line in _scheduled_restart_lines(rows))
-    return Narrow(headings, tuple(spare), instead=instead)
+    spare = (tuple(titles.index(title) for title in group if title in titles) for group in _SPARE_COLUMNS)
+    headings = tuple(_SHORT_HEADINGS.get(column.title, column.heading or column.title) for column in columns)
+    footnotes = tuple((titles.index("Pending restart reason"), line) for line in _pending_restart_lines(rows))
+    footnotes += tuple((titles.index("Scheduled restart"), line) for line in _scheduled_restart_lines(rows))
+    return Narrow(headings, tuple(spare), instead=footnotes)
 
 
 def _scheduled_restart_lines(rows: Sequence[MemberRow]) -> list[str]:
-    """A line for each time, with the members that restart then."""
-    waiting: dict[str, list[str]] = {}
+    """Returns a line for each time of a scheduled restart, with the members that restart then."""
+    members_by_time: dict[str, list[str]] = {}
     for row in filter(_scheduled_restart, rows):
-        waiting.setdefault(_scheduled_restart(row), []).append(row.name)
-    return [f" Restart scheduled on {', '.join(names)} at {when}" for when, names in waiting.items()]
+        members_by_time.setdefault(_scheduled_restart(row), []).append(row.name)
+    return [f" Restart scheduled on {', '.join(names)} at {when}" for when, names in members_by_time.items()]
 
 
 def _pending_restart_lines(rows: Sequence[MemberRow]) -> list[str]:
-    """A line for each reason, with the members that wait for it."""
-    waiting: dict[str, list[str]] = {}
-    for row in rows:
-        for reason in _short_reasons(row) if _pending_restart(row) else ():
-            waiting.setdefault(reason, []).append(row.name)
-    return [f" Restart pending on {', '.join(names)} for {reason}" for reason, names in waiting.items()]
+    """Returns a line for each reason for a pending restart, with the members that have it."""
+    members_by_reason: dict[str, list[str]] = {}
+    for row in filter(_pending_restart, rows):
+        for reason in _short_reasons(row):
+            members_by_reason.setdefault(reason, []).append(row.name)
+    return [f" Restart pending on {', '.join(names)} for {reason}" for reason, names in members_by_reason.items()]
 
 
 def tsv_table(rows: Sequence[tuple[str, MemberRow]], *, extended: bool = False) -> Table:
-    """The table for TSV, with a line for each (cluster, member)."""
+    """Returns the table for TSV. Each of `rows` is the name of a cluster and one of its members."""
     members = [row for _, row in rows]
     columns = _shown_columns(members, extended)
     cells = tuple(
-        (cluster, *(str((column.tsv or column.value)(row)) for column in columns))
-        for (cluster, _), row in zip(rows, _with_hosts(members), strict=True)
+        (cluster, *(_tsv_cell(column, row) for column in columns))
+        for (cluster, _), row in zip(rows, _with_host_labels(members), strict=True)
     )
     return Table(("Cluster", *(column.title for column in columns)), cells)
 
 
-def values(cluster: str, rows: Sequence[MemberRow], facts: Mapping[str, object]) -> list[dict[str, object]]:
-    """The value for JSON and YAML: an object for each member, with `facts` about the whole cluster in each."""
-    return [_value(cluster, row) | dict(facts) for row in _with_hosts(rows)]
+def member_documents(cluster: str, rows: Sequence[MemberRow], facts: Mapping[str, object]) -> list[dict[str, object]]:
+    """Returns an object for each member, for JSON and YAML. Each repeats the `facts` about the whole cluster."""
+    return [_member_document(cluster, row) | dict(facts) for row in _with_host_labels(rows)]
 
 
-def _value(cluster: str, row: MemberRow) -> dict[str, object]:
+def _member_document(cluster: str, row: MemberRow) -> dict[str, object]:
     columns = ((column.title, column.value(row)) for column in COLUMNS)
     fields = ((name, value(row)) for name, value in FIELDS.items())
     return (
@@ -275,38 +306,41 @@ def _value(cluster: str, row: MemberRow) -> dict[str, object]:
 def rows(picture: Picture, *, for_people: bool = False) -> tuple[MemberRow, ...]:
     """Returns a row for each member, including unreachable ones, sorted by name.
 
-    Scripts know only patronictl's roles, in which a lost primary is a replica. People are told what it was.
+    Scripts know only patronictl's roles, in which a lost primary is a replica. `for_people` shows it as "Last Leader".
     """
-    found = sorted((_row(picture, shown) for shown in picture.members.values()), key=lambda row: row.name)
-    former = picture.last_leader if for_people and not picture.is_led else None
-    return tuple(row._replace(role="Last Leader") if row.name == former else row for row in found)
+    member_rows = sorted(
+        (_row(picture, member_picture) for member_picture in picture.members.values()), key=lambda row: row.name
+    )
+    former_leader = picture.last_leader if for_people and not picture.is_led else None
+    return tuple(row._replace(role="Last Leader") if row.name == former_leader else row for row in member_rows)
 
 
 def role(cluster: Cluster, name: str) -> str:
-    """Leader, Standby Leader, Sync Standby, Quorum Standby, Replica, or, with another major version, Subscriber."""
+    """Returns Leader, Standby Leader, Sync Standby, Quorum Standby, Replica or, with another major version, Subscriber."""
     if name != cluster.leader_name and cluster.upgrade.is_upgrade_subscriber(name):
         return SUBSCRIBER
     return pictures.role(cluster, name).replace("_", " ").title()
 
 
-def _row(picture: Picture, shown: MemberPicture) -> MemberRow:
+def _row(picture: Picture, member_picture: MemberPicture) -> MemberRow:
     cluster = picture.cluster
-    member = restarts.without_useless_restart(cluster, shown.member)
-    leads = member.name == cluster.leader_name
-    receive, replay = _lsns(member)
+    member = restarts.without_useless_restart(cluster, member_picture.member)
+    is_leader = member.name == cluster.leader_name
+    receive_lsn, replay_lsn = _receive_and_replay_lsns(member)
+    leader_lsn = cluster.status.optime
     return MemberRow(
-        member,
-        role(cluster, member.name),
-        picture.state(member.name),
-        addresses.host_port(member.conn_url or ""),
-        WalPosition() if leads else wal_position(receive, cluster.status.optime, shown.lag.receive),
-        WalPosition() if leads else wal_position(replay, cluster.status.optime, shown.lag.replay),
-        leads,
+        member=member,
+        role=role(cluster, member.name),
+        state=picture.state(member.name),
+        address=addresses.host_port(member.conn_url or ""),
+        receive=WalPosition() if is_leader else wal_position(receive_lsn, leader_lsn, member_picture.lag.receive),
+        replay=WalPosition() if is_leader else wal_position(replay_lsn, leader_lsn, member_picture.lag.replay),
+        leader=is_leader,
         drain=cluster.drains.get(member.name),
     )
 
 
-def _lsns(member: Member) -> tuple[Lsn | None, Lsn | None]:
+def _receive_and_replay_lsns(member: Member) -> tuple[Lsn | None, Lsn | None]:
     """Returns the received and replayed positions. Old members publish only one: the received one if they stream."""
     if member.receive_lsn is None and member.replay_lsn is None and member.xlog_location:
         streams = member.replication_state == "streaming"
@@ -314,40 +348,40 @@ def _lsns(member: Member) -> tuple[Lsn | None, Lsn | None]:
     return member.receive_lsn, member.replay_lsn
 
 
-def wal_position(lsn: Lsn | None, end: Lsn, lag: int | None = None) -> WalPosition:
-    """Returns a position with its `lag`. `end` is the leader's last position in the DCS, or 0 if there is none.
+def wal_position(lsn: Lsn | None, leader_lsn: Lsn, lag: int | None = None) -> WalPosition:
+    """Returns a position with its `lag`. `leader_lsn` is the leader's last position in the DCS, or 0 if there is none.
 
-    Scripts rely on patronictl's figure, the distance to `end`. So that upper bound is shown where the lag is unknown.
+    Scripts rely on patronictl's figure, the distance to `leader_lsn`. So that upper bound is shown where the lag is unknown.
     """
     if not lsn:
         return WalPosition()
-    return WalPosition(lsn, lsns.lag(end, lsn) if lag is None and end else lag)
+    return WalPosition(lsn, lsns.lag(leader_lsn, lsn) if lag is None and leader_lsn else lag)
 
 
-def receive_lag(cluster: Cluster, shown: MemberPicture) -> int:
+def receive_lag(cluster: Cluster, standby: MemberPicture) -> int:
     """Returns the bytes that a standby has yet to receive, as its row shows them, or 0 if it shows none."""
-    furthest = max(filter(None, _lsns(shown.member)), default=None)
-    lag = wal_position(furthest, cluster.status.optime, shown.lag.receive).lag
-    return lag if lag and shown.name != cluster.leader_name else 0
+    furthest = max(filter(None, _receive_and_replay_lsns(standby.member)), default=None)
+    lag = wal_position(furthest, cluster.status.optime, standby.lag.receive).lag
+    return lag if lag and standby.name != cluster.leader_name else 0
 
 
-def as_tree(found: Sequence[MemberRow]) -> tuple[MemberRow, ...]:
-    """The rows as a tree: leaders first, each followed by the members that replicate from it."""
-    names = {row.name for row in found}
-    leader = next((row.name for row in found if row.leader), None)
-    standbys: dict[str | None, list[MemberRow]] = {}
-    for row in found:
-        named = row.member.tags.replicatefrom
-        upstream = named if named in names and named != row.name else leader
-        standbys.setdefault(None if row.leader else upstream, []).append(row)
-    placed: list[MemberRow] = []
-    waiting = [(row, 0) for row in reversed(standbys.get(None, ()))]
-    while waiting:
-        row, depth = waiting.pop()
-        placed.append(row._replace(depth=depth))
-        waiting += [(standby, depth + 1) for standby in reversed(standbys.get(row.name, ()))]
-    left = {row.name for row in found} - {row.name for row in placed}  # members that name each other as their upstream
-    return (*placed, *(row._replace(depth=1 if leader else 0) for row in found if row.name in left))
+def as_tree(rows: Sequence[MemberRow]) -> tuple[MemberRow, ...]:
+    """Returns the rows in the order of a tree, with their depth. Each is followed by the members that replicate from it."""
+    names = {row.name for row in rows}
+    leader = next((row.name for row in rows if row.leader), None)
+    rows_by_upstream: dict[str | None, list[MemberRow]] = {}  # the roots are under None
+    for row in rows:
+        tagged_upstream = row.member.tags.replicatefrom
+        upstream = tagged_upstream if tagged_upstream in names and tagged_upstream != row.name else leader
+        rows_by_upstream.setdefault(None if row.leader else upstream, []).append(row)
+    tree: list[MemberRow] = []
+    stack = [(row, 0) for row in reversed(rows_by_upstream.get(None, ()))]
+    while stack:
+        row, depth = stack.pop()
+        tree.append(row._replace(depth=depth))
+        stack += [(standby, depth + 1) for standby in reversed(rows_by_upstream.get(row.name, ()))]
+    unplaced = names - {row.name for row in tree}  # members that name each other as their upstream
+    return (*tree, *(row._replace(depth=1 if leader else 0) for row in rows if row.name in unplaced))
 
 
 def title(cluster: Cluster) -> str:
@@ -366,32 +400,34 @@ def render(
 ) -> CommandOutput:
     """Returns the clusters as one output, in order. `timestamp` is the first line. `extended` adds empty columns.
 
-    The absence of a member that is drained for longer than `now` is no problem.
+    With `now`, the absence of a drained member is no problem until the time of its drain has run out.
     """
     pretty: list[Table | str] = [timestamp] if timestamp else []
     value: list[dict[str, object]] = []
     all_rows: list[tuple[str, MemberRow]] = []
     for picture in clusters:
         cluster = picture.cluster
-        found = rows(picture, for_people=for_people)
-        found = as_tree(found) if tree else found
-        shown = tuple(row._replace(state=_UNREACHABLE) if for_people and row.state == SILENT else row for row in found)
-        pretty.append(table(title(cluster), shown, extended=extended))
+        member_rows = rows(picture, for_people=for_people)
+        member_rows = as_tree(member_rows) if tree else member_rows
+        drawn_rows = tuple(
+            row._replace(state=_UNREACHABLE) if for_people and row.state == SILENT else row for row in member_rows
+        )
+        pretty.append(table(title(cluster), drawn_rows, extended=extended))
         pretty.extend(f" {name}: {delay}" for name, delay in availability.delays(picture).items())
         pretty.extend(footer(cluster))
-        value.extend(values(cluster.scope, found, facts(picture, now)))
-        all_rows.extend((cluster.scope, row) for row in found)
+        value.extend(member_documents(cluster.scope, member_rows, facts(picture, now)))
+        all_rows.extend((cluster.scope, row) for row in member_rows)
     return CommandOutput(tuple(pretty), tsv_table(all_rows, extended=extended), value)
 
 
 def facts(picture: Picture, now: float | None) -> dict[str, object]:
-    """Fields about the whole cluster, for JSON and YAML."""
+    """Returns the fields about the whole cluster, for JSON and YAML."""
     cluster = picture.cluster
-    found: dict[str, object] = {"system_identifier": cluster.known_identifier, "paused": cluster.settings.pause}
+    fields: dict[str, object] = {"system_identifier": cluster.known_identifier, "paused": cluster.settings.pause}
     if cluster.history.known:
-        found["cluster_timeline"] = cluster.history.timeline
+        fields["cluster_timeline"] = cluster.history.timeline
     excused = () if now is None else availability.may_be_absent(picture, now)
-    return found | documents.scheduled_switchover(cluster) | {"problems": list(availability.problems(picture, excused))}
+    return fields | documents.scheduled_switchover(cluster) | {"problems": list(availability.problems(picture, excused))}
 
 
 def footer(cluster: Cluster) -> tuple[str, ...]:
@@ -399,9 +435,13 @@ def footer(cluster: Cluster) -> tuple[str, ...]:
     lines = [f" {member.name}: {problem}" for member in cluster.members for problem in member.problems]
     lines += [f" {name}: {drain}" for name, drain in cluster.drains.items()]
     lines += [f" {alarm.problem}: the table may be out of date" for alarm in cluster.alarms]
-    lines += [f" Settings: {held}"] if (held := restarts.held_by_remote_primary(cluster)) else []
-    lines += [" Maintenance mode: on"] if cluster.settings.pause else []
-    lines += [f" {line}"] if (line := upgrade_status.note(cluster) or rollback_state(cluster)) is not None else []
+    if settings_problem := restarts.held_by_remote_primary(cluster):
+        lines.append(f" Settings: {settings_problem}")
+    if cluster.settings.pause:
+        lines.append(" Maintenance mode: on")
+    upgrade_note = upgrade_status.note(cluster) or rollback_state(cluster)
+    if upgrade_note is not None:
+        lines.append(f" {upgrade_note}")
     request = cluster.failover_request
     if request is None:
         return tuple(lines)

@@ -1,4 +1,7 @@
-"""Formats the cluster's event history. Unknown values are left out."""
+"""Formats the output of `pgctl history`: all events, or a summary of the changes of leader.
+
+The event history is written by pgctl's agents. The key `/history`, which Patroni writes too, has only the promotions.
+"""
 
 import textwrap
 from collections.abc import Sequence
@@ -32,9 +35,10 @@ COLUMNS = (
 )
 SUMMARY = ("TL", "Began", "How", "Downtime", "Lost")
 SUMMARY_TSV = ("TL", "Began (UTC)", "How", "Downtime", "Lost")
-_ROOM_FOR_TIME = 100
-_ROOM_FOR_LOSS = 150
-_NARROW_LOSS = 15
+_WRAP_TIME_BELOW = 100
+_WRAP_LOSS_BELOW = 150
+"""On a terminal with fewer columns than these, the cells with the time and the loss are wrapped."""
+_WRAPPED_LOSS_WIDTH = 15
 
 
 def render(event_history: EventHistory, since: datetime | None, limit: int | None) -> CommandOutput:
@@ -53,27 +57,33 @@ def render(event_history: EventHistory, since: datetime | None, limit: int | Non
 
 def leader_changes(history: History, event_history: EventHistory) -> list[Event]:
     """Returns each change of leader, the oldest first: its event, or else what `/history` says of it."""
+    changes = _leader_change_events(event_history)
+    timelines_with_event = {event.timeline for event in changes if not event.standby_cluster}
+    for line, timeline in history.promotions:
+        position = next((index for index, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
+        # A point-in-time recovery opens a timeline of its own, which has no leader and ends with the promotion.
+        is_of_recovery = not line.leader and position < len(changes) and bool(changes[position].restored_to)
+        if timeline not in timelines_with_event and not is_of_recovery:
+            changes.insert(position, Event(line.timestamp, EventKind.PROMOTION, target=line.leader, timeline=timeline))
+    return changes
+
+
+def _leader_change_events(event_history: EventHistory) -> list[Event]:
+    """Returns the events that changed the leader, the oldest first. Those of a standby cluster get their kind here."""
     changes: list[Event] = []
     for event in sorted(event_history.events, key=time_of):
         if event.standby_cluster and event.source not in ("", event.target):
-            kind = event.request or (EventKind.LEAD if event.noticed else EventKind.FAILOVER)
-            changes.append(event._replace(what=EventKind(kind)))
+            unrequested_kind = EventKind.LEAD if event.noticed else EventKind.FAILOVER
+            changes.append(event._replace(what=EventKind(event.request or unrequested_kind)))
         elif event.what in leader_change.INTERRUPTS_WRITES and event.timeline and not event.failed:
             changes.append(event)
-    told = {event.timeline for event in changes if not event.standby_cluster}
-    for line, timeline in history.promotions:
-        place = next((place for place, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
-        # A recovery opens a timeline of its own, which has no leader and ends with the promotion.
-        is_of_recovery = not line.leader and place < len(changes) and bool(changes[place].restored_to)
-        if timeline not in told and not is_of_recovery:
-            changes.insert(place, Event(line.timestamp, EventKind.PROMOTION, target=line.leader, timeline=timeline))
     return changes
 
 
 def summary(changes: Sequence[Event], event_history: EventHistory) -> CommandOutput:
     """Returns a row for each change of leader, with its cause and what it cost."""
     rows = [summary_row(event_history, event) for event in changes]
-    table = Table(SUMMARY, tuple(for_people for for_people, _, _ in rows), frozenset({0}), narrow=Narrow(prose=2))
+    table = Table(SUMMARY, tuple(for_people for for_people, _, _ in rows), right=frozenset({0}), narrow=Narrow(prose=2))
     tsv = Table(SUMMARY_TSV, tuple(for_tsv for _, for_tsv, _ in rows))
     return CommandOutput((table if rows else NO_CHANGE,), tsv, [document for _, _, document in rows])
 
@@ -81,31 +91,36 @@ def summary(changes: Sequence[Event], event_history: EventHistory) -> CommandOut
 def summary_row(event_history: EventHistory, event: Event) -> tuple[tuple[str, ...], tuple[str, ...], dict[str, object]]:
     """Returns a change of leader as cells for people, as cells for TSV, and as a document."""
     cause = leader_change.cause(event_history, event)
-    story = f"{event.what} {_who(event)}".strip() + (f": {cause}" if cause else "")
+    story = f"{event.what} {_members_involved(event)}".strip() + (f": {cause}" if cause else "")
     downtime = "none" if event.standby_cluster else leader_change.downtime(event.refused)
     lost = leader_change.loss(event)
-    began = _fit(event_text.show_time(event), len("00:00:00 UTC"), below=_ROOM_FOR_TIME)
+    began = _wrap_if_narrow(event_text.show_time(event), len("00:00:00 UTC"), below=_WRAP_TIME_BELOW)
     return (
-        (str(event.timeline), began, story, downtime, _fit(lost, _NARROW_LOSS, below=_ROOM_FOR_LOSS)),
-        (str(event.timeline), _minute(event), story, downtime, lost),
+        (str(event.timeline), began, story, downtime, _wrap_if_narrow(lost, _WRAPPED_LOSS_WIDTH, below=_WRAP_LOSS_BELOW)),
+        (str(event.timeline), _utc_minute(event), story, downtime, lost),
         events.to_mapping(event) | {"cause": cause, "downtime": downtime, "lost": lost},
     )
 
 
-def _fit(cell: str, width: int, *, below: int) -> str:
+def _wrap_if_narrow(cell: str, width: int, *, below: int) -> str:
     """Wraps a cell on a terminal of fewer than `below` columns, where it would squeeze the column of prose."""
     return textwrap.fill(cell, width, break_on_hyphens=False) if 0 < formats.terminal_width() < below else cell
 
 
-def _minute(event: Event) -> str:
+def _utc_minute(event: Event) -> str:
+    """Returns the event's time to the minute. An unreadable time, which is read as the year 1, is returned unchanged."""
     time = time_of(event)
     return f"{time.astimezone(UTC):%Y-%m-%d %H:%M}" if time.year > 1 else event.at
 
 
 def tsv_row(event: Event) -> tuple[str, ...]:
-    where = (event.member, event.source, event.target, event.timeline)
-    cells = (event.at, event.what, *where, *(event.refused or (None, None)), event.rule, event.by, event.why, event.failed,
-             *(event.lost or (None, None)), event.poolers)  # fmt: skip
+    """Returns an event's cells, in the order of `COLUMNS`."""
+    refused_from, refused_to = event.refused or (None, None)
+    lost_bytes, lost_transactions = event.lost or (None, None)
+    cells = (
+        event.at, event.what, event.member, event.source, event.target, event.timeline, refused_from, refused_to,
+        event.rule, event.by, event.why, event.failed, lost_bytes, lost_transactions, event.poolers,
+    )  # fmt: skip
     return tuple("" if cell is None else str(cell) for cell in cells)
 
 
@@ -113,7 +128,7 @@ def _line(event_history: EventHistory, event: Event) -> str:
     return f"{event_text.show_time(event)}  {event.what:<12} {event_text.describe(event_history, event)}"
 
 
-def _who(event: Event) -> str:
+def _members_involved(event: Event) -> str:
     if event.source not in ("", event.target):
         return f"{event.source} -> {event.target}" if event.target else event.member
     return event.target or event.member

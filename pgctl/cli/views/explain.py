@@ -1,4 +1,4 @@
-"""Members' explanations as text: first what holds for the whole cluster, then each member."""
+"""Formats the members' answers to `pgctl explain`: first what holds for the whole cluster, then each member."""
 
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -52,9 +52,9 @@ def _without_leader(explanations: Sequence[Explanation]) -> list[str]:
     since = f", for {show_duration(longest)}" if longest else ""
     former_leaders = {explanation.former_leader for explanation in explanations if explanation.former_leader}
     unreachable = sorted(former_leaders - {explanation.name for explanation in explanations})
-    gone = "".join(f" {name} was the last leader, and is unreachable." for name in unreachable)
+    lost_leader_note = "".join(f" {name} was the last leader, and is unreachable." for name in unreachable)
     return [
-        f"There is no leader{since}.{gone} Why each member is not promoted:",
+        f"There is no leader{since}.{lost_leader_note} Why each member is not promoted:",
         *(f"  {explanation.name}: {reason(explanation)}" for explanation in explanations),
     ]
 
@@ -78,13 +78,16 @@ def notes(explanation: Explanation) -> tuple[str, ...]:
         lines.append(f"last failure: {explanation.last_failure}")
     if explanation.dcs_problem:
         lines.append(f"the DCS cannot be read: {explanation.dcs_problem}")
-    shown = (explanation.last_failure, explanation.problem)
-    lines += [problem for problem in explanation.problems if problem not in shown]
+    already_shown = (explanation.last_failure, explanation.problem)
+    lines += [problem for problem in explanation.problems if problem not in already_shown]
     return tuple(lines)
 
 
 def member_details(answer: Answer, *, earlier: bool) -> tuple[str, ...]:
-    """Returns one member's explanation: its rule, since when, why, and with `earlier` its tasks and earlier rules."""
+    """Returns one member's explanation: its rule, since when it applies, and why.
+
+    With `earlier` it adds the member's tasks, and the rules that were tried before this one.
+    """
     explanation = answer.explanation
     if not answer.is_explained:
         return (f"{explanation.name}: {explanation.problem}",)
@@ -119,13 +122,23 @@ def _data(data: DataVerdict) -> str:
 def _tasks(tasks: Sequence[TaskReport]) -> list[str]:
     lines = ["  Tasks:"] if tasks else []
     for task in tasks:
-        outcome = "failed" if task.error else "postponed" if task.postponed else "ran"
-        phrases = {"running for {}": task.running_s, f"{outcome} {{}} ago": task.ended_ago_s, "next in {}": task.next_s}
-        times = [phrase.format(duration(seconds)) for phrase, seconds in phrases.items() if seconds is not None]
+        times = []
+        if task.running_s is not None:
+            times.append(f"running for {duration(task.running_s)}")
+        if task.ended_ago_s is not None:
+            times.append(f"{_task_outcome(task)} {duration(task.ended_ago_s)} ago")
+        if task.next_s is not None:
+            times.append(f"next in {duration(task.next_s)}")
         reason = task.error or task.postponed
         why = f": {reason}" if reason else ""
         lines.append(f"    {task.name:<18} {', '.join(times) or 'not needed'}{why}")
     return lines
+
+
+def _task_outcome(task: TaskReport) -> str:
+    if task.error:
+        return "failed"
+    return "postponed" if task.postponed else "ran"
 
 
 def _earlier_rules(rules: Sequence[SkippedRule]) -> list[str]:

@@ -14,6 +14,8 @@ from pgctl.primitives.units import show_moment
 
 
 class Row(NamedTuple):
+    """One event of one cluster, as the cells and the document of each format. `at` is the time by which rows are sorted."""
+
     at: datetime
     scope: str
     for_people: tuple[str, ...]
@@ -25,28 +27,29 @@ def rows(cluster: Cluster, since: datetime | None, *, events: bool) -> Iterator[
     """Yields the cluster's changes of leader from `since` on, or with `events` all that it has recorded."""
     event_history = cluster.event_history
     changes = events_view.leader_changes(cluster.history, event_history)
-    timed = list(_with_times(changes))
+    changes_with_times = list(_with_times(changes))
     if not events:
-        for at, event in timed:
+        for at, event in changes_with_times:
             if since is None or at >= since:
                 yield Row(at, cluster.scope, *events_view.summary_row(event_history, event))
         return
     # Patroni writes no events, so its promotions come from /history.
-    promotions = [(at, event) for at, event in timed if _is_from_history(event)]
+    promotions = [(at, event) for at, event in changes_with_times if _is_from_history(event)]
     for at, event in (*promotions, *((time_of(event), event) for event in event_history.events)):
         if since is None or at >= since:
             text = _describe_promotion(event) if _is_from_history(event) else event_text.describe(event_history, event)
             document = {**event_text.document(event_history, event), "text": text}
-            yield Row(
-                at, cluster.scope, (event_text.show_time(event), event.what, text), events_view.tsv_row(event), document
-            )
+            for_people = (event_text.show_time(event), event.what, text)
+            yield Row(at, cluster.scope, for_people, events_view.tsv_row(event), document)
 
 
 def _with_times(changes: Sequence[Event]) -> Iterator[tuple[datetime, Event]]:
     """Pairs each change with its time. One that has none in /history follows the change before it."""
     at = datetime.min.replace(tzinfo=UTC)
     for event in changes:
-        at = time_of(event) if time_of(event).year > 1 else at
+        has_time = time_of(event).year > 1  # a missing time is read as `datetime.min`
+        if has_time:
+            at = time_of(event)
         yield at, event
 
 
@@ -60,7 +63,9 @@ def _describe_promotion(event: Event) -> str:
 
 def render(unsorted: Iterable[Row], since: datetime | None, limit: int | None, *, events: bool) -> CommandOutput:
     """Returns the newest `limit` rows, the newest last."""
-    selected = sorted(unsorted, key=lambda row: row.at)[-(limit or 0) :]
+    selected = sorted(unsorted, key=lambda row: row.at)
+    if limit:
+        selected = selected[-limit:]
     cells = tuple((row.scope, *row.for_people) for row in selected)
     pretty: tuple[Table | str, ...]
     if not selected:
@@ -70,7 +75,7 @@ def render(unsorted: Iterable[Row], since: datetime | None, limit: int | None, *
         width = max(len(row.scope) for row in selected)
         pretty = tuple(f"{at}  {scope:<{width}}  {what:<12} {text}" for scope, at, what, text in cells)
     else:
-        pretty = (Table(("Cluster", *events_view.SUMMARY), cells, frozenset({1}), narrow=Narrow(prose=3)),)
+        pretty = (Table(("Cluster", *events_view.SUMMARY), cells, right=frozenset({1}), narrow=Narrow(prose=3)),)
     columns = events_view.COLUMNS if events else events_view.SUMMARY_TSV
     table = Table(("Cluster", *columns), tuple((row.scope, *row.for_tsv) for row in selected))
     return CommandOutput(pretty, table, [{"cluster": row.scope, **row.document} for row in selected])

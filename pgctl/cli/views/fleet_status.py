@@ -16,11 +16,11 @@ from pgctl.verdict.promises import Promise
 from pgctl.verdict.reading import Reading
 
 _WORST_FIRST = (Level.DOWN, Level.UNKNOWN, Level.DEGRADED, Level.HEALTHY)
-_MOST_NAMES = 10
+_MAX_NAMES = 10
 
 
 class Line(NamedTuple):
-    """`document` is what `status` of that cluster gives in JSON and YAML."""
+    """One cluster's line. `document` is what `pgctl status` of that cluster prints in JSON and YAML."""
 
     verdict: Verdict
     document: Mapping[str, object]
@@ -28,20 +28,18 @@ class Line(NamedTuple):
 
     @property
     def summary(self) -> str:
-        """A drain is no finding, so the verdict's own summary does not name it."""
+        """The verdict's summary, with the drained members. A drain is no finding, so the verdict does not name them."""
         return f"{self.verdict.summary} Drained: {', '.join(self.drained)}." if self.drained else self.verdict.summary
 
 
-def line(reading: Reading) -> Line:
+def cluster_line(reading: Reading) -> Line:
     verdict = judge.judge(reading)
-    return Line(
-        verdict,
-        verdict_view.render(reading, verdict).value,
-        tuple(reading.known_cluster.drains if reading.known_cluster else ()),
-    )
+    drained = tuple(reading.known_cluster.drains) if reading.known_cluster else ()
+    return Line(verdict, verdict_view.render(reading, verdict).value, drained)
 
 
 def unread_line(scope: str, why: str) -> Line:
+    """Returns the line of a cluster that could not be read."""
     verdict = Verdict(
         scope, Level.UNKNOWN, f"It was not checked: {why}.", Writes(False, "that is unknown"), Failover("unknown")
     )
@@ -51,56 +49,69 @@ def unread_line(scope: str, why: str) -> Line:
 def in_order(lines: Iterable[Line]) -> list[Line]:
     """Sorts by level. Within a level, clusters that are not ready for a failover come first."""
 
-    def rank(each: Line) -> tuple[int, bool, str]:
-        return _WORST_FIRST.index(each.verdict.level), bool(each.verdict.failover.candidates), each.verdict.scope
+    def rank(line: Line) -> tuple[int, bool, str]:
+        return _WORST_FIRST.index(line.verdict.level), bool(line.verdict.failover.candidates), line.verdict.scope
 
     return sorted(lines, key=rank)
 
 
 def render(lines: Sequence[Line]) -> CommandOutput:
     """Returns the output. The totals come last, because the first rows of a long table scroll out of sight."""
-    verdicts = [each.verdict for each in lines]
-    summaries = {each.verdict.scope: each.summary for each in lines}
-    cells = tuple((each.scope, each.level, _first_words(each.failover), summaries[each.scope]) for each in verdicts)
+    verdicts = [line.verdict for line in lines]
+    summaries = {line.verdict.scope: line.summary for line in lines}
+    cells = tuple(
+        (verdict.scope, verdict.level, _first_words(verdict.failover), summaries[verdict.scope]) for verdict in verdicts
+    )
     table = Table(("Cluster", "Level", "Failover", "Summary"), cells, narrow=Narrow(prose=3))
     rows = tuple(
-        (each.scope, each.level, str(bool(each.failover.candidates)).lower(), each.failover.text, summaries[each.scope])
-        for each in verdicts
+        (
+            verdict.scope,
+            verdict.level,
+            "true" if verdict.failover.candidates else "false",
+            verdict.failover.text,
+            summaries[verdict.scope],
+        )
+        for verdict in verdicts
     )
-    is_well = all(each.level is Level.HEALTHY for each in verdicts)
-    more = () if is_well else ("`pgctl status CLUSTER` says what to do.",)
+    all_are_healthy = all(verdict.level is Level.HEALTHY for verdict in verdicts)
+    advice = () if all_are_healthy else ("`pgctl status CLUSTER` says what to do.",)
     return CommandOutput(
-        (table, _totals(verdicts), *_not_checked(verdicts), *more),
+        (table, _totals(verdicts), *_not_checked(verdicts), *advice),
         Table(("cluster", "level", "failover_ready", "failover", "summary"), rows),
-        [each.document for each in lines],
-        code=ExitCode.DONE if is_well else ExitCode.FAILED,
+        [line.document for line in lines],
+        code=ExitCode.DONE if all_are_healthy else ExitCode.FAILED,
     )
 
 
 def nagios(lines: Sequence[Line]) -> tuple[Level, str]:
-    """Returns the worst level, and the line of a plugin that names the worst clusters."""
-    verdicts = [each.verdict for each in lines]
-    worst = [f"{each.scope} is {each.level}." for each in verdicts[:_MOST_NAMES] if each.level is not Level.HEALTHY]
+    """Returns the worst level, and the line of a Nagios plugin that names the worst clusters. `lines` are `in_order`."""
+    verdicts = [line.verdict for line in lines]
+    worst = [
+        f"{verdict.scope} is {verdict.level}." for verdict in verdicts[:_MAX_NAMES] if verdict.level is not Level.HEALTHY
+    ]
     level = verdicts[0].level if verdicts else Level.UNKNOWN
     return level, verdict_view.nagios(level, " ".join((_totals(verdicts), *worst)))
 
 
 def _first_words(failover: Failover) -> str:
-    """Returns what `status` says of a failover, without its candidates and reasons."""
+    """Returns the forecast of a failover up to its first colon, comma or "if", such as "ready" or "not possible"."""
     return re.split("[:,]| if ", failover.text)[0]
 
 
 def _not_checked(verdicts: Sequence[Verdict]) -> list[str]:
-    """Returns the qualification of the word "ready", for which the table has no space."""
-    unchecked = (result.condition for each in verdicts for result in promises.unchecked_assumptions(each.conditions))
-    counts = Counter(condition.topic for condition in unchecked if condition.promise is Promise.READY)
+    """Returns a line for each condition of "ready" that was not checked in some clusters. The table has no space for it."""
+    counts: Counter[str] = Counter()
+    for verdict in verdicts:
+        for result in promises.unchecked_assumptions(verdict.conditions):
+            if result.condition.promise is Promise.READY:
+                counts[result.condition.topic] += 1
     return [
         f"Not checked for {count} of those: {topic}. `pgctl doctor CLUSTER` says why." for topic, count in counts.items()
     ]
 
 
 def _totals(verdicts: Sequence[Verdict]) -> str:
-    counts = Counter(each.level for each in verdicts)
+    counts = Counter(verdict.level for verdict in verdicts)
     levels = ", ".join(f"{counts[level]} {level}" for level in _WORST_FIRST if counts[level])
-    ready = sum(bool(each.failover.candidates) for each in verdicts)
+    ready = sum(bool(verdict.failover.candidates) for verdict in verdicts)
     return f"{show_count(len(verdicts), 'cluster')}: {levels}. Ready for a failover: {ready}."

@@ -12,7 +12,7 @@ from pgctl.model.stored import membership
 from pgctl.primitives.units import show_bytes
 from pgctl.verdict import availability
 
-_LONGEST_PROBLEM = 48
+_MAX_PROBLEM_CHARS = 48
 """Characters. This leaves space for the names in a line of 80."""
 
 
@@ -35,25 +35,25 @@ class ClusterRow(NamedTuple):
     """Whether the leader's server runs in its role. Only the sort order and the last line use this."""
 
 
-def row(picture: Picture, problems: Sequence[str]) -> ClusterRow:
+def cluster_row(picture: Picture, problems: Sequence[str]) -> ClusterRow:
     """Summarizes a cluster. `problems` are those of its verdict, if its members were asked."""
     cluster = picture.cluster
-    troubled = availability.problems_by_member(picture)
-    seen = {name for name, shown in picture.members.items() if shown.source is not Source.NONE}
+    problems_by_member = availability.problems_by_member(picture)
+    present = {name for name, member in picture.members.items() if member.source is not Source.NONE}
     leader = cluster.leader_member
     recorded_timeline = cluster.history.timeline if cluster.history.known else None
     return ClusterRow(
-        cluster.scope,
-        cluster.leader_name,
-        len(picture.members),
-        len(seen - troubled.keys()),
-        (leader and leader.timeline) or recorded_timeline,
-        max((cluster_view.receive_lag(cluster, shown) for shown in picture.members.values()), default=0),
-        cluster.settings.pause,
-        tuple(problems),
-        tuple(member.name for member in cluster.members if restarts.is_due(cluster, member)),
-        tuple(cluster.drains),
-        membership.is_leading(leader) and cluster.leader_name in seen,
+        cluster=cluster.scope,
+        leader=cluster.leader_name,
+        members=len(picture.members),
+        members_well=len(present - problems_by_member.keys()),
+        timeline=leader.timeline if leader and leader.timeline else recorded_timeline,
+        lag_bytes=max((cluster_view.receive_lag(cluster, member) for member in picture.members.values()), default=0),
+        paused=cluster.settings.pause,
+        problems=tuple(problems),
+        pending_restart=tuple(member.name for member in cluster.members if restarts.is_due(cluster, member)),
+        drained=tuple(cluster.drains),
+        leads=membership.is_leading(leader) and cluster.leader_name in present,
     )
 
 
@@ -63,61 +63,62 @@ def unread_row(scope: str, why: str) -> ClusterRow:
 
 def in_order(rows: Iterable[ClusterRow]) -> tuple[ClusterRow, ...]:
     """Sorts the clusters: first those without a working leader, then those with other problems or pending restarts."""
-    return tuple(
-        sorted(rows, key=lambda each: (bool(each.leads), not each.problems, not each.pending_restart, each.cluster))
-    )
+    return tuple(sorted(rows, key=lambda row: (bool(row.leads), not row.problems, not row.pending_restart, row.cluster)))
 
 
-def _summary(each: ClusterRow) -> str:
+def _problem_cell(row: ClusterRow) -> str:
     """Returns the first problem, shortened, and the number of the others. JSON has them all."""
-    if not each.problems:
+    if not row.problems:
         return ""
-    more = f" (and {len(each.problems) - 1} more)" if len(each.problems) > 1 else ""
-    return textwrap.shorten(each.problems[0], _LONGEST_PROBLEM - len(more), placeholder="...") + more
+    more = f" (and {len(row.problems) - 1} more)" if len(row.problems) > 1 else ""
+    return textwrap.shorten(row.problems[0], _MAX_PROBLEM_CHARS - len(more), placeholder="...") + more
 
 
 _COLUMNS: Mapping[str, Callable[[ClusterRow], object]] = {
-    "Cluster": lambda each: each.cluster,
-    "Leader": lambda each: each.leader or "",
-    "Well": lambda each: "" if each.members is None else f"{each.members_well}/{each.members}",
-    "TL": lambda each: each.timeline or "",
-    "Lag": lambda each: show_bytes(each.lag_bytes) if each.lag_bytes else _cell(each.lag_bytes),
-    "Paused": lambda each: "yes" if each.paused else "",
-    "Problem": _summary,
+    "Cluster": lambda row: row.cluster,
+    "Leader": lambda row: row.leader or "",
+    "Well": lambda row: "" if row.members is None else f"{row.members_well}/{row.members}",
+    "TL": lambda row: row.timeline or "",
+    "Lag": lambda row: show_bytes(row.lag_bytes) if row.lag_bytes else _cell(row.lag_bytes),
+    "Paused": lambda row: "yes" if row.paused else "",
+    "Problem": _problem_cell,
 }
-_RIGHT = frozenset({2, 3, 4})
+_RIGHT_ALIGNED = frozenset({2, 3, 4})
 _NARROW = Narrow(spare=((3,), (4,), (5,)))
+"""On a narrow terminal the columns TL, Lag and Paused are left out, in that order."""
 
 
-def render(found: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
+def render(rows: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
     """Returns the output. `timestamp` is its first line."""
     columns = dict(_COLUMNS)
     narrow = _NARROW
-    if any(each.pending_restart for each in found):
-        columns["Pending restart"] = lambda each: len(each.pending_restart or ()) or ""
+    if any(row.pending_restart for row in rows):
+        columns["Pending restart"] = lambda row: len(row.pending_restart or ()) or ""
         narrow = narrow._replace(headings=(*_COLUMNS, "Restart"), prose=len(_COLUMNS) - 1)
-    if any(each.drained for each in found):
-        columns["Drained"] = lambda each: ", ".join(each.drained or ())
+    if any(row.drained for row in rows):
+        columns["Drained"] = lambda row: ", ".join(row.drained or ())
         narrow = narrow._replace(headings=(*(narrow.headings or _COLUMNS), "Drained"), prose=len(_COLUMNS) - 1)
-    cells = tuple(tuple(str(show(each)) for show in columns.values()) for each in found)
-    table = Table(tuple(columns), cells, _RIGHT, " All clusters ", narrow)
-    value = [{name: field for name, field in each._asdict().items() if name != "leads"} for each in found]
-    rows_of_text = tuple(tuple(map(_cell, each.values())) for each in value)
-    return CommandOutput(
-        (*filter(None, (timestamp,)), table, _total(found)), Table(ClusterRow._fields[:-1], rows_of_text), value
-    )
+    cells = tuple(tuple(str(show(row)) for show in columns.values()) for row in rows)
+    table = Table(tuple(columns), cells, _RIGHT_ALIGNED, " All clusters ", narrow)
+    published_fields = tuple(name for name in ClusterRow._fields if name != "leads")
+    documents = [{name: getattr(row, name) for name in published_fields} for row in rows]
+    tsv_rows = tuple(tuple(map(_cell, document.values())) for document in documents)
+    heading = (timestamp,) if timestamp else ()
+    return CommandOutput((*heading, table, _total(rows)), Table(published_fields, tsv_rows), documents)
 
 
 def _cell(value: object) -> str:
     if isinstance(value, tuple):
         return "; ".join(value)
-    return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+    if isinstance(value, bool):
+        return str(value).lower()
+    return "" if value is None else str(value)
 
 
-def _total(found: Sequence[ClusterRow]) -> str:
+def _total(rows: Sequence[ClusterRow]) -> str:
     """Returns the totals, because the first rows of a long table scroll out of sight."""
-    troubled = sum(bool(each.problems) for each in found)
-    headless = sum(each.leads is False for each in found)
-    pending = sum(bool(each.pending_restart) for each in found)
-    total = f" Clusters: {len(found)}, with problems: {troubled}, without a working leader: {headless}"
+    with_problems = sum(bool(row.problems) for row in rows)
+    without_leader = sum(row.leads is False for row in rows)
+    pending = sum(bool(row.pending_restart) for row in rows)
+    total = f" Clusters: {len(rows)}, with problems: {with_problems}, without a working leader: {without_leader}"
     return f"{total}, with pending restarts: {pending}" if pending else total

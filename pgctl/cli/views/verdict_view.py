@@ -14,13 +14,13 @@ from pgctl.verdict.finding import Finding
 from pgctl.verdict.judge import Level, Verdict
 from pgctl.verdict.reading import Reading
 
-_MOST_FINDINGS = 2
+_MAX_FINDINGS = 2
 """More would not fit on a screen of 24 lines."""
-_NAGIOS = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
+_NAGIOS_STATES = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
 
 
 class MemberLine(NamedTuple):
-    """The fields are those of JSON and YAML. The lag is that of replay; None if unknown, and for the leader."""
+    """One member's line, with the fields of JSON and YAML. The lag is that of replay: None if unknown, or the leader."""
 
     name: str
     role: str
@@ -33,48 +33,65 @@ def members(reading: Reading) -> tuple[MemberLine, ...]:
     """Returns a line for each member, the leader first."""
     lines = []
     for row in sorted(cluster_view.rows(reading.picture, for_people=True), key=lambda row: not row.leader):
-        shown = reading.picture.members[row.name]
-        lag = shown.lag.replay
-        record = reading.answer_by_name[row.name].report.lag if shown.source is Source.ANSWER else None
-        seconds = record[-1].seconds if lag and record else None
-        state = "unreachable" if shown.source is Source.NONE else row.state
-        lines.append(MemberLine(row.name, row.role, state, lag, 0.0 if lag == 0 else seconds))
+        member_picture = reading.picture.members[row.name]
+        lag = member_picture.lag.replay
+        lag_samples = reading.answer_by_name[row.name].report.lag if member_picture.source is Source.ANSWER else None
+        if lag == 0:
+            seconds: float | None = 0.0
+        else:
+            seconds = lag_samples[-1].seconds if lag and lag_samples else None
+        state = "unreachable" if member_picture.source is Source.NONE else row.state
+        lines.append(MemberLine(row.name, row.role, state, lag_bytes=lag, lag_seconds=seconds))
     return tuple(lines)
 
 
-def _document(line: MemberLine, shown: MemberPicture) -> dict[str, object]:
-    site = {"site": shown.member.site} if shown.member.site else {}
-    return line._asdict() | site | {"source": shown.source, "age_s": shown.age}
+def _document(line: MemberLine, member_picture: MemberPicture) -> dict[str, object]:
+    site = {"site": member_picture.member.site} if member_picture.member.site else {}
+    return line._asdict() | site | {"source": member_picture.source, "age_s": member_picture.age}
 
 
 def _sources(picture: Picture) -> list[str]:
     """Returns a line that names the members whose rows are not their own answers, if there are any."""
-    names = sorted(each.name for each in picture.members.values() if each.source is Source.DCS)
+    names = sorted(member.name for member in picture.members.values() if member.source is Source.DCS)
     age = show_duration(picture.cluster.settings.ttl)
     return [f"The state of {show_list(names)} is from the DCS, and up to {age} old."] if names else []
 
 
 def render(reading: Reading, verdict: Verdict) -> CommandOutput:
     """Returns the verdict, the members, and the most urgent findings."""
-    found = members(reading)
-    labelled = (("Failover", verdict.failover.text), *verdict.lines)
-    site_of = (
-        {str(member.name): member.site for member in reading.known_cluster.members if member.site}
-        if reading.known_cluster
-        else {}
+    lines = members(reading)
+    pretty: list[Table | str] = [verdict.headline]
+    for label, text in (("Failover", verdict.failover.text), *verdict.lines):
+        pretty.append(f"{label + ':':<10} {text}")
+    if lines:
+        known_members = reading.known_cluster.members if reading.known_cluster else ()
+        pretty.append(_table(lines, {str(member.name): member.site for member in known_members if member.site}))
+    pretty += _sources(reading.picture)
+    pretty += _urgent_findings(reading, verdict)
+
+    tsv_rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in lines)
+    documents = [_document(line, reading.picture.members[line.name]) for line in lines]
+    return CommandOutput(
+        tuple(pretty),
+        Table(("cluster", "level", *MemberLine._fields), tsv_rows),
+        judge.document(verdict) | {"members": documents},
+        code=_exit_code(reading, verdict),
     )
-    table = [_table(found, site_of)] if found else []
-    shown = verdict.needs_person[:_MOST_FINDINGS]
-    rest = len(verdict.needs_person) + len(verdict.advice) - len(shown)
-    more = [f"`{reading.command('doctor')}` has {show_count(rest, 'more finding' if shown else 'finding')}."] if rest else []
-    head = (verdict.headline, *(f"{label + ':':<10} {text}" for label, text in labelled))
-    pretty: tuple[Table | str, ...] = (*head, *table, *_sources(reading.picture), *finding_lines(shown), *more)
-    rows = tuple((verdict.scope, verdict.level, *("" if cell is None else str(cell) for cell in line)) for line in found)
-    documents = [_document(line, reading.picture.members[line.name]) for line in found]
-    value = judge.document(verdict) | {"members": documents}
-    code = ExitCode.DONE if verdict.level is Level.HEALTHY else ExitCode.FAILED
-    code = reading.store_error.exit_code if reading.store_error else code
-    return CommandOutput(pretty, Table(("cluster", "level", *MemberLine._fields), rows), value, code=code)
+
+
+def _urgent_findings(reading: Reading, verdict: Verdict) -> list[str]:
+    """Returns the lines of the most urgent findings, and one that says how many more `pgctl doctor` has."""
+    urgent = verdict.needs_person[:_MAX_FINDINGS]
+    lines = finding_lines(urgent)
+    if omitted := len(verdict.needs_person) + len(verdict.advice) - len(urgent):
+        lines.append(f"`{reading.command('doctor')}` has {show_count(omitted, 'more finding' if urgent else 'finding')}.")
+    return lines
+
+
+def _exit_code(reading: Reading, verdict: Verdict) -> ExitCode:
+    if reading.store_error:
+        return reading.store_error.exit_code
+    return ExitCode.DONE if verdict.level is Level.HEALTHY else ExitCode.FAILED
 
 
 def _table(lines: Iterable[MemberLine], site_of: Mapping[str, str]) -> Table:
@@ -82,14 +99,14 @@ def _table(lines: Iterable[MemberLine], site_of: Mapping[str, str]) -> Table:
     headings = ("Member", "Role", "State", "Lag")
     rows = {line.name: (line.name, line.role, line.state, _lag(line)) for line in lines}
     if not site_of:
-        return Table(headings, tuple(rows.values()), frozenset({3}))
+        return Table(headings, tuple(rows.values()), right=frozenset({3}))
     with_sites = tuple((escape(site_of.get(name, "")), *row) for name, row in rows.items())
-    return Table(("Site", *headings), with_sites, frozenset({4}))
+    return Table(("Site", *headings), with_sites, right=frozenset({4}))
 
 
 def finding_lines(findings: Iterable[Finding]) -> list[str]:
-    """Each condition, and below it its cause and what fixes it."""
-    return [line for each in findings for line in each.summary]
+    """Returns the lines of these findings: each problem, and below it its cause and its remedy."""
+    return [line for finding in findings for line in finding.summary]
 
 
 def _lag(line: MemberLine) -> str:
@@ -98,8 +115,11 @@ def _lag(line: MemberLine) -> str:
     return show_bytes(line.lag_bytes) + (f", {show_duration(line.lag_seconds)}" if line.lag_seconds else "")
 
 
-def nagios(level: Level, text: str, found: Iterable[MemberLine] = ()) -> str:
-    """One line with performance data. Source: Monitoring Plugins Development Guidelines, "Plugin Output"."""
-    lags = [line.lag_bytes for line in found if line.lag_bytes is not None]
-    data = f" | standbys={len(lags)} lag={max(lags)}B" if lags else ""
-    return f"{_NAGIOS[level.number]} - {' '.join(text.replace('|', '/').split())}{data}"
+def nagios(level: Level, text: str, lines: Iterable[MemberLine] = ()) -> str:
+    """Returns the line of a Nagios plugin, with the standbys' lag as performance data.
+
+    A "|" would end the text, so it is replaced. Source: Monitoring Plugins Development Guidelines, "Plugin Output".
+    """
+    lags = [line.lag_bytes for line in lines if line.lag_bytes is not None]
+    performance_data = f" | standbys={len(lags)} lag={max(lags)}B" if lags else ""
+    return f"{_NAGIOS_STATES[level.number]} - {' '.join(text.replace('|', '/').split())}{performance_data}"

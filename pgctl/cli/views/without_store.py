@@ -29,9 +29,9 @@ BUDGET = Seconds(2.0)
 
 
 def fetch_from_local_agent(context: CommandContext, scope: str, path: str = schema.CLUSTER) -> str | None:
-    """Asks this host's agent for its last reading. Returns None without an agent, an answer or a reading.
+    """Returns the body that this host's agent sends for `path`, or None without an agent, an answer or valid JSON.
 
-    An agent that cannot read the DCS either sends the document with status 503.
+    If the agent cannot read the DCS either, it sends its last reading with the status 503, which is accepted too.
     """
     api_url = context.configuration().api_url
     if not api_url or scope != context.configuration().scope:
@@ -44,7 +44,7 @@ def fetch_from_local_agent(context: CommandContext, scope: str, path: str = sche
 
 
 def _fetch_last_cluster(context: CommandContext, scope: str) -> Mapping[str, object] | None:
-    """Asks this host's agent for `GET /cluster`. Returns None as `last_reading` does."""
+    """Asks this host's agent for `GET /cluster`. Returns None if it sends no list of members."""
     document = json_values.mapping(json_values.load(fetch_from_local_agent(context, scope) or ""))
     return document if document is not None and "members" in document else None
 
@@ -53,12 +53,19 @@ def read(context: CommandContext, scope: str, error: StoreUnreachable) -> Readin
     """Asks the members that this host's agent knows. There are none if it does not answer, or serves another cluster."""
     document = _fetch_last_cluster(context, scope)
     now = datetime.fromtimestamp(context.clock.wall(), UTC)
-    last = None if document is None else _with_timing(context, documents.read_cluster(scope, document))
-    members = last.members if last else ()
+    earlier_cluster = None if document is None else _with_timing(context, documents.read_cluster(scope, document))
+    members = earlier_cluster.members if earlier_cluster else ()
     answers = context.client.status(members, budget=BUDGET, path=schema.DETAILED)
-    servers = listening(context.client, members, answers)
+    listening_servers = listening(context.client, members, answers)
     return Reading(
-        scope, now, None, error, answers, listening=servers, earlier_cluster=last, own_etcd=context.own_etcd is not None
+        scope,
+        now,
+        cluster=None,
+        store_error=error,
+        answers=answers,
+        listening=listening_servers,
+        earlier_cluster=earlier_cluster,
+        own_etcd=context.own_etcd is not None,
     )
 
 
@@ -66,22 +73,22 @@ def _with_timing(context: CommandContext, cluster: Cluster) -> Cluster:
     """Adds the settings that say how old a member's answer may be."""
     config = json_values.mapping(json_values.load(fetch_from_local_agent(context, cluster.scope, schema.CONFIG) or ""))
     stored = settings_document.read(config)[0]
-    timed = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
-    return cluster._replace(settings=timed)
+    settings = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
+    return cluster._replace(settings=settings)
 
 
 def show(
     context: CommandContext, scope: str, render: Callable[[tuple[Picture]], CommandOutput], error: StoreUnreachable
 ) -> ExitCode:
     """Shows what the members answer, and whether writes work. Raises `error` if the members are not known."""
-    found = read(context, scope, error)
-    if found.earlier_cluster is None:
+    reading = read(context, scope, error)
+    if reading.earlier_cluster is None:
         raise error
-    output = render((found.picture,))
+    output = render((reading.picture,))
     source = {"source": context.configuration().api_url}
     context.print_output(output._replace(value=[row | source for row in output.value]))
-    code = report_error(context, error, *describe_sources(found.answers))
-    messages.write_lines(sys.stderr, judge.judge(found).headline)
+    code = report_error(context, error, *describe_sources(reading.answers))
+    messages.write_lines(sys.stderr, judge.judge(reading).headline)
     return code
 
 

@@ -112,7 +112,7 @@ def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
         for kind in KINDS
     )  # fmt: skip
     found = [
-        Obstacle(finding.of_check(check.id, check.severity, check.risk), check.way)
+        Obstacle(finding.with_check(check.id, check.severity, check.risk), check.way)
         for check in (*CHECKS, *kinds)
         for finding in check.find(reading)
     ]

@@ -311,7 +311,7 @@ def test_certificates_of_the_api_and_of_the_store_are_looked_at(prod: FakeCluste
         prod.configure(f"name: a\n{section}\npostgresql: {{data_dir: /nowhere/data}}\n")
         host = read.read_host(str(prod.config))
         assert host is not None
-        assert [(each.place, each.path) for each in host.certificates] == [
+        assert [(each.config_key, each.path) for each in host.certificates] == [
             ("restapi.cafile" if "cafile" in section else "etcd3.cert", str(path))
         ]
 

@@ -87,7 +87,9 @@ def test_an_unchecked_quorum_is_named_everywhere_and_is_no_alarm():
     assert verdict.failover == ("ready, to b (synchronous: no data loss); not checked: the DCS's quorum", ("b",), True)
     assert not reboot.blockers(reading, "c") and "the login may not ask" in reboot.unchecked_blockers(reading, "c")[0]
     assert doctor.render(reading, ()).warnings[-1].startswith('not checked for "ready", because the login may not ask: that')
-    assert "Not checked for 1 of those: the DCS's quorum" in fleet_status.render([fleet_status.line(reading)]).pretty[2]
+    assert (
+        "Not checked for 1 of those: the DCS's quorum" in fleet_status.render([fleet_status.cluster_line(reading)]).pretty[2]
+    )
 
 
 def test_no_data_loss_is_not_promised_for_patroni():

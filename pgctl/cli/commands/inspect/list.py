@@ -148,7 +148,7 @@ def _stored_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[
             context.warn(*entry.warnings)
             picture = pictures.draw(entry.cluster)
             excused = availability.may_be_absent(picture, context.clock.wall())
-            yield namespace.row(picture, availability.problems(picture, excused))
+            yield namespace.cluster_row(picture, availability.problems(picture, excused))
 
 
 def _checked_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
@@ -161,7 +161,7 @@ def _checked_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator
         if isinstance(reading, fleet.Unread):
             yield namespace.unread_row(*reading)
         else:
-            yield namespace.row(reading.picture, judge.judge(reading).check_errors)
+            yield namespace.cluster_row(reading.picture, judge.judge(reading).check_errors)
 
 
 def _warn(context: CommandContext, clusters: Sequence[Cluster]) -> None:

@@ -58,7 +58,7 @@ def _show_all(context: CommandContext, patterns: Sequence[str], *, once: bool) -
 
 def _judge_all(context: CommandContext, patterns: Sequence[str], *, once: bool) -> list[fleet_status.Line]:
     return fleet_status.in_order(
-        fleet_status.unread_line(*reading) if isinstance(reading, Unread) else fleet_status.line(reading)
+        fleet_status.unread_line(*reading) if isinstance(reading, Unread) else fleet_status.cluster_line(reading)
         for reading in survey.read_fleet(context, patterns, trials=once)
     )
 

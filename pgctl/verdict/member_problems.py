@@ -1,0 +1,325 @@
+"""These checks report a missing leader, and the problems of the leader and of the standbys. They do no I/O.
+
+`availability` says which problems there are. This module makes a finding of each: it adds the evidence, the cause and the
+remedy. A member is *in service* if it streams or runs as the leader.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from pgctl.model.failover import election
+from pgctl.model.members.member import Member, Role, State, slot_name
+from pgctl.model.overview import agent_advice, forecast, restarts, upgrade_status
+from pgctl.model.overview.pictures import Source
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server import error_messages
+from pgctl.model.server.error_messages import ErrorMessage, Subject
+from pgctl.model.server.observations import JobProgress, Trial
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster
+from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.primitives import quoting
+from pgctl.primitives.errors import Failure
+from pgctl.primitives.units import show_duration
+from pgctl.verdict import availability, drained, failures, reported
+from pgctl.verdict.finding import Finding, Severity
+from pgctl.verdict.reading import Reading
+from pgctl.verdict.reported import Meaning
+
+STALLED_AFTER_S = 60.0
+"""A job that has made no progress for this many seconds has stalled."""
+_IDLE_SHOWN_FROM_S = 10.0
+_LAG_QUERY = "SELECT application_name, write_lag, flush_lag FROM pg_stat_replication"
+
+
+def leader_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Reports the leader's problems, or that there is no leader, as `list --check` does."""
+    name = cluster.leader_name or ""
+    for problem in _problems_by_member(cluster, reading).get(name, ()):
+        finding = _member_finding(cluster, reading, name, problem) if name else _no_leader_finding(cluster, reading, problem)
+        yield finding._replace(severity=None, follows=(("pair-waits", ""),))
+
+
+def standby_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+    """Reports the problems of the members other than the leader, as `list --check` does.
+
+    A sound standby that only lacks a server to stream from is hidden behind the finding about the leader.
+    """
+    has_upstream = any(_is_upstream(status) and not status.probe_failure for status in reading.statuses.values())
+    leader_findings = (("leader", ""), ("agent", reading.last_leader), ("probe", reading.last_leader))
+    for name, problems in _problems_by_member(cluster, reading).items():
+        if name in ("", cluster.leader_name):
+            continue
+        member = cluster.member(name)
+        is_sound = member is not None and member.state == State.RUNNING and not member.problems
+        only_waits = is_sound and not has_upstream and not membership.is_streaming(member)
+        for problem in problems:
+            yield _member_finding(cluster, reading, name, problem)._replace(follows=leader_findings if only_waits else ())
+
+
+def _no_leader_finding(cluster: Cluster, reading: Reading, problem: str) -> Finding:
+    """Returns the finding that there is no leader, with the failures of the members whose servers run."""
+    errors = []
+    for member in cluster.members:
+        if member.state == State.RUNNING and (error := _blocking_failure(cluster, reading, member.name)):
+            errors.append(error._replace(message=f"{member.name}: {error.message}"))
+    remedy = next((error.hint for error in errors if error.hint), None) or _how_to_get_leader(cluster, reading)
+    has_sign_of_life = cluster.members or reading.listening or any(answer.answered for answer in reading.answers)
+    if not has_sign_of_life:
+        remedy = f"{remedy.rstrip('.')}. If the cluster is retired, `{reading.command('remove')}` deletes its keys"
+    return Finding(problem, _evidence(cluster, reading, ""), remedy, cause=error_messages.show(errors, reading.now))
+
+
+def _member_finding(cluster: Cluster, reading: Reading, name: str, problem: str) -> Finding:
+    """Returns the finding for one problem of a member, with its cause or with the job that is fixing it."""
+    member = cluster.member(name)
+    meaning = reported.meaning_of_cause(member, problem)
+    finding = Finding(
+        problem,
+        _evidence(cluster, reading, name),
+        _remedy(cluster, reading, name, meaning),
+        name,
+        risk=meaning.risk if meaning else _risk_of_absence(reading, name),
+        may_be_lost_writes=reported.may_be_lost_writes(member, problem),
+    )
+    has_failed = _blocking_failure(cluster, reading, name) is not None
+    if member is not None and member.state == State.RESTORED and not has_failed:
+        finding = finding._replace(severity=Severity.WARNING)  # an operator has requested this point-in-time recovery
+    answer = reading.answer_by_name.get(name)
+    job = answer.report.job if answer is not None else None
+    if job is None or not job.progress:
+        return finding._replace(cause=_cause(cluster, reading, name))
+    is_retry = has_failed and job.for_s < STALLED_AFTER_S
+    if is_retry or _is_in_service(member):
+        return finding._replace(cause=_cause(cluster, reading, name))
+    return _with_job_progress(cluster, reading, finding, job)
+
+
+def _with_job_progress(cluster: Cluster, reading: Reading, finding: Finding, job: JobProgress) -> Finding:
+    """Adds the progress of the job that is fixing the problem. The finding is only a warning, unless the job stalls."""
+    cause = f"{job.name}, for {show_duration(job.for_s)}: {quoting.clean(job.progress)}"
+    if job.idle_s >= _IDLE_SHOWN_FROM_S:
+        cause += f"; no progress for {show_duration(job.idle_s)}"
+    if job.idle_s < STALLED_AFTER_S:
+        return finding._replace(cause=cause, severity=Severity.WARNING, remedy="wait for it to end")
+    log = agent_advice.log(cluster, finding.member, reading.answers)
+    remedy = f"check the disks and the network of {finding.member} and of its source, and read {log}"
+    return finding._replace(problem=f"{finding.problem}, and has stalled", cause=cause, remedy=remedy)
+
+
+def _risk_of_absence(reading: Reading, name: str) -> str:
+    """Returns the risk of a standby that is out of service but may still be promoted, or "" for the check's own risk."""
+    if name in reading.outcome.candidates:
+        return "It could still be promoted, but may soon be unable to take over."
+    return "It is unknown whether this standby could be promoted." if name in reading.in_doubt else ""
+
+
+def _is_in_service(member: Member | None) -> bool:
+    return membership.is_streaming(member) or membership.is_leading(member)
+
+
+def _blocking_failure(cluster: Cluster, reading: Reading, name: str) -> ErrorMessage | None:
+    """Returns the failure that keeps a member out of service: that of a job, or of its agent's start."""
+    member = cluster.member(name)
+    job_failures = reading.failures(name, Subject.JOB) or failures.pre_promote_failures(reading, name)
+    if member is None or not job_failures or _is_in_service(member):
+        return reading.agent_start_failure(name)
+    # The agent repeats a job that it needs. An old failure that the member does not report belongs to an earlier trouble.
+    latest = job_failures[-1]
+    is_recent = reading.now.timestamp() - latest.last < STALLED_AFTER_S
+    return latest if is_recent or latest.message in map(_message_without_hint, member.problems) else None
+
+
+def _message_without_hint(problem: str) -> str:
+    return quoting.clean(str(Failure.parse(problem)))
+
+
+def _problem_with_hint(cluster: Cluster, reading: Reading, member: Member) -> Failure | None:
+    """Returns the first problem that a member out of service reports with a hint, unless another failure explains it."""
+    if (
+        _is_in_service(member)
+        or member.unanswered
+        or member.failed_start
+        or _blocking_failure(cluster, reading, member.name)
+    ):
+        return None
+    return next((problem for problem in map(Failure.parse, member.problems) if problem.hint), None)
+
+
+def _problems_by_member(cluster: Cluster, reading: Reading) -> Mapping[str, Sequence[str]]:
+    """Returns each member's problems, without the parts that a finding shows as its cause or its remedy."""
+    members = tuple(_without_repetitions(cluster, reading, member) for member in cluster.members)
+    return availability.problems_by_member(reading.picture._replace(cluster=cluster._replace(members=members)))
+
+
+def _without_repetitions(cluster: Cluster, reading: Reading, member: Member) -> Member:
+    """Removes from a member's problems the failures that a finding quotes, and the hint that becomes the remedy."""
+    if not member.problems:
+        return member
+    errors = (_blocking_failure(cluster, reading, member.name), *reading.failures(member.name, Subject.FILES))
+    quoted_messages = {error.message for error in errors if error}
+    hinted = _problem_with_hint(cluster, reading, member)
+    problems = (hinted.message if hinted and problem == hinted.line else problem for problem in member.problems)
+    unquoted = (problem for problem in problems if _message_without_hint(problem) not in quoted_messages)
+    return member._replace(problems=tuple(unquoted))
+
+
+def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
+    """Returns why a member does not serve or stream. What its agent has seen fail outranks the server's log."""
+    member = cluster.member(name)
+    answer = reading.answer_by_name.get(name) or PeerStatus(name, reachable=False)
+    if answer.other_agent:
+        return answer.problem
+    log_errors = error_messages.of_last_attempt(answer.report.errors_about(Subject.SERVER, Subject.CRASH))
+    if (failure := _blocking_failure(cluster, reading, name)) is not None:
+        # The log has the same message without the agent's explanation, so it says more only by a detail or a hint.
+        is_logged = any(error.message.partition(": ")[2] in failure.message for error in log_errors)
+        says_more = len(log_errors) > 1 or any(error.detail or error.hint for error in log_errors)
+        return error_messages.show(log_errors if is_logged and says_more else [failure], reading.now)
+    if member is None or _is_in_service(member):
+        return ""
+    failed_logins = (
+        trial
+        for trial in answer.report.failed_trials or ()
+        if (trial.trial, trial.target) == (Trial.REPLICATION, cluster.leader_name)
+    )
+    return error_messages.show(log_errors, reading.now) or next((trial.message for trial in failed_logins), "")
+
+
+def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
+    """Returns how the cluster gets a leader again, and what that costs."""
+    if (upgrade_advice := upgrade_status.lost_primary(cluster)) is not None:
+        return upgrade_advice
+    for member in cluster.members:
+        failure = _blocking_failure(cluster, reading, member.name)
+        if failure is not None and failure.work == "bootstrap":
+            return f"fix what keeps {member.name} from creating the cluster"
+    explain = reading.explain_command()
+    if cluster.settings.pause:
+        start = reading.command("start")
+        resume = reading.command("resume")
+        return f"`{start}` starts the servers that are down, with the same primary; `{resume}` lets the agents decide"
+    if primary := next((answer.name for answer in reading.answers if _is_running_primary(cluster, answer)), None):
+        answer = reading.answer_by_name[primary]
+        if answer.failsafe is True and answer.knows_failsafe_handover:
+            return (
+                f"restore the connection from {primary} to the DCS; until then it continues in failsafe mode. "
+                f"Or move the primary with `{reading.command('switchover')}`"
+            )
+        return (
+            f"promote no other member, because {primary} is still a primary. `{explain}` says why it lacks the leader lock"
+        )
+    if candidates := reading.outcome.candidates:
+        return f"wait for {' or '.join(candidates)} to take over. If that does not happen, `{explain}` says why"
+    return f"{_lossless_recovery_advice(cluster, reading)}. {_manual_failover_advice(cluster, reading)}"
+
+
+def _lossless_recovery_advice(cluster: Cluster, reading: Reading) -> str:
+    """Returns how to bring back a member that has all commits: the last leader, or a lost synchronous standby."""
+    lost_sync_standbys = (
+        name for name in cluster.sync.standbys if cluster.synchronous and name in membership.silent(cluster)
+    )
+    with_all_commits = dict.fromkeys((reading.last_leader or "the former primary", *lost_sync_standbys))
+    present = {name for name, member in reading.picture.members.items() if member.source is not Source.NONE}
+    if absent := [name for name in with_all_commits if name not in present]:
+        return f"{agent_advice.start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
+    return f"fix what keeps {' or '.join(with_all_commits)} from becoming the leader, which loses nothing"
+
+
+def _manual_failover_advice(cluster: Cluster, reading: Reading) -> str:
+    """Returns a sentence that says which member an operator could promote instead, and what that would lose."""
+    if (takeover := drained.takeover_advice(cluster, reading)) is not None:
+        return f"Or {takeover}"
+    manual_election = election.of_answers(cluster, reading.statuses, FailoverRequest(leader=None, candidate=None))
+    eligible = election.eligible(manual_election, election.candidates(cluster, reading.statuses))
+    if not eligible:
+        return f"No other member can be promoted, and `{reading.explain_command()}` says why"
+    best = eligible[0]
+    command = reading.command("failover", "--candidate", best)
+    loss = forecast.of_switchover(cluster, FailoverRequest(leader=None, candidate=best), reading.statuses, "failover").loss
+    return f"Or promote {best} now with `{command}`. {loss}"
+
+
+def _remedy(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | None) -> str:
+    """Returns what to do about a member with a problem. `meaning` is that of the cause, if the member has reported it."""
+    member = cluster.member(name)
+    has_other_cause = meaning not in (None, reported.FAILED_START, reported.UNKNOWN)
+    if member is not None and member.failed_start is not None and not has_other_cause:
+        return restarts.remedy(cluster, member.failed_start)
+    if (failure := _blocking_failure(cluster, reading, name)) is not None and failure.hint:
+        return failure.hint
+    if member is None:
+        return _remedy_for_missing_key(cluster, reading, name)
+    if (problem := _problem_with_hint(cluster, reading, member)) is not None:
+        return problem.hint
+    if meaning is not None and meaning.fix != reported.SEARCH_LOGS:
+        return reported.fix(reading, name, meaning)
+    return _remedy_from_state(cluster, reading, member)
+
+
+def _remedy_for_missing_key(cluster: Cluster, reading: Reading, name: str) -> str:
+    """Returns what to do about a member that has no key in the DCS."""
+    answer = reading.answer_by_name.get(name)
+    forget = reading.command("forget", name)
+    if answer is not None and answer.other_agent:
+        return f"run `{forget}` if {name} is retired, or `{reading.command('remove')}` if the whole cluster is"
+    if answer is not None and answer.answered:
+        return f"read in {agent_advice.log(cluster, name, reading.answers)} why it cannot reach the DCS"
+    remedy = agent_advice.find_cause(cluster, name, reading.answers)
+    leader_runs_patroni = agent_advice.program(cluster, reading.last_leader, reading.answers) == agent_advice.PATRONI
+    if name != cluster.leader_name and not leader_runs_patroni:
+        remedy += f". If the host is permanently lost, run `{forget}`"
+    return remedy
+
+
+def _remedy_from_state(cluster: Cluster, reading: Reading, member: Member) -> str:
+    """Returns what to do about a member that has not named a fix itself."""
+    name = member.name
+    answer = reading.answer_by_name.get(name)
+    waits_for_stream = member.state == State.RUNNING and not membership.is_streaming(member) and name != cluster.leader_name
+    if waits_for_stream and not any(map(_is_upstream, reading.statuses.values())):
+        return f"nothing is needed on {name}, which will follow the next leader by itself"
+    if waits_for_stream and answer is not None and answer.report.new_binaries:
+        return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
+    if _cause(cluster, reading, name):
+        return failures.KEEPS_TRYING.format(member=name)
+    search_logs = f"look for the cause in the server's log and in {agent_advice.log(cluster, name, reading.answers)}"
+    if name == cluster.leader_name or member.problems:
+        return search_logs
+    if not membership.is_streaming(member):
+        may_run_patroni = agent_advice.PATRONI in agent_advice.programs(cluster, name, reading.answers)
+        return search_logs if may_run_patroni else f"{search_logs}. The agent has found no message about it"
+    # The standby streams, so its problem is its lag.
+    show_lags = reading.command("query", "-r", "leader", "-c", _LAG_QUERY)
+    return f"check its network if write_lag is high, and its disk if flush_lag is high. To see both, run `{show_lags}`"
+
+
+def _is_running_primary(cluster: Cluster, answer: PeerStatus) -> bool:
+    return (
+        answer.role == Role.PRIMARY
+        and answer.state == State.RUNNING
+        and not cluster.upgrade.is_upgrade_subscriber(answer.name)
+    )
+
+
+def _is_upstream(status: PeerStatus) -> bool:
+    """Returns whether standbys can stream from this member, because it is a primary or a standby leader."""
+    return status.primary or status.role == Role.STANDBY_LEADER
+
+
+def _evidence(cluster: Cluster, reading: Reading, name: str) -> str:
+    """Returns the evidence: what the member's agent answers now, and what the DCS has."""
+    if not name:
+        return "no member holds the leader key in the DCS"
+    answer = reading.answer_by_name.get(name)
+    key_has_expired = "its agent has not reported to the DCS for longer than the ttl" + _slot_retention_note(cluster, name)
+    if answer is None or not answer.answered:
+        without_answer = f"its agent is unreachable: {answer.problem}" if answer else "its key in the DCS says so"
+        return key_has_expired if name in membership.silent(cluster) else without_answer
+    agent_reports = f"its agent reports the role {answer.role or 'unknown'} and the state {answer.state or 'unknown'}"
+    return f"{key_has_expired}, but {agent_reports}" if name in membership.silent(cluster) else agent_reports
+
+
+def _slot_retention_note(cluster: Cluster, name: str) -> str:
+    if slot_name(name) not in cluster.status.retain_slots:
+        return ""
+    return f" (its slot is kept for {show_duration(cluster.settings.member_slots_ttl)} after that)"
