@@ -27,10 +27,10 @@ class CycleLog:
         level = logging.DEBUG if summary == self._last else logging.WARNING if decision.alarm or problem else logging.INFO
         self._last = summary
         if log.isEnabledFor(level):
-            log.log(level, "%s", line(view, decision, lease_left, cut_short), extra={"cycle": True})
+            log.log(level, "%s", format_line(view, decision, lease_left, cut_short), extra={"cycle": True})
 
 
-def line(view: View, decision: Decision, lease_left: float, cut_short: Answer | None = None) -> str:
+def format_line(view: View, decision: Decision, lease_left: float, cut_short: Answer | None = None) -> str:
     """`lead.90 all is well  lsn=0/5000060 lease=27s`."""
     alarming = decision.alarm and decision.rule == _ALL_IS_WELL
     text = f"{decision.rule} {'this member stays the leader' if alarming else decision.sentence}"

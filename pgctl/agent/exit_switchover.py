@@ -29,17 +29,17 @@ from pgctl.rest import operations
 
 log = logging.getLogger(__name__)
 
-LONGEST = 20.0
+MAX_WITHOUT_PROGRESS = 20.0
 """Seconds without progress. Giving up during a checkpoint would gain nothing, as the shutdown waits for the same one."""
 REQUESTED_BY = BY_AGENT_EXIT
 _DCS_WITHIN = Seconds(3.0)
-_TAKEN_WITHIN = 5.0
+_TAKEOVER_WITHIN = 5.0
 """Seconds for another member to acquire the leader lock that this one has released."""
-_LOOK = Seconds(0.5)
+_POLL_INTERVAL = Seconds(0.5)
 """The longest time between two reads of the DCS, in case the watch misses the leader key."""
 
 
-def withdraw(services: Services, cluster: Cluster) -> None:
+def withdraw_stale_request(services: Services, cluster: Cluster) -> None:
     """Removes the request that an earlier agent of this member left. If that fails, it is carried out."""
     request = cluster.failover_request
     if request is not None and (request.leader, request.by) == (services.name, REQUESTED_BY):
@@ -57,7 +57,7 @@ def wait_for_next_leader(services: Services) -> None:
     has_handed_over = published.decision is not None and published.decision.memory.of(Handover).target is not None
     if not has_handed_over or published.lease.held:
         return
-    until = services.clock.now() + _TAKEN_WITHIN
+    until = services.clock.now() + _TAKEOVER_WITHIN
     with suppress(PgctlError):
         while services.clock.now() < until:
             services.wakeup.clear()
@@ -65,7 +65,7 @@ def wait_for_next_leader(services: Services) -> None:
             if cluster.leader_name not in (None, services.name):
                 return
             services.published_state.set_view(with_reading(published.view, cluster))
-            services.wakeup.wait(_LOOK)
+            services.wakeup.wait(_POLL_INTERVAL)
 
 
 class ExitSwitchover:
@@ -73,26 +73,26 @@ class ExitSwitchover:
 
     def __init__(self, services: Services) -> None:
         self._services = services
-        self._until: Instant | None = None
+        self._deadline: Instant | None = None
         self._is_answered = False
 
-    def done(self) -> bool:
+    def may_exit(self) -> bool:
         """Whether this agent may end. The first call requests the switchover, if one is possible."""
         if not self._services.lease.read().held:
             return True
         now = self._services.clock.now()
-        if self._until is None:
-            self._until = self._request(now) if self._possible() else now
+        if self._deadline is None:
+            self._deadline = self._request_switchover(now) if self._is_switchover_possible() else now
         jobs = self._services.jobs
         running = jobs.running
         if running is not None and isinstance(running.job, Stop) and running.job.handover:
-            self._until = max(self._until, Instant(jobs.progressed_at + LONGEST))
+            self._deadline = max(self._deadline, Instant(jobs.progressed_at + MAX_WITHOUT_PROGRESS))
         view = self._services.published_state.last_view
         if was_read(view) and leadership.candidate_catching_up(view):  # that wait has a limit of its own
-            self._until = max(self._until, Instant(view.now + LONGEST))
-        return self._is_answered or now >= self._until
+            self._deadline = max(self._deadline, Instant(view.now + MAX_WITHOUT_PROGRESS))
+        return self._is_answered or now >= self._deadline
 
-    def _request(self, now: Instant) -> Instant:
+    def _request_switchover(self, now: Instant) -> Instant:
         """Requests the switchover, and returns the deadline for it."""
         log.info("this agent was asked to stop while its member is the leader: switching over first")
         # A refusal would avert no harm: a failover would follow.
@@ -102,9 +102,9 @@ class ExitSwitchover:
         request = FailoverRequest(self._services.name, allow_slot_loss=at_risk, allow_hazard=hazard)
         command = Command(operations.SWITCHOVER, request, self._on_reply, Instant(math.inf), REQUESTED_BY)
         self._services.command_queue.put(command)
-        return Instant(now + LONGEST)
+        return Instant(now + MAX_WITHOUT_PROGRESS)
 
-    def _possible(self) -> bool:
+    def _is_switchover_possible(self) -> bool:
         view = self._services.published_state.read().view
         return view.cluster is not None and not view.settings.pause and len(view.cluster.members) > 1
 

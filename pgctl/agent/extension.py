@@ -27,7 +27,7 @@ class Extension:
     """By their name in create_replica_methods."""
 
 
-def combined(extensions: Iterable[Extension]) -> Extension:
+def combine(extensions: Iterable[Extension]) -> Extension:
     """All of them as one, in the given order."""
     both = Extension()
     for each in extensions:

@@ -13,7 +13,7 @@ from pgctl.rest import operations
 from pgctl.rest.operations import Notified
 
 
-def of_core(send_test_alert: Callable[[], Notified]) -> Handlers:
+def core_handlers(send_test_alert: Callable[[], Notified]) -> Handlers:
     return (
         Handler(operations.PATCH_SETTINGS, in_loop=CommandExecutor.change_settings),
         Handler(operations.REPLACE_SETTINGS, in_loop=CommandExecutor.change_settings),
@@ -22,14 +22,14 @@ def of_core(send_test_alert: Callable[[], Notified]) -> Handlers:
         Handler(operations.RESUME, in_loop=CommandExecutor.pause),
         Handler(operations.RELOAD, in_loop=CommandExecutor.reload),
         Handler(operations.RESTART, in_loop=CommandExecutor.restart, check=checks.restart),
-        Handler(operations.CANCEL_RESTART, in_loop=withdrawal.of_restart),
+        Handler(operations.CANCEL_RESTART, in_loop=withdrawal.withdraw_restart),
         Handler(operations.STOP, beside_loop=stop_server.stop, check=checks.stop),
         Handler(operations.REINITIALIZE, in_loop=CommandExecutor.reinitialize, check=checks.reinitialize),
-        Handler(operations.CANCEL_REINITIALIZE, in_loop=withdrawal.of_reinitialization),
+        Handler(operations.CANCEL_REINITIALIZE, in_loop=withdrawal.withdraw_reinitialization),
         Handler(operations.PLAN_CLONE, beside_loop=reinit_check.check),
         Handler(operations.SWITCHOVER, in_loop=CommandExecutor.switchover, check=checks.switchover),
         Handler(operations.FAILOVER, in_loop=CommandExecutor.switchover, check=checks.switchover),
-        Handler(operations.CANCEL_SWITCHOVER, in_loop=withdrawal.of_switchover),
+        Handler(operations.CANCEL_SWITCHOVER, in_loop=withdrawal.withdraw_switchover),
         Handler(operations.PREWARM, beside_loop=prewarm.read_pages, check=checks.prewarm),
         Handler(operations.RECONNECT, beside_loop=reconnect.wake_recovery),
         Handler(operations.PROMISE, check=checks.promise),

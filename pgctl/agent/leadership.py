@@ -58,7 +58,7 @@ def acquire(services: Services, request: HoldLease | ReclaimLease, settings: Set
     """Asks the DCS for the leader lock, unless the server would be unguarded or this member has promised not to."""
     if not services.fence.alive():
         return Answer(EffectOutcome.REJECTED, "the fence process is not running")
-    watchdog_error = services.watchdog.fault(settings.ttl) if request.arm else None
+    watchdog_error = services.watchdog.unusable_reason(settings.ttl) if request.arm else None
     if watchdog_error is not None:
         return Answer(EffectOutcome.REJECTED, f"the watchdog that is required cannot be used: {watchdog_error}")
     binding_promise = services.promise.begin_attempt(services.clock.now())
@@ -92,12 +92,12 @@ def _write_leader_key(services: Services, request: HoldLease | ReclaimLease, set
         if request.arm:
             arm(services, settings)
 
-    return store_writes.written(write, on_applied)
+    return store_writes.attempt_write(write, on_applied)
 
 
 def release(services: Services, request: ReleaseLease, budget: Seconds) -> Answer:
     """Deletes the leader key. This member stops being the leader unless the DCS rejects that."""
-    answer = store_writes.written(lambda: services.store.release_leader(request.revision, budget=budget))
+    answer = store_writes.attempt_write(lambda: services.store.release_leader(request.revision, budget=budget))
     if answer.outcome is not EffectOutcome.REJECTED:
         services.lease.give_up()
     return answer
@@ -155,11 +155,11 @@ def check_watchdog(services: Services, settings: Settings) -> str | None:
     watchdog = services.watchdog
     is_guarded_leader = services.fence.armed and services.lease.read().held
     if not is_guarded_leader:
-        return watchdog.fault(settings.ttl)
+        return watchdog.unusable_reason(settings.ttl)
     if not watchdog.open:
         _reopen_watchdog(services, settings)
     if watchdog.missing:
-        return watchdog.fault(settings.ttl) or "it is not open"
+        return watchdog.unusable_reason(settings.ttl) or "it is not open"
     return None
 
 

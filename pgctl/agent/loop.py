@@ -103,7 +103,7 @@ class Loop:
         return self._driver.quit_reason
 
     def _may_end(self) -> bool:
-        return self._stopping and self._exit_switchover.done()
+        return self._stopping and self._exit_switchover.may_exit()
 
     def turn(self) -> None:
         """Runs at most one command, then one cycle. No command runs before the first cycle has completed."""

@@ -29,7 +29,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ConfigError, ExitCode, PgctlError, StoreUnreachable, explained
 from pgctl.primitives.units import Seconds
 
-_STORE_TRIAL = Seconds(5.0)
+_DCS_TRIAL_WITHIN = Seconds(5.0)
 
 log = logging.getLogger("pgctl.agent")
 
@@ -45,7 +45,7 @@ class Arguments:
     ignore_listen_port: bool = False
 
 
-def arguments(words: Sequence[str]) -> Arguments:
+def parse_arguments(words: Sequence[str]) -> Arguments:
     """Parses the command line. Exits with 2 on a usage error."""
     if not words or (len(words) == 1 and not words[0].startswith("-")):
         return Arguments(words[0] if words else None)  # the usual start of an agent needs no parser
@@ -80,7 +80,7 @@ def main(words: list[str] | None = None) -> int:
     if words is None:  # the program itself, not a call from another one
         privileges.guard()
         offload.enable()
-    chosen = arguments(sys.argv[1:] if words is None else words)
+    chosen = parse_arguments(sys.argv[1:] if words is None else words)
     environment = load.take_environment()
     try:
         if chosen.generate_sample_config:
@@ -101,7 +101,7 @@ def main(words: list[str] | None = None) -> int:
             chosen.file = units.patronis_file(unit, environment)
         if chosen.validate_config:
             return validate(chosen.file, environment, listen_ports=not chosen.ignore_listen_port)
-        if init.needed():
+        if init.is_process_one():
             return init.run(lambda: run(chosen.file, environment))
         return run(chosen.file, environment)
     except PgctlError as error:
@@ -135,7 +135,7 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
     document, _, known = load.document(path, environment)
     faults: list[Problem] = []
     try:  # first, because root may become the agent's user here
-        faults.extend(_faults_on_trial(_read(path, environment), environment))
+        faults.extend(_try_configuration(_read_configuration(path, environment), environment))
     except PgctlError as error:
         print(f"warning: the server's parameters are not checked: {error.message}", file=sys.stderr)
     faults[:0] = check.problems(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports)
@@ -145,7 +145,7 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
     return ExitCode.FAILED if any(fault.error for fault in faults) else ExitCode.DONE
 
 
-def _read(path: str | None, environment: Mapping[str, str]) -> Configuration:
+def _read_configuration(path: str | None, environment: Mapping[str, str]) -> Configuration:
     """Reads the configuration. Root becomes the user who controls it, or the server's binary. Raises ConfigError."""
     configuration = local.read(path, environment)
     postgres = configuration.postgres
@@ -156,7 +156,7 @@ def _read(path: str | None, environment: Mapping[str, str]) -> Configuration:
     return configuration
 
 
-def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
+def _try_configuration(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
     """The errors that show only when the log, the DCS and the server try the configuration.
 
     Only a wrong setting is an error. The rest are warnings, because what the file names may be created later. Raises
@@ -173,7 +173,7 @@ def _faults_on_trial(configuration: Configuration, environment: Mapping[str, str
             yield Problem(section.kind, f"was not tried, because {missing[0]} cannot be read yet", error=False)
         elif not missing:
             with closing(factory.open_store(section, SystemClock())) as store:
-                store.snapshot(budget=_STORE_TRIAL)
+                store.snapshot(budget=_DCS_TRIAL_WITHIN)
     except StoreUnreachable as error:
         yield Problem(section.kind, f"cannot be read now: {error}", error=False)
     except ConfigError as error:
@@ -195,8 +195,8 @@ def run(path: str | None, environment: Mapping[str, str]) -> int:
 
 def _run(path: str | None, environment: Mapping[str, str]) -> int:
     memory.use_one_arena()
-    late_modules.read()
-    configuration = _read(path, environment)
+    late_modules.preload()
+    configuration = _read_configuration(path, environment)
     logs.set_up(configuration.log)
     log.info(
         "pgctl-agent %s  member=%s cluster=%s configuration=%s",

@@ -22,8 +22,8 @@ from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.units import Seconds
 
-_WITHIN = Seconds(2.0)
-_RUNS_AFTER = 10.0
+_CALL_WITHIN = Seconds(2.0)
+_COUNTS_AS_STARTED_AFTER = 10.0
 """Seconds after which an agent has started. It may refuse as late as in its first cycles."""
 
 
@@ -39,18 +39,18 @@ def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) 
         failure = PgctlError(clean(str(error)), hint=clean(error.hint)).with_hint
         with closing(factory.open_store(configuration.store, clock)) as opened:
             store = ClusterStore(opened, configuration.agent.scope)
-            cluster = store.read(budget=_WITHIN)
+            cluster = store.read(budget=_CALL_WITHIN)
             if not _has_agent(cluster, configuration.agent.name, configuration.postgres.data_dir):
-                _append(store, cluster, clock, configuration.agent.name, failure)
+                _record_start_outcome(store, cluster, clock, configuration.agent.name, failure)
 
 
 def _has_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
     """Returns whether another process is the member's agent. Its key alone outlives an agent, and proves nothing."""
-    if data_dir and data_dir_lock.agent_of(data_dir) not in (0, os.getpid()):
+    if data_dir and data_dir_lock.agent_pid(data_dir) not in (0, os.getpid()):
         return True
     member = cluster.member(name)
     api = addresses.host_port(member.api_url or "") if member is not None else None
-    return api is not None and net.accepts(*api, _WITHIN)
+    return api is not None and net.accepts(*api, _CALL_WITHIN)
 
 
 def task(services: SharedServices) -> Task:
@@ -61,12 +61,12 @@ def task(services: SharedServices) -> Task:
 
     def end_refusal() -> None:
         if (cluster := services.published_state.last_cluster) is not None:
-            _append(services.store, cluster, services.clock, services.name, "")
+            _record_start_outcome(services.store, cluster, services.clock, services.name, "")
 
-    return Task("end of refusal", end_refusal, _RUNS_AFTER, is_on_record, delay=_RUNS_AFTER)
+    return Task("end of refusal", end_refusal, _COUNTS_AS_STARTED_AFTER, is_on_record, delay=_COUNTS_AS_STARTED_AFTER)
 
 
-def _append(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, failure: str) -> None:
+def _record_start_outcome(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, failure: str) -> None:
     """Writes only news, and keeps one refusal of each member, because systemd starts a failing agent every second."""
     event_history = cluster.event_history
     last = events.agent_start_failure(event_history, member)
@@ -77,4 +77,4 @@ def _append(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, fa
     )
     at = datetime.fromtimestamp(clock.wall(), UTC).isoformat(timespec="milliseconds")
     written = events.trimmed([*kept, Event(at, EventKind.AGENT, member, failed=failure)])
-    store.write_event_history(event_history._replace(events=written), expect=cluster.revision("events"), budget=_WITHIN)
+    store.write_event_history(event_history._replace(events=written), expect=cluster.revision("events"), budget=_CALL_WITHIN)

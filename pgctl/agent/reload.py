@@ -15,7 +15,7 @@ CREDENTIALS = frozenset(
 RESTART_AGENT = "restart the agent for it, which on the leader is a switchover"
 
 
-def takeable(fresh: Configuration, last: Configuration) -> tuple[Configuration, tuple[str, ...]]:
+def split_reloadable(fresh: Configuration, last: Configuration) -> tuple[Configuration, tuple[str, ...]]:
     """Returns `fresh` with the values of `last` for all that needs a restart, and the names of those that differ."""
     agent = last.agent._replace(tags=fresh.agent.tags, site=fresh.agent.site)
     postgres = replace(fresh.postgres, data_dir=last.postgres.data_dir, config_dir=last.postgres.config_dir)
@@ -24,7 +24,7 @@ def takeable(fresh: Configuration, last: Configuration) -> tuple[Configuration, 
     return kept, tuple(name for name, differs in differing.items() if differs)
 
 
-def same_store(fresh: StoreSection, last: StoreSection) -> bool:
+def is_same_dcs(fresh: StoreSection, last: StoreSection) -> bool:
     """Whether both sections name the same DCS, ignoring credentials.
 
     For etcd one common host is enough, because hosts come and go.

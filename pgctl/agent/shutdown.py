@@ -36,9 +36,9 @@ log = logging.getLogger(__name__)
 
 _JOB_WITHIN = 30.0
 _STOP_WITHIN = 60.0
-_BUDGET = Seconds(3.0)
-_RELEASE_BUDGET = Seconds(2.0)
-_LOOK = Seconds(0.5)
+_CALL_BUDGET = Seconds(3.0)
+_SYNC_RELEASE_BUDGET = Seconds(2.0)
+_POLL_INTERVAL = Seconds(0.5)
 """The longest time between two reads of the DCS, in case the watch misses `/sync`, and between two signs of progress."""
 
 
@@ -48,12 +48,14 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     def wait_for_job(longest: float) -> None:
         """Waits until the job has ended, or has made no progress for so many seconds."""
         begun = services.clock.now()
-        while services.clock.now() < max(begun, services.jobs.progressed_at) + longest and not services.jobs.wait(_LOOK):
+        while services.clock.now() < max(begun, services.jobs.progressed_at) + longest and not services.jobs.wait(
+            _POLL_INTERVAL
+        ):
             show_progress()
 
     def wait_for_change() -> None:
         """Waits briefly. The DCS watcher still runs, so a change in the DCS ends the wait."""
-        services.wakeup.wait(_LOOK)
+        services.wakeup.wait(_POLL_INTERVAL)
         services.wakeup.clear()
         show_progress()
 
@@ -64,7 +66,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     if driver.settings.pause:
         log.info("paused: the server and the leader key are left as they are")
         leadership.disarm(services)
-        _give_upstream_back(services, driver)
+        _restore_withheld_upstream(services, driver)
         return
     show_progress()
     interrupted = services.jobs.running is not None
@@ -79,14 +81,14 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     services.watchdog.close()
     _run_on_stop(services, driver)
     try:
-        _hand_back(services, stopped)
+        _release_leader_lock(services, stopped)
         services.fence.disarm()
-        _publish(services, driver, stopped, last_job, interrupted=interrupted)
+        _publish_stopped_member(services, driver, stopped, last_job, interrupted=interrupted)
     except PgctlError as error:
         log.warning("the DCS was not notified that this agent stops: %s", error)
 
 
-def _give_upstream_back(services: Services, driver: Driver) -> None:
+def _restore_withheld_upstream(services: Services, driver: Driver) -> None:
     """Lets a standby connect that waits for its upstream to be compared (`reset_guard`), because no agent will do that."""
     decision = services.published_state.read().decision
     conf = decision.memory.conf if decision is not None else None
@@ -106,7 +108,7 @@ def request_sync_release(services: Services, driver: Driver, pause: Callable[[],
     requested = False
     try:
         while services.clock.now() < until:
-            cluster = services.store.read(budget=_RELEASE_BUDGET)
+            cluster = services.store.read(budget=_SYNC_RELEASE_BUDGET)
             if not sync_release.may_hold_up_commits(cluster, settings, services.name):
                 if requested:
                     log.info("no longer a synchronous standby  took=%.2fs", services.clock.now() - begun)
@@ -116,7 +118,7 @@ def request_sync_release(services: Services, driver: Driver, pause: Callable[[],
                 services.store.write_member(
                     own._replace(tags=sync_release.release_tags(own.tags)),
                     ttl=Seconds(settings.ttl),
-                    budget=_RELEASE_BUDGET,
+                    budget=_SYNC_RELEASE_BUDGET,
                 )
                 requested = True
             pause()
@@ -128,14 +130,14 @@ def request_sync_release(services: Services, driver: Driver, pause: Callable[[],
 def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[float], None]) -> ServerState | None:
     """Stops the server while the lease is still renewed. Returns its state, or None if it still runs."""
     patience = driver.settings.primary_stop_timeout or _STOP_WITHIN
-    if services.server.probe(_BUDGET).running:
+    if services.server.probe(_CALL_BUDGET).running:
         services.jobs.forget(services.jobs.latest())
         stop = Stop(
             rule=AT_AGENT_EXIT, mode=StopMode.FAST, checkpoint=True, checkpoint_timeout=patience / 2, timeout=patience
         )
         services.jobs.start(replace(stop, firm=bool(driver.settings.primary_stop_timeout)))
         wait_for_job(1.5 * patience + 20.0)
-    server = services.server.probe(_BUDGET)
+    server = services.server.probe(_CALL_BUDGET)
     return None if server.running else server
 
 
@@ -147,22 +149,22 @@ def _run_on_stop(services: Services, driver: Driver) -> None:
     services.server.wait_for_callback(Seconds(CALLBACK_WITHIN))
 
 
-def _hand_back(services: Services, stopped: ServerState) -> None:
+def _release_leader_lock(services: Services, stopped: ServerState) -> None:
     """Writes the status and releases the key, if this member is the leader and the end of its WAL is known."""
     if not services.lease.read().held:
         return
-    cluster = services.store.read(budget=_BUDGET)
+    cluster = services.store.read(budget=_CALL_BUDGET)
     if cluster.leader is None or cluster.leader.name != services.name:
         return
     if stopped.control is None or not stopped.control.cleanly_stopped:
         log.warning("the server did not stop cleanly: the leader key is left to expire")
         return
-    services.store.write_status(cluster.status._replace(optime=stopped.control.checkpoint_lsn), budget=_BUDGET)
+    services.store.write_status(cluster.status._replace(optime=stopped.control.checkpoint_lsn), budget=_CALL_BUDGET)
     if any(member.name != services.name for member in cluster.members):
         log.warning("no other member is known to have all WAL: the leader key is left to expire")
         return
     services.lease.give_up()
-    outcome = services.store.release_leader(cluster.leader.revision, budget=_BUDGET)
+    outcome = services.store.release_leader(cluster.leader.revision, budget=_CALL_BUDGET)
     log.info(
         "the leader key is released"
         if not isinstance(outcome, Rejected)
@@ -170,16 +172,16 @@ def _hand_back(services: Services, stopped: ServerState) -> None:
     )
 
 
-def _publish(
+def _publish_stopped_member(
     services: Services, driver: Driver, stopped: ServerState, last_job: JobState | None, *, interrupted: bool
 ) -> None:
     """Writes the member key, with the events that no cycle has seen. That of a handover gives its downtime."""
     published = services.published_state.read()
-    view = as_last_read(published.view) or with_reading(published.view, services.store.read(budget=_BUDGET))
+    view = as_last_read(published.view) or with_reading(published.view, services.store.read(budget=_CALL_BUDGET))
     memory = view.memory if published.decision is None else view.memory.put(published.decision.memory.of(OwnEvents))
     view = replace(view, server=stopped, job=None, memory=memory)
     now = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
     latest_job = services.jobs.latest()
     last_stop = latest_job if latest_job is not None and latest_job.job.rule == AT_AGENT_EXIT else None
     view = replace(view, memory=memory.put(own_events.at_exit(now, last_stop, interrupted=interrupted)))
-    services.store.write_member(member_key.member(view), ttl=Seconds(driver.settings.ttl), budget=_BUDGET)
+    services.store.write_member(member_key.member(view), ttl=Seconds(driver.settings.ttl), budget=_CALL_BUDGET)

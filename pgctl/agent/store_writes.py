@@ -46,45 +46,45 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
     store = services.store
     match request:
         case WriteStatus(status):
-            return written(lambda: store.write_status(status, budget=budget))
+            return attempt_write(lambda: store.write_status(status, budget=budget))
         case WriteSync(sync, revision):
-            return written(lambda: store.write_sync(sync, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_sync(sync, expect=revision, budget=budget))
         case DeposeLeader(revision):
-            return written(lambda: store.release_leader(revision, budget=budget))
+            return attempt_write(lambda: store.release_leader(revision, budget=budget))
         case WriteHistory():
             return _write_history(services, request, budget)
         case ClaimTimeline(claim, revision):
-            return written(lambda: store.write_claim(claim, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_claim(claim, expect=revision, budget=budget))
         case WriteJournal():
             return _write_event_history(services, request, budget)
         case WriteInitialize(value, revision):
-            return written(lambda: store.write_initialize(value, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_initialize(value, expect=revision, budget=budget))
         case DeleteInitialize(revision):
-            return written(lambda: store.delete_initialize(expect=revision, budget=budget))
+            return attempt_write(lambda: store.delete_initialize(expect=revision, budget=budget))
         case WriteConfig(document, revision):
-            return written(lambda: store.write_config(document, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_config(document, expect=revision, budget=budget))
         case WriteFailsafe(members, revision):
-            return written(lambda: store.write_failsafe(members, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_failsafe(members, expect=revision, budget=budget))
         case WriteUpgrade(plan, revision):
             log.log(
                 logging.WARNING if plan.fault else logging.INFO, "upgrade to PostgreSQL %d: %s", plan.to,
                 f"{plan.step}: {plan.fault}" if plan.fault else plan.step,
             )  # fmt: skip
-            return written(lambda: store.write_upgrade(plan, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_upgrade(plan, expect=revision, budget=budget))
         case RequestSwitchover(switchover, revision):
-            return written(lambda: store.write_failover_request(switchover, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_failover_request(switchover, expect=revision, budget=budget))
         case CloseFailoverRequest(_, revision, reason):
             if reason:
                 log.warning("the switchover or failover is closed: %s", reason)
-            return written(lambda: store.write_failover_request(None, expect=revision, budget=budget))
+            return attempt_write(lambda: store.write_failover_request(None, expect=revision, budget=budget))
         case PublishMember():
-            return _publish(services, request, ttl, budget)
+            return _publish_member(services, request, ttl, budget)
         case _:
             raise AssertionError(f"no driver function for {request}")
 
 
-def _publish(services: Services, request: PublishMember, ttl: Seconds, budget: Seconds) -> Answer:
-    return written(
+def _publish_member(services: Services, request: PublishMember, ttl: Seconds, budget: Seconds) -> Answer:
+    return attempt_write(
         lambda: services.store.write_member(request.member, ttl=ttl, budget=budget),
         lambda applied: services.lease.granted(applied.deadline or Instant(0)),
     )
@@ -97,7 +97,7 @@ def _write_history(services: Services, request: WriteHistory, budget: Seconds) -
         return Answer(reason="the server has no history file yet")
     stamp = _time_of_promotion(services, request.timeline)
     lines = history.updated_history(request.stored, own, services.name, stamp, request.limit)
-    return written(lambda: services.store.write_history(lines, budget=budget))
+    return attempt_write(lambda: services.store.write_history(lines, budget=budget))
 
 
 def _time_of_promotion(services: Services, timeline: int) -> str:
@@ -114,7 +114,7 @@ def _time_of_promotion(services: Services, timeline: int) -> str:
 def _write_event_history(services: Services, request: WriteJournal, budget: Seconds) -> Answer:
     """Writes the event history within a second. A failure is only logged, because that must never cut a cycle short."""
     short = Seconds(min(budget, EVENT_HISTORY_WITHIN))
-    answer = written(
+    answer = attempt_write(
         lambda: services.store.write_event_history(request.event_history, expect=request.revision, budget=short)
     )
     if answer.outcome is not EffectOutcome.APPLIED:
@@ -122,7 +122,7 @@ def _write_event_history(services: Services, request: WriteJournal, budget: Seco
     return Answer(reason=answer.reason)
 
 
-def written(write: Callable[[], Applied | Rejected], applied: Callable[[Applied], object] = lambda _: None) -> Answer:
+def attempt_write(write: Callable[[], Applied | Rejected], applied: Callable[[Applied], object] = lambda _: None) -> Answer:
     """Calls `write` and converts its outcome for the cycle. Calls `applied` if the DCS applied it."""
     try:
         outcome = write()

@@ -72,12 +72,12 @@ from pgctl.rest.client import MemberClient
 
 log = logging.getLogger(__name__)
 
-FEATURES = extension.combined(features.load("agent.extension", "EXTENSION"))
+FEATURES = extension.combine(features.load("agent.extension", "EXTENSION"))
 
 _SPARE_THREADS = 4
 """The loop keeps so many, which is enough to call two members at once."""
-_NAME_CHECK = Seconds(3.0)
-_STORE_TRIAL = 2.0
+_NAME_CHECK_WITHIN = Seconds(3.0)
+_DCS_TRIAL_WITHIN = 2.0
 """Seconds that the DCS has to accept new credentials."""
 
 
@@ -100,14 +100,14 @@ class Agent:
         self._set_up_logs = set_up_logs
         self._path = path
         self._environment = environment
-        settings = first_settings(configuration, platform.kept_settings)
+        settings = initial_settings(configuration, platform.kept_settings)
         host = host_of(configuration)
         self.services = services = self._make_services(platform, settings, host)
         server = services.server
         store = services.store
         self.driver = Driver(services, settings)
         self._notifier = Notifier(services)
-        all_handlers = (*handlers.of_core(self._notifier.test), *extensions.handlers)
+        all_handlers = (*handlers.core_handlers(self._notifier.test), *extensions.handlers)
         self._executor = CommandExecutor(
             services,
             services.jobs,
@@ -197,7 +197,7 @@ class Agent:
         """Raises PgctlError when it cannot start."""
         with data_dir_lock.held(self.services.server.instance):
             self._start_fence()
-            return self.live()
+            return self.serve()
 
     def _start_fence(self) -> None:
         run_dir = self._configuration.agent.run_dir
@@ -211,7 +211,7 @@ class Agent:
             left = self.services.fence.deadline - self.services.clock.now()
             log.info("took over the fence process of the previous agent  armed=yes left=%.1fs", left)
 
-    def live(self) -> str:
+    def serve(self) -> str:
         """All of `run` that follows once the data directory is locked and the fence has started."""
         Pool(_SPARE_THREADS).reserve()
         self.services.promise.load(self.services.clock.now())
@@ -221,7 +221,7 @@ class Agent:
         self._lease_renewer.start()
         if (cluster := self._read_at_start()) is not None:
             self._refuse_duplicate_name(cluster)
-            exit_switchover.withdraw(self.services, cluster)
+            exit_switchover.withdraw_stale_request(self.services, cluster)
         self._rest.start()
         self.services.tasks.start(self._tasks(), self._is_cluster_whole)
         systemd.notify(self._environment, systemd.READY)
@@ -272,7 +272,7 @@ class Agent:
     def _reload(self) -> tuple[str, ...]:
         failures = self.services.server.failures
         try:
-            fresh, fixed = reload.takeable(local.read(self._path, self._environment), self._configuration)
+            fresh, fixed = reload.split_reloadable(local.read(self._path, self._environment), self._configuration)
             client = MemberClient.of_member(fresh.ctl, self.services.clock)
             self._rest.reload(fresh.rest)
         except PgctlError as error:
@@ -318,11 +318,11 @@ class Agent:
         """Tries the new credentials, then switches to them. Returns the DCS section in use, and why it is the old one."""
         last = self._configuration.store
         kind = fresh.store.kind
-        if not reload.same_store(fresh.store, last):
+        if not reload.is_same_dcs(fresh.store, last):
             return last, (f"{kind}: {reload.RESTART_AGENT}",)
         try:
             with closing(factory.open_store(fresh.store, self.services.clock)) as trial:
-                budget = Seconds(min(_STORE_TRIAL, self.driver.settings.ttl / 6))
+                budget = Seconds(min(_DCS_TRIAL_WITHIN, self.driver.settings.ttl / 6))
                 trial.snapshot(budget=budget)
                 if fresh.store != last:
                     trial.check_members_rights(fresh.agent.name, budget=budget)
@@ -342,7 +342,7 @@ class Agent:
         if promise is not None and promise.ping is not None and self.services.clock.now() < promise.until:
             return None
         try:
-            return self.services.store.read(budget=_NAME_CHECK)
+            return self.services.store.read(budget=_NAME_CHECK_WITHIN)
         except StoreUnreachable:
             return None
 
@@ -359,7 +359,7 @@ class Agent:
         if member is None or not member.api_url:
             return
         try:
-            self.services.client.get(member, schema.STATUS, budget=_NAME_CHECK)
+            self.services.client.get(member, schema.STATUS, budget=_NAME_CHECK_WITHIN)
         except (OutcomeUnknown, PeerError):
             return
         raise ConfigError(
@@ -380,7 +380,7 @@ class Agent:
         self.services.server.close()
 
 
-def first_settings(configuration: Configuration, kept: Mapping[str, object] | None) -> Settings:
+def initial_settings(configuration: Configuration, kept: Mapping[str, object] | None) -> Settings:
     """The settings until the DCS is read: those that are `kept` in the data directory, else those of a new cluster."""
     bootstrap = configuration.bootstrap
     return settings_document.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]

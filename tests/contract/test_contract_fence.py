@@ -54,13 +54,13 @@ def _show_life(fence: Fence, ended: threading.Event) -> None:
 
 
 def postmaster(primary: Member) -> int:
-    return signals.postmaster(primary.section.data_dir)
+    return signals.postmaster_pid(primary.section.data_dir)
 
 
 def family(primary: Member) -> list[int]:
     """All processes of the server, orphans too."""
     parent = postmaster(primary)
-    return [pid for pid in (parent, *signals.family(primary.section.data_dir, parent, "")) if pid]
+    return [pid for pid in (parent, *signals.child_pids(primary.section.data_dir, parent, "")) if pid]
 
 
 def kills_in_a_second(fence: Fence) -> Instant:

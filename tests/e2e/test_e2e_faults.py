@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pgctl.agent.fencing.record import RECORD, now_ns, read_record
+from pgctl.agent.fencing.record import RECORD_FILE, now_ns, read_record
 from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.primitives.units import Seconds
 from tests import process
@@ -98,7 +98,7 @@ def test_an_agent_frozen_for_a_moment_costs_nothing(cluster: Cluster) -> None:
 
 def _lease_left(cluster, name):
     """Seconds until the fence of that member stops its server, as its record says."""
-    (path,) = Path(cluster.plan.path(name, "run")).glob(f"*/{RECORD}")
+    (path,) = Path(cluster.plan.path(name, "run")).glob(f"*/{RECORD_FILE}")
     with path.open("rb") as file:
         record = read_record(file.fileno(), boot_id())
     return (record.deadline - now_ns()) / SECOND if record else 0.0

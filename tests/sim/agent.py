@@ -100,7 +100,7 @@ class Agent:
     def _run(self) -> None:
         try:
             self.services.fence.start()
-            reason = self.real.live()
+            reason = self.real.serve()
             self.node.world.tell(f"{self.node.name}: the agent ends {reason}")
         finally:
             self.process.alive = False

@@ -12,7 +12,7 @@ from greenlet import getcurrent
 
 from pgctl.agent.fencing import guard, signals
 from pgctl.agent.fencing.fence import Fence
-from pgctl.agent.fencing.record import FenceRecord, shown_in_time
+from pgctl.agent.fencing.record import FenceRecord, is_mark_recent
 from pgctl.agent.shared.disk_record import SECOND
 from tests.sim.record import GuardsReleased
 from tests.sim.scheduler import Event, Process, sleep
@@ -51,12 +51,12 @@ class FenceProcess:
             self.mark = now_ns()
             if not node.mutation.no_fence:
                 stopper.act(copy(self.record), self.mark)
-            if node.mark.exists() and not node.alive and guard.idle(self.record, now_ns(), "", ""):
+            if node.mark.exists() and not node.alive and guard.may_close_watchdog(self.record, now_ns(), "", ""):
                 with suppress(OSError):
                     node.device.close()
                     node.mark.unlink()
-            records = (self.record, stopper.binding(self.record))
-            self.woken.wait(min(guard.look_in(each, now_ns()) for each in records) / SECOND)
+            records = (self.record, stopper.effective_record(self.record))
+            self.woken.wait(min(guard.next_check_in(each, now_ns()) for each in records) / SECOND)
             if self.late:
                 sleep(node.world.random.uniform(0, self.late))
 
@@ -71,13 +71,13 @@ class HostFence(Fence):
 
     def adopt(self) -> None:
         self._record = copy(self._fence.record)
-        self._record.armed = self._record.armed and not self._outlived(self._record)
+        self._record.armed = self._record.armed and not self._is_obsolete(self._record)
         self._record.agent_pid = AGENT
-        self._record.agent_started = started(AGENT)
+        self._record.agent_started = start_ticks(AGENT)
         self._tick()
 
     def alive(self) -> bool:
-        return self._stands() and shown_in_time(now_ns(), self._fence.mark, self._called, armed=self._record.armed)
+        return self._is_lock_held() and is_mark_recent(now_ns(), self._fence.mark, self._armed_at, armed=self._record.armed)
 
     def arm(self, deadline: float, margin: float) -> None:
         super().arm(deadline, margin)
@@ -92,10 +92,10 @@ class HostFence(Fence):
         self._record.alive = now_ns()
         self._fence.record = self._record
 
-    def _stands(self) -> bool:
+    def _is_lock_held(self) -> bool:
         return self._fence.process.alive
 
-    def _end_stuck(self) -> None:
+    def _kill_stuck_fence(self) -> None:
         self._fence.process.alive = False
 
     def _spawn(self) -> None:
@@ -114,22 +114,22 @@ def now_ns() -> int:
     return int(_host().clock.now() * SECOND)
 
 
-def started(pid: int) -> int:
+def start_ticks(pid: int) -> int:
     node = _host()
     if pid == AGENT:
         return node.lives if node.alive else 0
     return node.server.born if pid == POSTMASTER and node.server.running else 0
 
 
-def begun(pid: int) -> int:
+def start_ns(pid: int) -> int:
     return int(_host().postmaster_began * SECOND)
 
 
-def postmaster(data_dir: str) -> int:
+def postmaster_pid(data_dir: str) -> int:
     return POSTMASTER if _host().server.running else 0
 
 
-def family(data_dir: str, parent: int, program: str) -> list[int]:
+def child_pids(data_dir: str, parent: int, program: str) -> list[int]:
     return []
 
 
@@ -145,14 +145,14 @@ def send(pid: int, number: int, start: int = 0) -> bool:
     return True
 
 
-def wait_gone(pid: int, longest: int) -> bool:
+def wait_for_exit(pid: int, longest: int) -> bool:
     node = _host()
     return not node.server.running or node.postmaster_exit.wait(longest / SECOND)
 
 
-def say(text: str) -> None:
+def write_log(text: str) -> None:
     node = _host()
     node.world.tell(f"{node.name}: fence: {text}")
 
 
-SIGNALS = (started, begun, postmaster, family, send, wait_gone, say)
+SIGNALS = (start_ticks, start_ns, postmaster_pid, child_pids, send, wait_for_exit, write_log)

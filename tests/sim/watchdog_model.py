@@ -24,7 +24,7 @@ class DeviceModel:
 
     # --- as `LinuxDevice` ---------------------------------------------------------------------------------------
 
-    def usable(self) -> str | None:
+    def unusable_reason(self) -> str | None:
         return "the device does not work" if self.broken else None
 
     def open(self) -> None:

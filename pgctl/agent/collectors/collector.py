@@ -71,7 +71,7 @@ class Collector(ABC):
     def _run(self, trigger: Trigger = Trigger.SCHEDULE) -> float | None:
         with self._running:
             view = self._services.published_state.last_view
-            return SOON if self.needs_server and not is_askable(view) else self.collect(view, trigger)
+            return SOON if self.needs_server and not may_query_server(view) else self.collect(view, trigger)
 
     def _publish(self, view: View, fields: MemberReport, part: str | None = None, *, adds_to: str | None = None) -> None:
         """Publishes what was observed since that view. A collector names its parts if they can fail separately."""
@@ -87,7 +87,7 @@ class Collector(ABC):
             read(conn, deadline)
 
 
-def is_askable(view: View) -> bool:
+def may_query_server(view: View) -> bool:
     """Returns whether the server runs, and neither a job nor a failing probe speaks against another session."""
     owned = view.running is not None and view.running.owns is not Owns.NOTHING
     return not owned and view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and not any(view.server.probe)

@@ -110,11 +110,14 @@ class DatabaseTrials:
     def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:
         observed, failed = trials.try_database(instance, name, session)
         if failed or name in self._of_databases:
-            self._of_databases = {**self._of_databases, name: tuple(cleaned(instance, failure) for failure in failed)}
+            self._of_databases = {
+                **self._of_databases,
+                name: tuple(without_secrets(instance, failure) for failure in failed),
+            }
         if observed is not None:
             self.databases = {**self.databases, name: observed}
 
 
-def cleaned(instance: Instance, failure: FailedTrial) -> FailedTrial:
+def without_secrets(instance: Instance, failure: FailedTrial) -> FailedTrial:
     """Returns the failure without secrets."""
     return failure._replace(message=quoting.clean(failure.message, instance.passwords))

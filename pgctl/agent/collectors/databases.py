@@ -70,7 +70,7 @@ class Databases(Collector):
         """Reads a primary's subscriptions and collations, without waiting for the trials. Any thread may call it."""
         clock = self._services.clock
         is_due = clock.now() - self._catalogs_read_at >= _CATALOGS_GOOD_FOR
-        if is_due and view.server.phase is Phase.PRIMARY and collector.is_askable(view):
+        if is_due and view.server.phase is Phase.PRIMARY and collector.may_query_server(view):
             self._query(partial(self._read_catalogs, view))
             self._catalogs_read_at = clock.now()
 

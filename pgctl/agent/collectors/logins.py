@@ -80,7 +80,7 @@ class Logins(Collector):
                 except ServerError:
                     failure = self._failed.get(key)
                 if failure is not None:
-                    failures[key] = database_trials.cleaned(instance, failure)
+                    failures[key] = database_trials.without_secrets(instance, failure)
                     if trial == Trial.REPLICATION and not failure.sqlstate:  # the server was not reached at all
                         break
         if refused := [failure.role for failure in failures.values() if failure.sqlstate]:

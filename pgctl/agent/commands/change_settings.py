@@ -65,7 +65,7 @@ def change(
     if cluster.config is not None and merge.same(cluster.config, wanted):
         return answer
     before = known or {}
-    if named := () if command.may_name_programs else program_settings.named(before, wanted):
+    if named := () if command.may_name_programs else program_settings.changed_paths(before, wanted):
         return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
     if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)) is not None:
         return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it.")
@@ -80,7 +80,7 @@ def check(command: Command[Document], ask: AskServer, forecast_change: AskForFor
 
     Stores nothing. Raises ServerError.
     """
-    if not command.may_name_programs and (named := program_settings.includes(command.body)):
+    if not command.may_name_programs and (named := program_settings.include_paths(command.body)):
         return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
     section = json_values.fields(settings_document.plain_numbers(command.body).get("postgresql"))
     rules = postgresql_section.changed_rules({}, section)

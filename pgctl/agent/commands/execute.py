@@ -187,7 +187,7 @@ class CommandExecutor:
         """Reloads. The answer waits until the server's files are written and its pending restarts are known."""
         left = self._reload()
         since = self.clock.now()
-        self.answer_later(command, lambda view: results.reloaded(view, left, since))
+        self.answer_later(command, lambda view: results.reload_reply(view, left, since))
 
     def read_cluster(self) -> Cluster:
         return self.store.read(budget=self.budget())
@@ -207,7 +207,11 @@ class CommandExecutor:
         failover = command.operation is operations.FAILOVER
         if not failover and request_conflicts.joins(cluster, request, now):
             return self.await_new_leader(command, request, cluster.leader_name)
-        statuses = None if at is not None else switchover_check.ask(cluster, request, view, self.client, self.budget(2.0))
+        statuses = (
+            None
+            if at is not None
+            else switchover_check.fetch_statuses(cluster, request, view, self.client, self.budget(2.0))
+        )
         if refusal := switchover_check.refusal(cluster, request, statuses, now, failover=failover):
             return refusal
         if statuses is not None:
@@ -239,7 +243,9 @@ class CommandExecutor:
         """Answers the command when another member is the leader, or when the request is closed."""
         self._close_reason = ""
         self._pending.append(
-            PendingReply(command, lambda view: results.result(view, self._close_reason, request, former), members=True)
+            PendingReply(
+                command, lambda view: results.switchover_reply(view, self._close_reason, request, former), members=True
+            )
         )
         return None
 
@@ -256,7 +262,7 @@ class CommandExecutor:
         request = cluster.failover_request
         if request is not None and name in (request.leader, request.candidate):
             self.cancel_request(cluster, command)
-        self._pending.append(PendingReply(command, lambda view: gone_member.forgotten(view, name), forgets=name))
+        self._pending.append(PendingReply(command, lambda view: gone_member.reply_once_forgotten(view, name), forgets=name))
         return None
 
     # --- restart and reinitialize -------------------------------------------------------------------------------------
@@ -272,13 +278,13 @@ class CommandExecutor:
             return Reply(202, "Restart scheduled")
         if (busy := self.busy(view) or self._needed_as_candidate(view)) is not None:
             return Reply(503, busy)
-        if (why := scheduled_restart.unmet(wanted, view)) is not None:
+        if (why := scheduled_restart.unmet_condition(wanted, view)) is not None:
             log.info("not restarted: %s", why)
             return Reply(503, ApiAnswer.CONDITIONS_UNMET)
-        if (why := scheduled_restart.blocker(wanted, view)) is not None:
+        if (why := scheduled_restart.failed_start_blocker(wanted, view)) is not None:
             return Reply(503, f"not restarted: {why}")
         request = RestartRequest(self.next_id, wanted.timeout, by=command.requested_by)
-        return self.await_job(command, request, results.restarted)
+        return self.await_job(command, request, results.restart_reply)
 
     def reinitialize(self, command: Command[Reinitialize], view: View) -> Reply | None:
         force, from_leader, loss_accepted, keep_data = command.body
@@ -289,7 +295,7 @@ class CommandExecutor:
         if (conflict := self._needed_as_candidate(view)) is not None:
             return Reply(409, conflict)
         request = ReinitRequest(self.next_id, force, from_leader, loss_accepted, keep_data, by=command.requested_by)
-        return self.await_job(command, request, results.rebuilding)
+        return self.await_job(command, request, results.reinitialize_reply)
 
     def _defer(self, view: View, number: int) -> Reply | None:
         """Answers a reinitialization that waits for evidence. It stays requested, but no longer interrupts other jobs."""
@@ -382,7 +388,7 @@ class CommandExecutor:
             self._request_scheduled(restart, view)
 
     def _request_scheduled(self, restart: ScheduledRestart, view: View) -> None:
-        within = scheduled_restart.STALE * view.settings.loop_wait + sync_release.release_timeout(view.settings)
+        within = scheduled_restart.MAX_LOOPS_LATE * view.settings.loop_wait + sync_release.release_timeout(view.settings)
         self._scheduled_request_id = self.next_id
         self._give_request(RestartRequest(self.next_id, restart.timeout, by=restart.by), Instant(self.clock.now() + within))
 

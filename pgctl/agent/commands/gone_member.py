@@ -23,7 +23,7 @@ def blocker(cluster: Cluster, view: View, name: str) -> str | None:
     return None
 
 
-def forgotten(view: View, name: str) -> Reply | None:
+def reply_once_forgotten(view: View, name: str) -> Reply | None:
     """The reply once the cluster keeps nothing for the member; None until then."""
     if not was_read(view) or not view.leads or not view.server.queried:
         return None

@@ -24,7 +24,7 @@ class RestartSchedule:
         self.restart: ScheduledRestart | None = None
         self._ended = ended
         self._is_restored = False
-        self._seen: restart_turns.Waiting | None = None
+        self._seen: restart_turns.TurnHistory | None = None
         self._has_second_turn = False
 
     @property
@@ -68,7 +68,7 @@ class RestartSchedule:
         restart = self.restart
         if restart is None or restart.stage is not None:
             return None
-        turn = scheduled_restart.turn(restart, view, wall)
+        turn = scheduled_restart.decide_single_restart(restart, view, wall)
         if isinstance(turn, Dropped):
             self._drop(restart, turn)
         if turn is not Turn.DUE:
@@ -84,7 +84,7 @@ class RestartSchedule:
         if restart is None or restart.stage is None or (self._seen is None and view.wall < restarts.due_at(restart)):
             return None
         self._seen = restart_turns.observe(restart, view, self._seen)
-        if restart.stage is Stage.FAILED and restart_turns.failure_is_known(restart, view):
+        if restart.stage is Stage.FAILED and restart_turns.have_all_given_up(restart, view):
             self.restart = None
         if restart.stage in (Stage.FAILED, Stage.RESTARTING):
             return None

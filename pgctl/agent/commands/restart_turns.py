@@ -21,7 +21,7 @@ from pgctl.model.overview import restarts
 from pgctl.primitives.units import Instant, show_duration
 
 
-class Waiting(NamedTuple):
+class TurnHistory(NamedTuple):
     """What this member has seen since the restart became due."""
 
     read_at: Instant
@@ -34,10 +34,10 @@ class Waiting(NamedTuple):
     """The most seconds that have passed without a reading of the DCS."""
 
 
-def observe(restart: ScheduledRestart, view: View, last: Waiting | None) -> Waiting:
+def observe(restart: ScheduledRestart, view: View, last: TurnHistory | None) -> TurnHistory:
     """Adds a view to what has been seen. An agent that started after the due time has seen nothing since then."""
     due_at = Instant(view.now - (view.wall - restarts.due_at(restart)))
-    seen = last or Waiting(due_at, view.now)
+    seen = last or TurnHistory(due_at, view.now)
     seen = seen._replace(longest_gap=max(seen.longest_gap, view.now - seen.read_at))
     if not was_read(view):
         return seen
@@ -52,13 +52,13 @@ def observe(restart: ScheduledRestart, view: View, last: Waiting | None) -> Wait
     )
 
 
-def next_stage(restart: ScheduledRestart, view: View, seen: Waiting, *, busy: bool) -> Stage | Dropped | None:
+def next_stage(restart: ScheduledRestart, view: View, seen: TurnHistory, *, busy: bool) -> Stage | Dropped | None:
     """Returns what follows for a member that waits or has claimed its turn, or None if this view does not tell.
 
     `busy` says that the member has another job or request.
     """
     settings = view.settings
-    if seen.longest_gap > max(settings.ttl / 2, scheduled_restart.STALE * settings.loop_wait):
+    if seen.longest_gap > max(settings.ttl / 2, scheduled_restart.MAX_LOOPS_LATE * settings.loop_wait):
         return Dropped(f"its agent did not read the DCS for {show_duration(seen.longest_gap)}")
     if not was_read(view):
         return None
@@ -73,12 +73,12 @@ def next_stage(restart: ScheduledRestart, view: View, seen: Waiting, *, busy: bo
         return None
     if own.state != State.RUNNING:
         return Dropped(f"{view.me} {state_phrase(own.state)}")
-    if (why := scheduled_restart.obstacle(restart, view)) is not None:
+    if (why := scheduled_restart.reason_to_drop(restart, view)) is not None:
         return Dropped(why)
     return Stage.RESTARTING if restart.stage is Stage.CLAIMED else Stage.CLAIMED
 
 
-def _reason_to_stop(restart: ScheduledRestart, view: ReadView, seen: Waiting) -> str | None:
+def _reason_to_stop(restart: ScheduledRestart, view: ReadView, seen: TurnHistory) -> str | None:
     """Returns why no further member is to restart, or None."""
     settings = view.settings
     for member in restarts.taking_part(view.cluster, restart):
@@ -94,7 +94,7 @@ def _reason_to_stop(restart: ScheduledRestart, view: ReadView, seen: Waiting) ->
     return None
 
 
-def _is_next(view: ReadView, seen: Waiting) -> bool:
+def _is_next(view: ReadView, seen: TurnHistory) -> bool:
     """Whether the order has reached this member. While the leader changes, there is no order."""
     cluster = view.cluster
     if cluster.leader is None or failover_requests.due(view) or restarts.scheduled_turns(cluster)[:1] != (view.me,):
@@ -103,7 +103,7 @@ def _is_next(view: ReadView, seen: Waiting) -> bool:
     return not (may_wait and restarts.has_to_replay(cluster, view.me))
 
 
-def failure_is_known(restart: ScheduledRestart, view: View) -> bool:
+def have_all_given_up(restart: ScheduledRestart, view: View) -> bool:
     """Whether every other member has given up, so that this one need no longer publish its failure."""
     if not was_read(view):
         return False

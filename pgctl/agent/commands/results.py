@@ -11,7 +11,7 @@ _RELOAD_WITHIN = 3.0
 """Seconds after which a reload is answered although the server's files could not be written now."""
 
 
-def result(view: View, closed: str, request: FailoverRequest, former: str | None) -> Reply | None:
+def switchover_reply(view: View, closed: str, request: FailoverRequest, former: str | None) -> Reply | None:
     """The result of a switchover or failover; None while it is not known. `closed`: why the request was closed."""
     cluster = view.cluster
     if cluster is None or cluster.leader is None:
@@ -31,7 +31,7 @@ def result(view: View, closed: str, request: FailoverRequest, former: str | None
     return Reply(200, f'{past.capitalize()} over to "{leader}" instead of "{request.candidate}"')
 
 
-def restarted(job: JobState) -> Reply | None:
+def restart_reply(job: JobState) -> Reply | None:
     """The answer to a request to restart, once its job has ended."""
     if not job.ended:
         return None
@@ -40,7 +40,7 @@ def restarted(job: JobState) -> Reply | None:
     return Reply(503, ApiAnswer.STILL_STARTING if job.still_starting else f"{ApiAnswer.RESTART_FAILED}: {job.message}")
 
 
-def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
+def reload_reply(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
     """The reply to a reload: the settings that are not in effect, and what to do. `left`: those the agent did not apply."""
     settled = view.memory.conf is not None or not view.server.running or view.now > since + _RELOAD_WITHIN
     if view.now <= since or not settled:
@@ -53,6 +53,6 @@ def reloaded(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
     return Reply(202, f"in effect, except for {'; '.join(sentences)}" if sentences else ApiAnswer.RELOADED)
 
 
-def rebuilding(_job: JobState) -> Reply:
+def reinitialize_reply(_job: JobState) -> Reply:
     """The answer to a request to reinitialize, once its job has begun."""
     return Reply(200, "reinitialize started")

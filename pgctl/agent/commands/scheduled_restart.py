@@ -14,7 +14,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.units import Wall, version_number
 from pgctl.rest.operations import Restart
 
-STALE = 1.5
+MAX_LOOPS_LATE = 1.5
 """A scheduled restart is dropped when it is late by this many times loop_wait."""
 _OBSOLETE = "the server was restarted meanwhile"
 
@@ -42,11 +42,11 @@ def from_request(request: Restart, view: View, by: str) -> ScheduledRestart:
     )
 
 
-def unmet(restart: ScheduledRestart, view: View) -> str | None:
+def unmet_condition(restart: ScheduledRestart, view: View) -> str | None:
     """The condition that does not hold, in words; None when all hold."""
     server = view.server
-    if restart.role and restart.role != role(view):
-        return f"the role is {role(view)}, not {restart.role}"
+    if restart.role and restart.role != member_role(view):
+        return f"the role is {member_role(view)}, not {restart.role}"
     if restart.postgres_version and server.version >= version_number(restart.postgres_version):
         return f"the server's version is not below {restart.postgres_version}"
     if restart.restart_pending and not server.pending_restart:
@@ -56,7 +56,7 @@ def unmet(restart: ScheduledRestart, view: View) -> str | None:
     return None
 
 
-def blocker(restart: ScheduledRestart, view: View) -> str | None:
+def failed_start_blocker(restart: ScheduledRestart, view: View) -> str | None:
     """Why no restart for pending settings is done: a server has failed to start with them. Any other restart insists."""
     if not restart.restart_pending:
         return None
@@ -65,33 +65,37 @@ def blocker(restart: ScheduledRestart, view: View) -> str | None:
     return restarts.blocker(view.cluster, apart_from=view.me) if view.cluster is not None else None
 
 
-def turn(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
+def decide_single_restart(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
     """What becomes of a scheduled restart of this member alone. In maintenance mode it waits until it is too late."""
     late = wall - restarts.due_at(restart)
-    if replaced(restart, view.server):
+    if was_restarted_meanwhile(restart, view.server):
         return Dropped(_OBSOLETE)
     if late < 0:
         return Turn.WAITS
-    if late > STALE * view.settings.loop_wait:
+    if late > MAX_LOOPS_LATE * view.settings.loop_wait:
         return Dropped(f"it was missed by {late:.0f} s")
     if view.settings.pause:
         return Turn.WAITS
-    why = obstacle(restart, view)
+    why = reason_to_drop(restart, view)
     return Turn.DUE if why is None else Dropped(why)
 
 
-def obstacle(restart: ScheduledRestart, view: View) -> str | None:
+def reason_to_drop(restart: ScheduledRestart, view: View) -> str | None:
     """Returns why a restart whose time has come is not done, or None."""
-    return _OBSOLETE if replaced(restart, view.server) else unmet(restart, view) or blocker(restart, view)
+    return (
+        _OBSOLETE
+        if was_restarted_meanwhile(restart, view.server)
+        else unmet_condition(restart, view) or failed_start_blocker(restart, view)
+    )
 
 
-def replaced(restart: ScheduledRestart, server: ServerState) -> bool:
+def was_restarted_meanwhile(restart: ScheduledRestart, server: ServerState) -> bool:
     """Whether the server was restarted after this restart was scheduled."""
     now = server.postmaster.start_time if server.postmaster else None
     return bool(restart.postmaster_start_time and now and restart.postmaster_start_time != now)
 
 
-def role(view: View) -> str:
+def member_role(view: View) -> str:
     """This member's role as restart conditions name it: `primary`, `standby_leader` or `replica`."""
     if view.server.phase is Phase.PRIMARY:
         return "primary"

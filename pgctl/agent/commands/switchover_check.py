@@ -21,7 +21,7 @@ from pgctl.rest.client import MemberClient
 log = logging.getLogger(__name__)
 
 
-def ask(
+def fetch_statuses(
     cluster: Cluster, request: FailoverRequest, view: View, client: MemberClient, budget: Seconds
 ) -> Mapping[str, PeerStatus]:
     """Fetches the status of the candidate, or of all members if they matter too, and adds this member's own.

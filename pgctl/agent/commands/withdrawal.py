@@ -19,16 +19,16 @@ from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Seconds
 
-_ENDED_WITHIN = Seconds(0.5)
+_JOB_END_WITHIN = Seconds(0.5)
 
 
-def of_switchover(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
+def withdraw_switchover(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
     """Deletes the request for a switchover or failover. A switch to the partner goes first."""
     cluster = executor.read_cluster()
     now = datetime.fromtimestamp(executor.clock.wall(), UTC)
     pair = cluster.settings.pair
     if pair is not None and pair.stopping:
-        return _of_switch_to_partner(executor, command, FailoverRequest(pair.stopping, pair.partner))
+        return _withdraw_switch_to_partner(executor, command, FailoverRequest(pair.stopping, pair.partner))
     if cluster.failover_request is None:
         return Reply(404, "no switchover is scheduled")
     if (why := request_conflicts.against_withdrawal(cluster, now)) is not None:
@@ -43,25 +43,25 @@ def of_switchover(executor: CommandExecutor, command: Command[None], view: View)
         return Reply(200, "scheduled switchover deleted")
     if not is_leader:
         return Reply(202, request_conflicts.UNCONFIRMED)
-    _confirm(executor, command)
+    _confirm_after_next_cycle(executor, command)
     return None
 
 
 def _keep_server_running(executor: CommandExecutor, view: View) -> bool:
     """Ends the preparation of a handover, if there is one. Returns False if the server is already stopped for it."""
-    if _is_handover(executor):
+    if _is_latest_job_a_handover(executor):
         return executor.jobs.withdraw()
     return view.server.queried or not failover_requests.handing_over(view)
 
 
-def _is_handover(executor: CommandExecutor) -> bool:
+def _is_latest_job_a_handover(executor: CommandExecutor) -> bool:
     latest = executor.jobs.latest()
     return latest is not None and isinstance(latest.job, Stop) and latest.job.handover
 
 
-def _of_switch_to_partner(executor: CommandExecutor, command: Command[None], request: FailoverRequest) -> Reply | None:
+def _withdraw_switch_to_partner(executor: CommandExecutor, command: Command[None], request: FailoverRequest) -> Reply | None:
     """Ends the job. The rules of the pair then take the request out of its record, as after any stop that was given up."""
-    if not _is_handover(executor):
+    if not _is_latest_job_a_handover(executor):
         return Reply(409, f"only {request.leader} can withdraw it, while it prepares the stop of its server")
     if not executor.jobs.withdraw():
         return Reply(409, request_conflicts.too_late(executor.name))
@@ -76,7 +76,7 @@ def _of_switch_to_partner(executor: CommandExecutor, command: Command[None], req
     return None
 
 
-def of_restart(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
+def withdraw_restart(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
     """Withdraws the restart that is under way, and cancels the one that is scheduled."""
     schedule = executor.schedule
     is_scheduled = schedule.restart is not None and not schedule.is_restarting
@@ -85,7 +85,7 @@ def of_restart(executor: CommandExecutor, command: Command[None], view: View) ->
     request = executor.open_request(RestartRequest)
     if request is not None and executor.withdraw(request, command.requested_by):
         schedule.restart = None  # its turn has not failed, so the other members keep theirs
-        _confirm(executor, command)
+        _confirm_after_next_cycle(executor, command)
         return None
     if is_scheduled:
         return Reply(200, "scheduled restart deleted")
@@ -94,22 +94,22 @@ def of_restart(executor: CommandExecutor, command: Command[None], view: View) ->
     return Reply(404, "no restarts are scheduled")
 
 
-def of_reinitialization(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
+def withdraw_reinitialization(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
     request = executor.open_request(ReinitRequest)
     if request is None:
         return Reply(404, "no reinitialization is requested")
     if not executor.withdraw(request, command.requested_by):
         return Reply(409, f"reinitialize {ApiAnswer.BUSY}")
-    _confirm(executor, command)
+    _confirm_after_next_cycle(executor, command)
     return None
 
 
-def _confirm(executor: CommandExecutor, command: Command[Any]) -> None:
+def _confirm_after_next_cycle(executor: CommandExecutor, command: Command[Any]) -> None:
     """Answers after the next cycle, which publishes the end of the request.
 
     The job gets a moment to end first. If it hangs the answer is still true, as it can no longer stop the server.
     """
     running = executor.jobs.running
     if running is not None and running.withdrawn:
-        executor.jobs.wait(_ENDED_WITHIN)
+        executor.jobs.wait(_JOB_END_WITHIN)
     executor.answer_later(command, lambda _: Reply(200, ApiAnswer.WITHDRAWN))

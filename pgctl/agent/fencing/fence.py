@@ -23,7 +23,7 @@ import threading
 
 from pgctl.agent.fencing import process, signals
 from pgctl.agent.fencing import record as fence_record
-from pgctl.agent.fencing.record import LOCK, RECORD, SIZE, FenceRecord
+from pgctl.agent.fencing.record import FILE_SIZE, LOCK_FILE, RECORD_FILE, FenceRecord
 from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError, explained
@@ -38,43 +38,43 @@ class Fence:
     def __init__(self, run_dir: str, data_dir: str) -> None:
         self._run_dir = run_dir
         self._data_dir = data_dir
-        self._guarded = fence_record.checksum(data_dir)
+        self._data_dir_checksum = fence_record.checksum(data_dir)
         self._lock = threading.Lock()
-        self._boot = boot_id()
-        self._child = 0
+        self._boot_id = boot_id()
+        self._child_pid = 0
         self._file = -1
         self._record = FenceRecord()
-        self._called = 0
+        self._armed_at = 0
         """When the fence was last armed and woken."""
 
     def adopt(self) -> None:
         """Opens the record, keeps its contents, and writes this agent's pid into it. Raises ServerError."""
-        path = f"{self._run_dir}/{RECORD}"
+        path = f"{self._run_dir}/{RECORD_FILE}"
         hint = "The run directory must be writable and have disk space for one block."
         with self._lock, explained(f"could not prepare the fence's record {path}", hint=hint):
             if self._file < 0:
                 self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-                os.posix_fallocate(self._file, 0, SIZE)
-            file_versions.check_record(path, os.pread(self._file, SIZE, 0), fence_record.MAGIC)
-            self._record = fence_record.read_record(self._file, self._boot) or FenceRecord()
-            self._record.armed = self._record.armed and not self._outlived(self._record)
+                os.posix_fallocate(self._file, 0, FILE_SIZE)
+            file_versions.check_record(path, os.pread(self._file, FILE_SIZE, 0), fence_record.MAGIC)
+            self._record = fence_record.read_record(self._file, self._boot_id) or FenceRecord()
+            self._record.armed = self._record.armed and not self._is_obsolete(self._record)
             self._record.agent_pid = os.getpid()
-            self._record.agent_started = signals.started(os.getpid())
+            self._record.agent_started = signals.start_ticks(os.getpid())
             self._tick()
 
-    def _outlived(self, record: FenceRecord) -> bool:
+    def _is_obsolete(self, record: FenceRecord) -> bool:
         """Whether the previous agent's lease has ended, and no server process that ran under it is left."""
-        if fence_record.now_ns() < record.deadline - record.margin or fence_record.agent_lives(record):
+        if fence_record.now_ns() < record.deadline - record.margin or fence_record.is_agent_running(record):
             return False
-        server = signals.postmaster(self._data_dir)
-        return not (fence_record.answers_for(record, server) if server else signals.family(self._data_dir, 0, ""))
+        server = signals.postmaster_pid(self._data_dir)
+        return not (fence_record.lease_covers(record, server) if server else signals.child_pids(self._data_dir, 0, ""))
 
     def start(self) -> None:
         """Adopts the running fence, or starts one. Raises ServerError if that fails."""
         self.adopt()
-        if self._stands() and not self.alive():
-            self._end_stuck()
-        if not self._stands():
+        if self._is_lock_held() and not self.alive():
+            self._kill_stuck_fence()
+        if not self._is_lock_held():
             self._spawn()
 
     def alive(self) -> bool:
@@ -85,8 +85,8 @@ class Fence:
         instant, pid, directory = fence_record.read_mark(self._file)
         now = fence_record.now_ns()
         armed = self._record.armed
-        shown = fence_record.shown_in_time(now, instant, self._called, armed=armed)
-        return shown and directory == self._guarded and signals.started(pid) != 0
+        shown = fence_record.is_mark_recent(now, instant, self._armed_at, armed=armed)
+        return shown and directory == self._data_dir_checksum and signals.start_ticks(pid) != 0
 
     @property
     def armed(self) -> bool:
@@ -101,7 +101,7 @@ class Fence:
         with self._lock:
             rested = not self._record.armed
             if rested:  # set before `armed`, because other threads may call `alive` in between
-                self._called = fence_record.now_ns()
+                self._armed_at = fence_record.now_ns()
             self._record.armed = True
             self._record.deadline, self._record.margin = _ns(deadline), _ns(margin)
             self._tick()
@@ -137,12 +137,12 @@ class Fence:
         """Writes the record, with the current time as the agent's sign of life."""
         self._record.alive = fence_record.now_ns()
         self._record.sequence += 1
-        os.pwrite(self._file, self._record.pack(self._boot), 0)
+        os.pwrite(self._file, self._record.pack(self._boot_id), 0)
 
-    def _stands(self) -> bool:
+    def _is_lock_held(self) -> bool:
         """Whether some fence holds the lock of this run directory."""
         try:
-            file = os.open(f"{self._run_dir}/{LOCK}", os.O_RDWR | os.O_CLOEXEC)
+            file = os.open(f"{self._run_dir}/{LOCK_FILE}", os.O_RDWR | os.O_CLOEXEC)
         except OSError:
             return False
         try:
@@ -153,13 +153,13 @@ class Fence:
         finally:
             os.close(file)
 
-    def _end_stuck(self) -> None:
+    def _kill_stuck_fence(self) -> None:
         """Kills a fence that holds the lock but is stuck, or guards another data directory."""
         _, pid, _ = fence_record.read_mark(self._file)
-        begun = signals.started(pid)
+        begun = signals.start_ticks(pid)
         if begun and _is_fence(pid, self._run_dir):
             signals.send(pid, signals.SIGKILL, begun)
-            signals.wait_gone(pid, 2 * SECOND)
+            signals.wait_for_exit(pid, 2 * SECOND)
         self._reap()
 
     def _spawn(self) -> None:
@@ -172,12 +172,12 @@ class Fence:
             (os.POSIX_SPAWN_OPEN, 2, log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600),
         ]
         try:
-            self._child = os.posix_spawn(sys.executable, command, {}, file_actions=files)
+            self._child_pid = os.posix_spawn(sys.executable, command, {}, file_actions=files)
         except OSError as error:
             raise ServerError("could not start the fence process", detail=str(error)) from error
         finally:
             os.close(ready_for_child)
-            up = self._child > 0 and _ready(ready)
+            up = self._child_pid > 0 and _wait_until_ready(ready)
             os.close(ready)
         if not up:
             raise ServerError(
@@ -189,11 +189,11 @@ class Fence:
     def _reap(self) -> None:
         """Collects the exit status of a fence that this process started."""
         with self._lock:
-            if self._child and os.waitpid(self._child, os.WNOHANG)[0]:
-                self._child = 0
+            if self._child_pid and os.waitpid(self._child_pid, os.WNOHANG)[0]:
+                self._child_pid = 0
 
 
-def _ready(file: int) -> bool:
+def _wait_until_ready(file: int) -> bool:
     waiter = select.poll()
     waiter.register(file, select.POLLIN)
     return bool(waiter.poll(_READY_WITHIN * 1000)) and os.read(file, 1) == b"."

@@ -43,11 +43,11 @@ import os
 import select
 
 from pgctl.agent.fencing.record import (
-    LOCK,
-    RECORD,
-    WATCHDOG,
+    LOCK_FILE,
+    RECORD_FILE,
+    WATCHDOG_FILE,
     FenceRecord,
-    answers_for,
+    lease_covers,
     now_ns,
     read_record,
     write_mark,
@@ -58,43 +58,43 @@ from pgctl.agent.fencing.signals import (
     SIGKILL,
     SIGQUIT,
     SIGSTOP,
-    family,
-    postmaster,
-    program_of,
-    say,
+    child_pids,
+    executable_path,
+    postmaster_pid,
     send,
-    started,
-    wait_gone,
+    start_ticks,
+    wait_for_exit,
+    write_log,
 )
 from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.primitives import linux
 
-LONGEST_LOOK, LONGEST_REST = SECOND, 10 * SECOND
+ARMED_CHECK_INTERVAL, DISARMED_CHECK_INTERVAL = SECOND, 10 * SECOND
 """The longest wait between two checks, armed and disarmed. `record` says when an unresponsive fence counts as dead."""
-NOTHING, ASK, KILL, END = range(4)
+NOTHING, FAST_SHUTDOWN, KILL_SERVER, KILL_AGENT = range(4)
 
 
 # --- deciding ---------------------------------------------------------------------------------------------------------
 
 
-def due(record: FenceRecord, now: int) -> int:
+def due_step(record: FenceRecord, now: int) -> int:
     """Which step the record asks for: NOTHING, ASK, KILL or END."""
     if not record.armed or now < record.deadline - record.margin:
         return NOTHING
     if now < record.deadline - record.margin // 3:
-        return ASK
-    return KILL if now < record.deadline else END
+        return FAST_SHUTDOWN
+    return KILL_SERVER if now < record.deadline else KILL_AGENT
 
 
-def look_in(record: FenceRecord, now: int) -> int:
+def next_check_in(record: FenceRecord, now: int) -> int:
     """Nanoseconds until the next check, which is no later than the next step."""
     if not record.armed:
-        return LONGEST_REST
+        return DISARMED_CHECK_INTERVAL
     steps = (record.deadline - record.margin, record.deadline - record.margin // 3, record.deadline)
-    return min([LONGEST_LOOK, *(step - now for step in steps if step > now)])
+    return min([ARMED_CHECK_INTERVAL, *(step - now for step in steps if step > now)])
 
 
-def frozen(record: FenceRecord) -> bool:
+def is_agent_frozen(record: FenceRecord) -> bool:
     """Whether the agent's last tick is older than the moment at which the fence began to act."""
     return record.alive < record.deadline - record.margin
 
@@ -115,37 +115,37 @@ class ServerStopper:
         self.stopping: tuple[int, int, FenceRecord] | None = None
         """The postmaster that was asked to stop, its start time, and the record that called for it."""
 
-    def binding(self, record: FenceRecord) -> FenceRecord:
+    def effective_record(self, record: FenceRecord) -> FenceRecord:
         """Returns the record to act on: that of a stop which is under way, if the lease was extended since."""
-        if self.stopping is not None and (not record.armed or started(self.stopping[0]) != self.stopping[1]):
+        if self.stopping is not None and (not record.armed or start_ticks(self.stopping[0]) != self.stopping[1]):
             self.stopping = None
         return record if self.stopping is None or record.deadline <= self.stopping[2].deadline else self.stopping[2]
 
     def act(self, latest: FenceRecord, now: int) -> None:
         """Does what is due. Nothing here waits longer than a sixth of the margin."""
-        record = self.binding(latest)
+        record = self.effective_record(latest)
         if record.deadline != self.deadline or not record.armed:
             self.deadline, self.stage, self.clean = record.deadline, NOTHING, False
         self.remember_program()
-        stage = due(record, now)
+        stage = due_step(record, now)
         if stage == NOTHING:
             return
-        server = postmaster(self.data_dir)
-        if server and not answers_for(record, server):
+        server = postmaster_pid(self.data_dir)
+        if server and not lease_covers(record, server):
             self.clean = True  # PostgreSQL does not start while anything of the former server is left
             return
-        if stage == ASK and self.stage < ASK and server:
-            say(
+        if stage == FAST_SHUTDOWN and self.stage < FAST_SHUTDOWN and server:
+            write_log(
                 f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and was not renewed: stopping PostgreSQL "
                 f"(fast), process {server}"
             )
-            self.stopping = (server, started(server), record)
+            self.stopping = (server, start_ticks(server), record)
             send(server, SIGINT)
-        if stage >= KILL and (server or not self.clean):
+        if stage >= KILL_SERVER and (server or not self.clean):
             self.kill(server, record, now)
         if record is not latest:
-            self.stopping = None if stage >= KILL else self.stopping
-        elif stage == END and self.stage < END:
+            self.stopping = None if stage >= KILL_SERVER else self.stopping
+        elif stage == KILL_AGENT and self.stage < KILL_AGENT:
             self.end_agent(record)
         self.stage = max(self.stage, stage)
 
@@ -156,43 +156,45 @@ class ServerStopper:
         except OSError:
             return
         pid_file = (status.st_ino, status.st_mtime_ns)
-        if pid_file != self.pid_file and (program := program_of(postmaster(self.data_dir))):
+        if pid_file != self.pid_file and (program := executable_path(postmaster_pid(self.data_dir))):
             self.program, self.pid_file = program, pid_file
 
     def kill(self, server: int, record: FenceRecord, now: int) -> None:
         """Kills the whole process tree. Before the deadline the postmaster first gets a moment for an immediate shutdown."""
         grace = min(record.deadline - now, record.margin) // 6
-        if server and grace > 0 and self.stage < KILL:
-            say(
+        if server and grace > 0 and self.stage < KILL_SERVER:
+            write_log(
                 f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and PostgreSQL still runs: stopping it "
                 f"(immediate), process {server}"
             )
             send(server, SIGQUIT)
-            wait_gone(server, grace)
-        if server and started(server):
+            wait_for_exit(server, grace)
+        if server and start_ticks(server):
             send(server, SIGSTOP)
         killed = 0
         for _ in range(10):
-            others = family(self.data_dir, server, self.program)
+            others = child_pids(self.data_dir, server, self.program)
             if not others:
                 break
             killed += sum(send(pid, SIGKILL) for pid in others)
-            wait_gone(others[-1], SECOND // 20)
-        if server and started(server):
+            wait_for_exit(others[-1], SECOND // 20)
+        if server and start_ticks(server):
             killed += send(server, SIGKILL)
-            wait_gone(server, SECOND // 20)
-        left = postmaster(self.data_dir) or family(self.data_dir, server, self.program)
+            wait_for_exit(server, SECOND // 20)
+        left = postmaster_pid(self.data_dir) or child_pids(self.data_dir, server, self.program)
         self.clean = not left
         if killed:
-            say(f"killed PostgreSQL: {killed} processes of {self.data_dir}, before another member may become the leader")
+            write_log(
+                f"killed PostgreSQL: {killed} processes of {self.data_dir}, before another member may become the leader"
+            )
 
     def end_agent(self, record: FenceRecord) -> None:
-        if frozen(record) and record.agent_pid and started(record.agent_pid) == record.agent_started:
-            say(f"the lease has expired and the agent does not respond: killing it, process {record.agent_pid}")
+        if is_agent_frozen(record) and record.agent_pid and start_ticks(record.agent_pid) == record.agent_started:
+            write_log(f"the lease has expired and the agent does not respond: killing it, process {record.agent_pid}")
             send(record.agent_pid, SIGKILL, record.agent_started)
 
 
-class Agent:
+class AgentWatch:
     """Watches the agent that a record names. Keeps its pidfd until it ends or another agent replaces it."""
 
     def __init__(self, woken: int) -> None:
@@ -213,7 +215,7 @@ class Agent:
             except OSError:
                 return False
             self.waiter.register(self.handle, select.POLLIN)
-            if started(record.agent_pid) != record.agent_started:
+            if start_ticks(record.agent_pid) != record.agent_started:
                 self.let_go()
         return self.handle >= 0
 
@@ -231,14 +233,16 @@ class Agent:
         self.handle = -1
 
 
-def idle(record: FenceRecord, now: int, data_dir: str, program: str) -> bool:
+def may_close_watchdog(record: FenceRecord, now: int, data_dir: str, program: str) -> bool:
     """With the agent gone: whether the watchdog may be closed, because the fence is disarmed or the server is stopped."""
-    return not record.armed or (due(record, now) > NOTHING and not postmaster(data_dir) and not family(data_dir, 0, program))
+    return not record.armed or (
+        due_step(record, now) > NOTHING and not postmaster_pid(data_dir) and not child_pids(data_dir, 0, program)
+    )
 
 
 def close_watchdog(run_dir: str) -> None:
     """Closes the watchdog of a dead agent: its server is stopped, so the kernel need not reset the machine."""
-    mark = f"{run_dir}/{WATCHDOG}"
+    mark = f"{run_dir}/{WATCHDOG_FILE}"
     try:
         with open(mark, "rb") as file:
             device = file.read().decode().strip()
@@ -246,25 +250,25 @@ def close_watchdog(run_dir: str) -> None:
         os.write(handle, b"V")
         os.close(handle)
         os.unlink(mark)
-        say(f"closed the watchdog {device} of an agent that is gone")
+        write_log(f"closed the watchdog {device} of an agent that is gone")
     except OSError as error:
-        say(f"could not close the watchdog: {error.strerror}")
+        write_log(f"could not close the watchdog: {error.strerror}")
 
 
-def over(record: FenceRecord, now: int, fence: ServerStopper) -> bool:
+def may_exit(record: FenceRecord, now: int, fence: ServerStopper) -> bool:
     """With the agent gone: whether the fence may exit, because it is disarmed or the server is gone too."""
-    return not record.armed or (due(record, now) == END and fence.clean)
+    return not record.armed or (due_step(record, now) == KILL_AGENT and fence.clean)
 
 
-def replaced(run_dir: str, lock: int) -> bool:
+def is_lock_replaced(run_dir: str, lock: int) -> bool:
     """Whether our lock file was replaced by another one."""
     try:
-        return os.stat(f"{run_dir}/{LOCK}").st_ino != os.fstat(lock).st_ino
+        return os.stat(f"{run_dir}/{LOCK_FILE}").st_ino != os.fstat(lock).st_ino
     except OSError:
         return False
 
 
-def woken_by(number: int) -> int:
+def open_signal_pipe(number: int) -> int:
     """A file that becomes readable when this signal arrives."""
     woken, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
     _signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
@@ -272,26 +276,28 @@ def woken_by(number: int) -> int:
     return woken
 
 
-def guard(run_dir: str, data_dir: str, lock: int, file: int) -> None:
+def guard_server(run_dir: str, data_dir: str, lock: int, file: int) -> None:
     """Checks, acts and waits until nothing is left to guard."""
     boot = boot_id()
     record = read_record(file, boot) or FenceRecord()
     fence = ServerStopper(data_dir)
-    agent = Agent(woken_by(SIGCONT))
-    while not replaced(run_dir, lock):
+    agent = AgentWatch(open_signal_pipe(SIGCONT))
+    while not is_lock_replaced(run_dir, lock):
         record = read_record(file, boot) or record
         now = now_ns()
         write_mark(file, now, data_dir)
         fence.act(record, now)
-        latest = record if due(record, now) == NOTHING else read_record(file, boot) or record
+        latest = record if due_step(record, now) == NOTHING else read_record(file, boot) or record
         if not agent.lives(latest):
             if (read_record(file, boot) or latest).sequence != latest.sequence:
                 continue  # the agent may have armed the fence between our read and its death
-            if os.path.exists(f"{run_dir}/{WATCHDOG}") and idle(latest, now_ns(), data_dir, fence.program):
+            if os.path.exists(f"{run_dir}/{WATCHDOG_FILE}") and may_close_watchdog(
+                latest, now_ns(), data_dir, fence.program
+            ):
                 close_watchdog(run_dir)
-            if over(latest, now_ns(), fence):
+            if may_exit(latest, now_ns(), fence):
                 return
-        agent.wait(min(look_in(each, now_ns()) for each in (latest, fence.binding(latest))))
+        agent.wait(min(next_check_in(each, now_ns()) for each in (latest, fence.effective_record(latest))))
 
 
 def main(arguments: list[str]) -> int:
@@ -302,14 +308,14 @@ def main(arguments: list[str]) -> int:
         os.setsid()
     for number in (1, SIGINT, 15):
         _signal.signal(number, _signal.SIG_IGN)
-    lock = os.open(f"{run_dir}/{LOCK}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    lock = os.open(f"{run_dir}/{LOCK_FILE}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
         return 3
-    file = os.open(f"{run_dir}/{RECORD}", os.O_RDWR | os.O_CLOEXEC)
+    file = os.open(f"{run_dir}/{RECORD_FILE}", os.O_RDWR | os.O_CLOEXEC)
     write_mark(file, now_ns(), data_dir)
     os.write(1, b".")
     os.close(1)
-    guard(run_dir, data_dir, lock, file)
+    guard_server(run_dir, data_dir, lock, file)
     return 0

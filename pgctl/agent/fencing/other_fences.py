@@ -15,7 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from pgctl.agent.fencing import signals
-from pgctl.agent.fencing.record import LOCK, RECORD, WATCHDOG
+from pgctl.agent.fencing.record import LOCK_FILE, RECORD_FILE, WATCHDOG_FILE
 from pgctl.agent.shared.disk_record import SECOND
 from pgctl.agent.shared.failsafe_promise import FILE as PROMISE
 from pgctl.primitives.errors import explained
@@ -28,15 +28,15 @@ _LOG = "fence.log"
 @contextmanager
 def taken_over(run_dir: str, data_dir: str) -> Iterator[None]:
     """Copies other fences' records to `run_dir` on entry, and kills those fences on exit. Raises ServerError."""
-    others = find(run_dir, data_dir)
+    others = find_other_fences(run_dir, data_dir)
     for _, _, other in others:
         _copy_records(other, run_dir)
     yield
     for pid, begun, other in others:
         signals.send(pid, signals.SIGKILL, begun)
-        signals.wait_gone(pid, 2 * SECOND)
+        signals.wait_for_exit(pid, 2 * SECOND)
         with suppress(OSError):
-            for name in (RECORD, PROMISE, WATCHDOG, LOCK, _LOG):
+            for name in (RECORD_FILE, PROMISE, WATCHDOG_FILE, LOCK_FILE, _LOG):
                 Path(other, name).unlink(missing_ok=True)
             os.rmdir(other)
         log.info("took over from the fence of another run directory  process=%d directory=%s", pid, other)
@@ -45,16 +45,16 @@ def taken_over(run_dir: str, data_dir: str) -> Iterator[None]:
 def _copy_records(source: str, target: str) -> None:
     what = f"could not copy the fence's records from {source} to {target}"
     hint = "The run directory must be writable and have disk space for a few blocks."
-    for name in (RECORD, PROMISE, WATCHDOG):
+    for name in (RECORD_FILE, PROMISE, WATCHDOG_FILE):
         with explained(what, hint=hint), suppress(FileNotFoundError):
             shutil.copyfile(f"{source}/{name}", f"{target}/{name}")
 
 
-def find(run_dir: str, data_dir: str) -> list[tuple[int, int, str]]:
+def find_other_fences(run_dir: str, data_dir: str) -> list[tuple[int, int, str]]:
     """(process, start time, run directory) of each fence of our user that guards `data_dir` from elsewhere."""
     found = []
     for name in os.listdir("/proc"):
-        if not name.isdigit() or not (begun := signals.started(int(name))):
+        if not name.isdigit() or not (begun := signals.start_ticks(int(name))):
             continue
         with suppress(OSError):
             words = Path(f"/proc/{name}/cmdline").read_bytes().decode(errors="surrogateescape").split("\0")

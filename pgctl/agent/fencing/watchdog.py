@@ -25,7 +25,7 @@ import logging
 import threading
 from pathlib import Path
 
-from pgctl.agent.fencing.record import WATCHDOG
+from pgctl.agent.fencing.record import WATCHDOG_FILE
 from pgctl.agent.fencing.watchdog_devices import FileDevice, LinuxDevice
 from pgctl.config.sections import WatchdogSection
 from pgctl.primitives.clock import Clock
@@ -33,7 +33,7 @@ from pgctl.primitives.units import Instant
 
 log = logging.getLogger(__name__)
 
-SHORTEST = 5
+MIN_TIMEOUT = 5
 """Seconds. A shorter timeout would leave agent and fence no time to act first."""
 
 
@@ -43,12 +43,12 @@ class Watchdog:
     def __init__(self, section: WatchdogSection, run_dir: str, clock: Clock) -> None:
         self._lock = threading.Lock()
         self._section = section
-        self._device = device_of(section)
-        self._mark = Path(run_dir, WATCHDOG)
+        self._device = make_device(section)
+        self._mark = Path(run_dir, WATCHDOG_FILE)
         """Names the device that an agent has opened, so that the next agent can close it."""
         self._clock = clock
-        self._wanted = self._timeout = 0
-        self._ends = Instant(0)
+        self._requested_timeout = self._timeout = 0
+        self._leadership_ends_at = Instant(0)
         """When leadership ends, by the last ping."""
         self._last_problem: str | None = None
 
@@ -65,9 +65,9 @@ class Watchdog:
         """Whether a watchdog is required and not open."""
         return self.required and not self.open
 
-    def fault(self, ttl: float) -> str | None:
+    def unusable_reason(self, ttl: float) -> str | None:
         """Why a required watchdog could not be opened, as far as is known without opening it."""
-        return self._why_not(ttl) if self.missing else None
+        return self._reason_not_to_open(ttl) if self.missing else None
 
     def lead_duration(self, ttl: float) -> float:
         """Seconds that leadership lasts after it was prolonged."""
@@ -78,7 +78,7 @@ class Watchdog:
         with self._lock:
             if self._section.mode == "off" or self.open:
                 return None
-            why = self._why_not(ttl) or self._open(ttl)
+            why = self._reason_not_to_open(ttl) or self._open(ttl)
             if why is not None and why != self._last_problem:
                 log.log(logging.ERROR if self.required else logging.INFO, "the watchdog is not used: %s", why)
             self._last_problem = why
@@ -90,16 +90,16 @@ class Watchdog:
             if not self.open:
                 return deadline
             try:
-                if self._wanted != wanted(self._section, ttl):
-                    self._set(ttl)
+                if self._requested_timeout != requested_timeout(self._section, ttl):
+                    self._set_timeout(ttl)
                 elif self._clock.now() + self._timeout <= deadline:
                     self._device.ping()
-                    self._ends = Instant(self._clock.now() + self._timeout - slack(self._timeout))
+                    self._leadership_ends_at = Instant(self._clock.now() + self._timeout - slack(self._timeout))
             except OSError as error:
                 log.error("the watchdog cannot be pinged any more: %s", error.strerror)
                 self._device.abandon()
                 self._timeout = 0
-            return min(deadline, self._ends)
+            return min(deadline, self._leadership_ends_at)
 
     def close(self) -> None:
         """Stops the timer, also one that a previous agent left. Only if the server cannot write, or the operator asks."""
@@ -124,22 +124,22 @@ class Watchdog:
         if (section.mode == "off" or section.device != self._section.device) and self.open:
             self.close()
         with self._lock:
-            self._device = self._device if self.open else device_of(section)
+            self._device = self._device if self.open else make_device(section)
             self._section = section
             self._last_problem = None
 
-    def _why_not(self, ttl: float) -> str | None:
-        seconds = wanted(self._section, ttl)
-        if seconds < SHORTEST:
-            return f"its time-out would be {seconds} s, less than {SHORTEST}: lower watchdog.safety_margin or raise ttl"
-        return self._device.usable()
+    def _reason_not_to_open(self, ttl: float) -> str | None:
+        seconds = requested_timeout(self._section, ttl)
+        if seconds < MIN_TIMEOUT:
+            return f"its time-out would be {seconds} s, less than {MIN_TIMEOUT}: lower watchdog.safety_margin or raise ttl"
+        return self._device.unusable_reason()
 
     def _open(self, ttl: float) -> str | None:
         """Writes the mark first, so that another process can close a device that this one leaves open."""
         try:
             self._mark.write_text(self._section.device)
             self._device.open()
-            why = self._set(ttl)
+            why = self._set_timeout(ttl)
         except OSError as error:
             why = f"{self._section.device}: {error.strerror}"
             self._device.abandon()
@@ -149,16 +149,16 @@ class Watchdog:
             log.info("the watchdog guards this machine  device=%s timeout=%ds", self._section.device, self._timeout)
         return why
 
-    def _set(self, ttl: float) -> str | None:
+    def _set_timeout(self, ttl: float) -> str | None:
         """Sets the timeout and starts the timer. If the device offers no usable timeout, closes it and returns why."""
-        self._wanted = wanted(self._section, ttl)
-        taken = self._device.set_timeout(self._wanted)
-        if not SHORTEST <= taken <= self._wanted:
+        self._requested_timeout = requested_timeout(self._section, ttl)
+        taken = self._device.set_timeout(self._requested_timeout)
+        if not MIN_TIMEOUT <= taken <= self._requested_timeout:
             self._device.close()
             self._timeout = 0
-            return f"the device takes a time-out of {taken} s in place of {self._wanted} s"
+            return f"the device takes a time-out of {taken} s in place of {self._requested_timeout} s"
         self._timeout = taken
-        self._ends = Instant(self._clock.now() + taken - slack(taken))
+        self._leadership_ends_at = Instant(self._clock.now() + taken - slack(taken))
         return None
 
 
@@ -170,12 +170,12 @@ def slack(timeout: int) -> int:
     return min(3, max(1, timeout // 6))
 
 
-def wanted(section: WatchdogSection, ttl: float) -> int:
+def requested_timeout(section: WatchdogSection, ttl: float) -> int:
     """The time-out in whole seconds. The default margin is 5 s, but 4 s where a new cluster's ttl has no room for more."""
     if section.safety_margin is None:
-        return int(ttl - (5 if ttl - 5 >= SHORTEST else 4))
+        return int(ttl - (5 if ttl - 5 >= MIN_TIMEOUT else 4))
     return int(ttl // 2 if section.safety_margin == -1 else ttl - section.safety_margin)
 
 
-def device_of(section: WatchdogSection) -> LinuxDevice:
+def make_device(section: WatchdogSection) -> LinuxDevice:
     return FileDevice(section.device) if section.driver == "testing" else LinuxDevice(section.device)

@@ -22,7 +22,7 @@ class LinuxDevice:
         self._path = path
         self._file = -1
 
-    def usable(self) -> str | None:
+    def unusable_reason(self) -> str | None:
         """Why the device cannot be opened, as far as is known without starting its timer; else None."""
         if not os.path.exists(self._path):
             return f"{self._path} does not exist"

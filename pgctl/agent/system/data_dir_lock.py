@@ -33,15 +33,15 @@ from pgctl.primitives.units import Seconds
 
 log = logging.getLogger(__name__)
 
-_CREDENTIALS = struct.Struct("3i")
-_TO_END = Seconds(3.0)
+_PEER_CREDENTIALS = struct.Struct("3i")
+_LOCK_WAIT = Seconds(3.0)
 """How long the processes of a container that was just killed may take to end."""
 
 
 @contextmanager
-def held(instance: Instance, patience: Seconds = _TO_END) -> Iterator[None]:
+def held(instance: Instance, patience: Seconds = _LOCK_WAIT) -> Iterator[None]:
     """Holds the locks. Raises ConfigError if another agent does, ServerError if a server in another container does."""
-    with _bind(instance.section.data_dir), _wait_for_locks(instance, patience):
+    with _bind_socket(instance.section.data_dir), _wait_for_locks(instance, patience):
         server_lock.keep_for_running_server(instance)
         yield
         server_lock.keep_for_running_server(instance)  # one that was started by hand, in maintenance mode
@@ -78,13 +78,13 @@ def _flock(locks: ExitStack, data_dir: Path, path: Path, flags: int) -> OSError 
         locks.callback(os.close, lock)
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
-        raise _refusal(str(data_dir), f'it holds a lock on "{path}", probably from another container') from error
+        raise _other_agent_error(str(data_dir), f'it holds a lock on "{path}", probably from another container') from error
     except OSError as error:
         return error
     return None
 
 
-def _refusal(data_dir: str, detail: str) -> ConfigError:
+def _other_agent_error(data_dir: str, detail: str) -> ConfigError:
     return ConfigError(
         f'another agent looks after the data directory "{data_dir}"',
         detail=detail,
@@ -92,19 +92,19 @@ def _refusal(data_dir: str, detail: str) -> ConfigError:
     )
 
 
-def agent_of(data_dir: str) -> int:
+def agent_pid(data_dir: str) -> int:
     """The process of the agent that looks after this directory; 0 if there is none."""
-    return _holder(_name(data_dir))[0]
+    return _socket_holder(_socket_name(data_dir))[0]
 
 
-def _name(data_dir: str) -> str:
+def _socket_name(data_dir: str) -> str:
     digest = hashlib.sha256(os.fsencode(os.path.realpath(data_dir))).hexdigest()
     return f"\0pgctl-agent/{digest[:32]}"
 
 
-def _bind(data_dir: str) -> socket.socket:
+def _bind_socket(data_dir: str) -> socket.socket:
     """Binds the abstract name. Raises ConfigError if another agent has it."""
-    name = _name(data_dir)
+    name = _socket_name(data_dir)
     lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
         lock.bind(name)
@@ -113,22 +113,22 @@ def _bind(data_dir: str) -> socket.socket:
         if error.errno != errno.EADDRINUSE:
             return lock
         lock.close()
-        pid, uid = _holder(name)
+        pid, uid = _socket_holder(name)
         if uid not in (os.getuid(), 0):
             log.warning("user %s holds the lock of this data directory, but cannot run its agent: ignored", uid)
             return socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
-        raise _refusal(data_dir, f"its process is {pid}" if pid else "") from error
+        raise _other_agent_error(data_dir, f"its process is {pid}" if pid else "") from error
     return lock
 
 
-def _holder(name: str) -> tuple[int, int]:
+def _socket_holder(name: str) -> tuple[int, int]:
     """(process, user) of the agent that holds the lock; process 0 and our own user where that is not known."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
         connection.setblocking(False)
         try:
             connection.connect(name)
-            pid, uid, _ = _CREDENTIALS.unpack(
-                connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
+            pid, uid, _ = _PEER_CREDENTIALS.unpack(
+                connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
             )
         except OSError:
             return 0, os.getuid()

@@ -9,32 +9,32 @@ import os
 import signal
 from collections.abc import Callable
 
-PASSED_ON = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2})
-_HEARD = PASSED_ON | {signal.SIGCHLD}
+FORWARDED_SIGNALS = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2})
+_AWAITED_SIGNALS = FORWARDED_SIGNALS | {signal.SIGCHLD}
 
 
-def needed() -> bool:
+def is_process_one() -> bool:
     return os.getpid() == 1
 
 
 def run(agent: Callable[[], int]) -> int:
     """Runs `agent` in a child. Returns its exit code, or 128 plus the signal that killed it, as a shell does."""
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, _HEARD)
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED_SIGNALS)
     child = os.fork()
     if child == 0:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
         return agent()
     while True:
-        heard = signal.sigwait(_HEARD)
+        heard = signal.sigwait(_AWAITED_SIGNALS)
         if heard != signal.SIGCHLD:
             os.kill(child, heard)
             continue
-        code = _reaped(child)
+        code = _reap_children(child)
         if code is not None:
             return code
 
 
-def _reaped(child: int) -> int | None:
+def _reap_children(child: int) -> int | None:
     """Reaps all processes that have ended. Returns the exit code of `child` if it is one of them."""
     exit_code = None
     while True:

@@ -12,7 +12,7 @@ from types import CodeType
 NAMES = ("pgctl.agent.system.log_file", "pgctl.setup.x509")
 
 
-class _Kept(SourceFileLoader):
+class _PreloadedModule(SourceFileLoader):
     """Finds and loads one module from memory."""
 
     def __init__(self, name: str, path: str) -> None:
@@ -26,8 +26,8 @@ class _Kept(SourceFileLoader):
         return ModuleSpec(name, self, origin=self.path) if name == self.name else None
 
 
-def read() -> None:
+def preload() -> None:
     """Call once, at the start."""
     for name in NAMES:
         if (spec := util.find_spec(name)) is not None and isinstance(spec.loader, SourceFileLoader):
-            sys.meta_path.insert(0, _Kept(name, spec.loader.path))
+            sys.meta_path.insert(0, _PreloadedModule(name, spec.loader.path))

@@ -18,9 +18,9 @@ from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.escapes import escape, escape_lines
 
 FILE: Final = "pgctl.log"
-_TEXT: Final = "%(asctime)s %(levelname)s: %(message)s"
-_FIELD: Final = re.compile(r"%\((\w+)\)")
-_MARK: Final = "pgctl"
+_DEFAULT_FORMAT: Final = "%(asctime)s %(levelname)s: %(message)s"
+_FORMAT_FIELD: Final = re.compile(r"%\((\w+)\)")
+_OWNER_MARK: Final = "pgctl"
 
 
 class TextFormatter(logging.Formatter):
@@ -30,16 +30,16 @@ class TextFormatter(logging.Formatter):
     """
 
     def __init__(self, section: LogSection) -> None:
-        shape = section.format if isinstance(section.format, str) and section.format else _TEXT
+        shape = section.format if isinstance(section.format, str) and section.format else _DEFAULT_FORMAT
         super().__init__(shape, section.dateformat or None, defaults=dict(section.static_fields))
-        self._tracebacks = _tracebacks(section)
+        self._tracebacks = _shows_tracebacks(section)
 
     def format(self, record: logging.LogRecord) -> str:
         told = logging.makeLogRecord(record.__dict__ | {"exc_info": None, "exc_text": None})
         if not record.exc_info:
             return super().format(told)
         if not self._tracebacks:
-            return f"{super().format(told)} ({escape(_brief(record))})"
+            return f"{super().format(told)} ({escape(_exception_summary(record))})"
         told.exc_text = escape_lines(self.formatException(record.exc_info))
         return super().format(told)
 
@@ -52,18 +52,18 @@ class JsonFormatter(logging.Formatter):
     """Writes one JSON object for each record: the configured fields, the `extra` values, and the static fields."""
 
     def __init__(self, section: LogSection) -> None:
-        super().__init__(_TEXT, section.dateformat or None)
-        self._fields = _names(section.format)
+        super().__init__(_DEFAULT_FORMAT, section.dateformat or None)
+        self._fields = _json_fields(section.format)
         self._static = dict(section.static_fields)
-        self._tracebacks = _tracebacks(section)
+        self._tracebacks = _shows_tracebacks(section)
 
     def format(self, record: logging.LogRecord) -> str:
         values = record.__dict__ | {"message": record.getMessage(), "asctime": self._time(record)}
         written: dict[str, object] = {shown: values.get(name) for name, shown in self._fields}
-        written |= {key: value for key, value in record.__dict__.items() if key not in _USUAL}
+        written |= {key: value for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
         written |= self._static
         if record.exc_info:
-            written["exc_info"] = self.formatException(record.exc_info) if self._tracebacks else _brief(record)
+            written["exc_info"] = self.formatException(record.exc_info) if self._tracebacks else _exception_summary(record)
         return json.dumps(written, default=str)
 
     def _time(self, record: logging.LogRecord) -> str:
@@ -88,9 +88,9 @@ class WithoutRepeats(logging.Filter):
 
 def check(section: LogSection) -> None:
     """Raises ConfigError for a level or a format that `set_up` could not use."""
-    _level("log.level", section.level)
-    _levels(section.loggers)
-    _formatter(section)
+    _parse_level("log.level", section.level)
+    _parse_logger_levels(section.loggers)
+    _make_formatter(section)
 
 
 def set_up(section: LogSection) -> None:
@@ -98,29 +98,29 @@ def set_up(section: LogSection) -> None:
 
     A logger that an earlier call gave a level and this section does not name inherits again. Raises ConfigError.
     """
-    level = _level("log.level", section.level)
-    levels = _levels(section.loggers)
-    handler = _handler(section)
-    handler.name = _MARK
-    handler.setFormatter(_formatter(section))
+    level = _parse_level("log.level", section.level)
+    levels = _parse_logger_levels(section.loggers)
+    handler = _make_handler(section)
+    handler.name = _OWNER_MARK
+    handler.setFormatter(_make_formatter(section))
     if section.deduplicate_heartbeat_logs:
         handler.addFilter(WithoutRepeats())
     root = logging.getLogger()
-    for old in [known for known in root.handlers if known.name == _MARK]:
+    for old in [known for known in root.handlers if known.name == _OWNER_MARK]:
         root.removeHandler(old)
         old.close()
     root.addHandler(handler)
     root.setLevel(level)
     for name, known in list(logging.root.manager.loggerDict.items()):
-        if isinstance(known, logging.Logger) and name not in levels and known.level and getattr(known, _MARK, False):
+        if isinstance(known, logging.Logger) and name not in levels and known.level and getattr(known, _OWNER_MARK, False):
             known.setLevel(logging.NOTSET)
     for name, wanted in levels.items():
         logger = logging.getLogger(name)
         logger.setLevel(wanted)
-        setattr(logger, _MARK, True)
+        setattr(logger, _OWNER_MARK, True)
 
 
-def _handler(section: LogSection) -> logging.Handler:
+def _make_handler(section: LogSection) -> logging.Handler:
     if not section.dir:
         return logging.StreamHandler(sys.stderr)
     from pgctl.agent.system.log_file import RotatingFile
@@ -133,7 +133,7 @@ def _handler(section: LogSection) -> logging.Handler:
         raise ConfigError("cannot open the log file", detail=detail, hint="Check log.dir: it must exist.") from error
 
 
-def _formatter(section: LogSection) -> logging.Formatter:
+def _make_formatter(section: LogSection) -> logging.Formatter:
     """Builds the formatter and tries it once, because an unknown field would fail on every line."""
     try:
         formatter = JsonFormatter(section) if section.type == "json" else TextFormatter(section)
@@ -143,11 +143,11 @@ def _formatter(section: LogSection) -> logging.Formatter:
     return formatter
 
 
-def _levels(loggers: Mapping[str, str]) -> dict[str, int]:
-    return {name: _level(f"log.loggers.{name}", word) for name, word in loggers.items()}
+def _parse_logger_levels(loggers: Mapping[str, str]) -> dict[str, int]:
+    return {name: _parse_level(f"log.loggers.{name}", word) for name, word in loggers.items()}
 
 
-def _level(place: str, word: str) -> int:
+def _parse_level(place: str, word: str) -> int:
     known = logging.getLevelNamesMapping()
     if word.isdecimal():
         return int(word)
@@ -156,24 +156,24 @@ def _level(place: str, word: str) -> int:
     return level
 
 
-def _names(shape: object) -> tuple[tuple[str, str], ...]:
+def _json_fields(shape: object) -> tuple[tuple[str, str], ...]:
     """The pairs (field, name in the output) of a format list. For a text: the default fields and those like `%(name)s`."""
     if not isinstance(shape, tuple) or not shape:
-        return tuple((name, name) for name in dict.fromkeys(_FIELD.findall(f"{_TEXT} {shape}")))
+        return tuple((name, name) for name in dict.fromkeys(_FORMAT_FIELD.findall(f"{_DEFAULT_FORMAT} {shape}")))
     pairs = (pair for item in shape for pair in (item.items() if isinstance(item, Mapping) else [(item, item)]))
     return tuple((str(name), str(shown)) for name, shown in pairs)
 
 
-def _tracebacks(section: LogSection) -> bool:
+def _shows_tracebacks(section: LogSection) -> bool:
     """traceback_level DEBUG hides them unless the level is DEBUG too."""
     return section.traceback_level != "DEBUG" or section.level == "DEBUG"
 
 
-def _brief(record: logging.LogRecord) -> str:
+def _exception_summary(record: logging.LogRecord) -> str:
     """The type and message of the record's exception, on one line."""
     error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
     return " ".join(f"{type(error).__name__}: {error}".split())
 
 
-_USUAL = frozenset({*logging.makeLogRecord({}).__dict__, "message", "asctime", "taskName"})
+_STANDARD_ATTRIBUTES = frozenset({*logging.makeLogRecord({}).__dict__, "message", "asctime", "taskName"})
 """The attributes of every record. Any other was passed as `extra`."""

@@ -10,8 +10,8 @@ from pathlib import Path
 import pgctl
 from pgctl.agent.fencing import signals
 
-_UNITS = Path("/sys/fs/cgroup/system.slice")
-_PROXIES = {"haproxy": max, "keepalived": min, "pgbouncer": min}
+_UNIT_CGROUPS = Path("/sys/fs/cgroup/system.slice")
+_RELEVANT_START = {"haproxy": max, "keepalived": min, "pgbouncer": min}
 """Which of a unit's processes counts, by its start. A reload gives HAProxy a new worker from the installed program."""
 
 
@@ -38,16 +38,16 @@ def is_replaced(pid: int) -> bool:
         return False
 
 
-def replaced_proxies(now: float, units: Path = _UNITS, path: str = "/usr/sbin:/usr/bin") -> tuple[str, ...]:
+def replaced_proxies(now: float, units: Path = _UNIT_CGROUPS, path: str = "/usr/sbin:/usr/bin") -> tuple[str, ...]:
     """Returns the running proxies whose program was installed after they had started.
 
     HAProxy and keepalived have privileges, so the agent may not see which file they run.
     """
     replaced = []
-    for name, choose in _PROXIES.items():
+    for name, choose in _RELEVANT_START.items():
         with suppress(OSError):
             pids = (units / f"pgctl-{name}.service/cgroup.procs").read_text().split()
-            starts = [begun / 10**9 for pid in pids if (begun := signals.begun(int(pid)))]
+            starts = [begun / 10**9 for pid in pids if (begun := signals.start_ns(int(pid)))]
             booted_at = now - float(Path("/proc/uptime").read_text().split()[0])
             program = shutil.which(name, path=path)
             if starts and program and booted_at + choose(starts) < os.stat(program).st_ctime <= now:

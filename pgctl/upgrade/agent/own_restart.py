@@ -45,7 +45,7 @@ def answer(_services: SharedServices, command: Command[DryRun]) -> AgentRelease:
 
 
 def main(words: list[str]) -> int:
-    pid = data_dir_lock.agent_of(os.getcwd())
+    pid = data_dir_lock.agent_pid(os.getcwd())
     if (problem := why_not(pid)) is not None:
         sys.stderr.write(f"pgctl: the agent of this server cannot be restarted: {problem}\n")
         return ExitCode.FAILED

@@ -8,7 +8,7 @@ from pgctl.agent.api.validation import request as validation
 from pgctl.agent.wiring import FEATURES
 from pgctl.rest.operations import Notified
 
-HANDLERS = (*handlers.of_core(Notified), *FEATURES.handlers)
+HANDLERS = (*handlers.core_handlers(Notified), *FEATURES.handlers)
 
 
 def read(method, path, body=None):

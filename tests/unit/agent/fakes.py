@@ -110,7 +110,7 @@ class FakeWatchdogDevice:
         self.broken = False
         self.takes: int | None = None
 
-    def usable(self) -> str | None:
+    def unusable_reason(self) -> str | None:
         return self.fault or None
 
     def open(self) -> None:

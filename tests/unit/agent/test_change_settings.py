@@ -94,4 +94,4 @@ def test_a_wrong_notify_is_refused_without_being_quoted(notify: object) -> None:
 
 
 def test_where_alerts_go_is_guarded_like_a_program() -> None:
-    assert program_settings.named({}, {"notify": {"url": "https://hooks.example.org/x"}}) == ("notify",)
+    assert program_settings.changed_paths({}, {"notify": {"url": "https://hooks.example.org/x"}}) == ("notify",)

@@ -198,7 +198,7 @@ WISH = FailoverRequest("a", "b")
     (view(cluster=None), WISH, None, ""),
 ])  # fmt: skip
 def test_how_a_switchover_ended(seen: View, failover_request: FailoverRequest, status: int | None, text: str) -> None:
-    reply = results.result(seen, "b lags", failover_request, "a")
+    reply = results.switchover_reply(seen, "b lags", failover_request, "a")
     assert reply == (None if status is None else Reply(status, text))
 
 
@@ -375,7 +375,7 @@ def test_a_restart_is_passed_on_until_its_job_began_and_answered_when_it_ended(c
 )
 def test_a_restart_that_failed_says_why(still_starting: bool, text: str) -> None:
     job = replace(done(Restart(request_id=3), ok=False, message="port 5432 is in use"), still_starting=still_starting)
-    assert results.restarted(job) == Reply(503, text)
+    assert results.restart_reply(job) == Reply(503, text)
 
 
 def test_one_order_at_a_time(client: CommandClient) -> None:
@@ -429,9 +429,11 @@ FAILURE = FailedStart((PendingParameter("huge_pages", "", "on"),), "no memory")
 def test_no_pending_restart_follows_a_failed_start(here: bool) -> None:
     other = Member(MemberName("z"), failed_start=None if here else FAILURE)
     seen = view(server=replace(PENDING, failed_start=FAILURE if here else None), cluster=Cluster("prod", members=(other,)))
-    assert isinstance(scheduled_restart.turn(planned(restart_pending=True), seen, FakeClock().wall()), Dropped)
-    assert scheduled_restart.turn(planned(), seen, FakeClock().wall()) is Turn.DUE
-    assert "huge_pages = on" in scheduled_restart.blocker(planned(restart_pending=True), seen)
+    assert isinstance(
+        scheduled_restart.decide_single_restart(planned(restart_pending=True), seen, FakeClock().wall()), Dropped
+    )
+    assert scheduled_restart.decide_single_restart(planned(), seen, FakeClock().wall()) is Turn.DUE
+    assert "huge_pages = on" in scheduled_restart.failed_start_blocker(planned(restart_pending=True), seen)
 
 
 PENDING = ServerState(Phase.PRIMARY, version=150004, pending_restart=(PendingParameter("a", "1", "2"),))
@@ -453,7 +455,7 @@ WAITING = replace(PENDING, pending_restart=(PendingParameter("max_connections", 
     ],
 )
 def test_conditions(wanted: ScheduledRestart, seen: View, met: bool) -> None:
-    assert (scheduled_restart.unmet(wanted, seen) is None) is met
+    assert (scheduled_restart.unmet_condition(wanted, seen) is None) is met
 
 
 PAUSED = view(cluster=Cluster("prod", settings=Settings(pause=True)))
@@ -472,7 +474,7 @@ REPLACED = view(server=ServerState(Phase.PRIMARY, Postmaster(8, 2.0, "2026-01-02
     ],
 )
 def test_when_a_scheduled_restart_begins(late: float, seen: View, why: Turn | Dropped) -> None:
-    assert scheduled_restart.turn(planned(), seen, type(seen.wall)(FakeClock().wall() + late)) == why
+    assert scheduled_restart.decide_single_restart(planned(), seen, type(seen.wall)(FakeClock().wall() + late)) == why
 
 
 def test_versions_as_numbers() -> None:

@@ -15,7 +15,7 @@ from pgctl.agent.fencing import guard, signals
 from pgctl.agent.fencing import process as fence_process
 from pgctl.agent.fencing import record as fence_record
 from pgctl.agent.fencing.fence import Fence
-from pgctl.agent.fencing.guard import ASK, END, KILL, NOTHING
+from pgctl.agent.fencing.guard import FAST_SHUTDOWN, KILL_AGENT, KILL_SERVER, NOTHING
 from pgctl.agent.fencing.record import FenceRecord
 from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
 from pgctl.primitives.units import Instant, Seconds
@@ -115,7 +115,7 @@ class FencedServer:
         _, pid, directory = self.mark()
         body = struct.pack("<8sqQI", b"pgfence1", fence_record.now_ns() - int(seconds * SECOND), pid, directory)
         with open(self.run / "fence", "r+b") as file:
-            os.pwrite(file.fileno(), sealed(body), fence_record.MARK_AT)
+            os.pwrite(file.fileno(), sealed(body), fence_record.MARK_OFFSET)
 
     def lease_ends_in(self, seconds: float) -> None:
         """Changes the record behind the agent's back: the margin begins now, unless it has begun before."""
@@ -135,11 +135,11 @@ def fenced(tmp_path: Path) -> Iterator[FencedServer]:
     for process in fenced.started:
         with process:  # which closes its pipes: a leak would fail a later test, with a ResourceWarning
             process.kill()
-    if (fenced.data / "child").exists() and signals.started(fenced.child):
+    if (fenced.data / "child").exists() and signals.start_ticks(fenced.child):
         os.kill(fenced.child, signal.SIGKILL)
-    if (fenced.run / "fence").exists() and signals.started(fenced.fence_pid()):
+    if (fenced.run / "fence").exists() and signals.start_ticks(fenced.fence_pid()):
         os.kill(fenced.fence_pid(), signal.SIGKILL)
-    while (fenced.run / "fence").exists() and eventually(lambda: signals.started(fenced.fence_pid()) == 0) and reaped():
+    while (fenced.run / "fence").exists() and eventually(lambda: signals.start_ticks(fenced.fence_pid()) == 0) and reaped():
         pass
 
 
@@ -151,18 +151,26 @@ def reaped() -> bool:
         return False
 
 
-STEPS = [(5.1, NOTHING), (5.0, ASK), (1.7, ASK), (1.6, KILL), (0.1, KILL), (0, END), (-9, END)]
+STEPS = [
+    (5.1, NOTHING),
+    (5.0, FAST_SHUTDOWN),
+    (1.7, FAST_SHUTDOWN),
+    (1.6, KILL_SERVER),
+    (0.1, KILL_SERVER),
+    (0, KILL_AGENT),
+    (-9, KILL_AGENT),
+]
 
 
 @pytest.mark.parametrize(("left", "step"), STEPS)
 def test_steps_follow_the_deadline(left: float, step: int) -> None:
     record = FenceRecord(armed=True, deadline=100 * SECOND, margin=5 * SECOND)
     now = int((100 - left) * SECOND)
-    assert guard.due(record, now) == step
-    assert 0 < guard.look_in(record, now) <= SECOND
+    assert guard.due_step(record, now) == step
+    assert 0 < guard.next_check_in(record, now) <= SECOND
     record.armed = False
-    assert guard.due(record, now) == NOTHING
-    assert guard.look_in(record, now) == guard.LONGEST_REST
+    assert guard.due_step(record, now) == NOTHING
+    assert guard.next_check_in(record, now) == guard.DISARMED_CHECK_INTERVAL
 
 
 def test_a_record_survives_packing_and_a_torn_or_foreign_one_is_refused(tmp_path: Path) -> None:
@@ -185,8 +193,8 @@ def test_a_record_survives_packing_and_a_torn_or_foreign_one_is_refused(tmp_path
 
 
 def test_an_agent_counts_as_frozen_when_it_did_not_tick_since_the_fence_began_to_act() -> None:
-    assert guard.frozen(FenceRecord(deadline=100, margin=10, alive=89))
-    assert not guard.frozen(FenceRecord(deadline=100, margin=10, alive=90))
+    assert guard.is_agent_frozen(FenceRecord(deadline=100, margin=10, alive=89))
+    assert not guard.is_agent_frozen(FenceRecord(deadline=100, margin=10, alive=90))
 
 
 def test_an_obedient_server_is_stopped_fast_before_the_deadline_and_the_ticking_agent_lives(fenced: FencedServer) -> None:
@@ -233,10 +241,10 @@ def test_one_that_does_not_obey_is_dead_with_all_its_children_at_the_deadline(
 ) -> None:
     server, stopper, record = fenced.server("deaf"), guard.ServerStopper(str(fenced.data)), armed_for(3)
     waits = []
-    monkeypatch.setattr(guard, "wait_gone", lambda pid, longest: waits.append(longest))
+    monkeypatch.setattr(guard, "wait_for_exit", lambda pid, longest: waits.append(longest))
     stopper.act(record, record.deadline - record.margin // 3)
     assert sum(waits) < record.margin // 3, "what it is prepared to wait fits into the rest of the lease"
-    assert server.wait(PATIENCE) == -signal.SIGKILL and eventually(lambda: signals.started(fenced.child) == 0)
+    assert server.wait(PATIENCE) == -signal.SIGKILL and eventually(lambda: signals.start_ticks(fenced.child) == 0)
     assert "(immediate)" in capfd.readouterr().err
 
 
@@ -246,10 +254,10 @@ def test_orphans_of_a_killed_postmaster_are_found_and_killed(fenced: FencedServe
     fenced.look()  # it sees which program the server is
     server.kill()
     server.wait()
-    assert signals.started(fenced.child)
+    assert signals.start_ticks(fenced.child)
     fence.move(soon(LONG / 4), LONG)
     fenced.look()
-    assert eventually(lambda: signals.started(fenced.child) == 0)
+    assert eventually(lambda: signals.start_ticks(fenced.child) == 0)
 
 
 def test_a_deadline_that_moves_and_a_fence_not_armed_leave_the_server_alone(fenced: FencedServer) -> None:
@@ -348,7 +356,7 @@ def test_a_killed_agent_leaves_a_fence_that_acts_and_then_ends(fenced: FencedSer
     assert server.poll() is None
     fenced.lease_ends_in(0.2)
     assert eventually(lambda: server.poll() is not None)
-    assert eventually(lambda: signals.started(fence) == 0)
+    assert eventually(lambda: signals.start_ticks(fence) == 0)
 
 
 def test_a_fence_that_is_armed_during_a_look_outlives_its_agent(fenced: FencedServer) -> None:
@@ -376,11 +384,11 @@ def test_an_agent_that_comes_back_in_time_adopts_fence_and_deadline(fenced: Fenc
     second = Agent(fenced)
     assert second.armed
     second.tell("arm")
-    assert fenced.fence_pid() == fence and signals.started(fence)
+    assert fenced.fence_pid() == fence and signals.start_ticks(fence)
     assert server.poll() is None
     second.tell("disarm")
     second.end()
-    assert eventually(lambda: signals.started(fence) == 0)
+    assert eventually(lambda: signals.start_ticks(fence) == 0)
     assert server.poll() is None
 
 
@@ -394,11 +402,11 @@ def test_a_server_that_somebody_starts_after_the_fence_has_acted_is_left_alone(f
     fenced.lease_ends_in(LONG)
     assert eventually(lambda: first.poll() is not None)
     (fenced.data / "postmaster.pid").unlink()
-    assert signals.started(fence)
+    assert signals.start_ticks(fence)
     time.sleep(0.02)  # the kernel tells when a process started in hundredths of a second
     second = fenced.server("obedient")
     fenced.lease_ends_in(0)
-    assert eventually(lambda: signals.started(fence) == 0)
+    assert eventually(lambda: signals.start_ticks(fence) == 0)
     assert second.poll() is None
     again = Agent(fenced)
     assert not again.armed
@@ -412,7 +420,7 @@ def test_a_lease_that_ended_without_a_fence_still_ends_its_own_server(fenced: Fe
     agent = Agent(fenced)
     agent.tell("arm")
     os.kill(fenced.fence_pid(), signal.SIGKILL)
-    assert signals.wait_gone(fenced.fence_pid(), int(PATIENCE * SECOND))
+    assert signals.wait_for_exit(fenced.fence_pid(), int(PATIENCE * SECOND))
     agent.end()
     fenced.lease_ends_in(LONG)
     again = Agent(fenced)
@@ -445,7 +453,7 @@ def time_stands_still(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_one_without_a_sign_counts_as_dead_the_sooner_when_it_is_armed(fenced: FencedServer) -> None:
     fence = fenced.fence()
     fenced.freeze()
-    fenced.last_seen(guard.LONGEST_REST / SECOND + 10)
+    fenced.last_seen(guard.DISARMED_CHECK_INTERVAL / SECOND + 10)
     assert fence.alive(), "it rests"
     fenced.last_seen(26)
     assert not fence.alive()
@@ -473,7 +481,7 @@ def test_a_killed_or_frozen_fence_is_seen_and_replaced(fenced: FencedServer) -> 
     assert not fence.alive()
     fence.start()
     assert fenced.fence_pid() not in (first, second) and fence.alive()
-    assert signals.started(second) == 0
+    assert signals.start_ticks(second) == 0
 
 
 def test_the_signals_of_a_terminal_do_not_lift_it(fenced: FencedServer) -> None:
@@ -536,9 +544,9 @@ def test_a_server_in_another_directory_of_the_same_path_is_not_of_the_family(tmp
     ):
         assert own.stdout and stranger.stdout and own.stdout.readline()
         started = bool(stranger.stdout.readline())
-        found = signals.family(str(data), 0, os.path.realpath(sys.executable))
+        found = signals.child_pids(str(data), 0, os.path.realpath(sys.executable))
         data.rmdir()
-        after = signals.family(str(data), 0, os.path.realpath(sys.executable))
+        after = signals.child_pids(str(data), 0, os.path.realpath(sys.executable))
         own.kill()
         stranger.kill()
     if not started:
@@ -549,7 +557,7 @@ def test_a_server_in_another_directory_of_the_same_path_is_not_of_the_family(tmp
 def test_a_renewal_after_the_signal_does_not_leave_a_shutdown_hanging(fenced: FencedServer) -> None:
     """The shutdown cannot be undone, and may wait a minute for a lost standby."""
     server = fenced.server("slow")
-    stopper, agent = guard.ServerStopper(str(fenced.data)), (os.getpid(), signals.started(os.getpid()))
+    stopper, agent = guard.ServerStopper(str(fenced.data)), (os.getpid(), signals.start_ticks(os.getpid()))
     ending = FenceRecord(1, True, 100 * SECOND, 30 * SECOND, 0, *agent)
     renewed = FenceRecord(2, True, 200 * SECOND, 30 * SECOND, 0, *agent)
     stopper.act(ending, 70 * SECOND)
@@ -558,4 +566,4 @@ def test_a_renewal_after_the_signal_does_not_leave_a_shutdown_hanging(fenced: Fe
     assert server.poll() is None
     stopper.act(renewed, 90 * SECOND)
     assert eventually(lambda: server.poll() is not None)
-    assert stopper.binding(renewed) is renewed
+    assert stopper.effective_record(renewed) is renewed

@@ -306,11 +306,11 @@ def test_a_planned_stop_of_a_primary_is_called_off_if_it_would_take_long(runner:
 def test_a_restart_insists_only_on_request_and_tells_of_a_fallback(runner: JobRunner, request_id: int) -> None:
     insisted, failure = [], FailedStart((PendingParameter("huge_pages", "", "on"),), "no memory")
     runner.server.insist = lambda: insisted.append(True)
-    assert results.restarted(runner.outcome(Restart(request_id=request_id))).status == 200
+    assert results.restart_reply(runner.outcome(Restart(request_id=request_id))).status == 200
     assert bool(insisted) is bool(request_id)
     runner.server.failed_start = lambda: failure
     found = runner.outcome(Restart(request_id=request_id))
-    assert found.ok and results.restarted(found) == Reply(503, f"restart failed: {failure}")
+    assert found.ok and results.restart_reply(found) == Reply(503, f"restart failed: {failure}")
 
 
 def test_a_standby_that_died_has_failed(runner: JobRunner) -> None:

@@ -178,7 +178,7 @@ def shown(reason: str = "") -> str:
     server = ServerState(Phase.PRIMARY, lsn=Lsn(0x5000060), timeline=3)
     view = View(Instant(0), Wall(0.0), MemberConfig(MemberName("a"), "", "", ""), server, lease=Lease(True, Instant(27)))
     decision = Decision("lead.90", "all is well", reason, (), Memory(), Instant(0))
-    return cycle_log.line(view, decision, 27.0)
+    return cycle_log.format_line(view, decision, 27.0)
 
 
 def test_one_line_a_cycle() -> None:

@@ -69,7 +69,7 @@ def test_an_agent_loads_nothing_large_that_it_has_no_use_for() -> None:
 AFTER_AN_UPDATE = """
 import ast, importlib, pathlib, shutil, sys
 import pgctl.agent.program
-pgctl.agent.program.late_modules.read()
+pgctl.agent.program.late_modules.preload()
 late = [
     ast.unparse(node)
     for name, module in list(sys.modules.items()) if name.startswith("pgctl")

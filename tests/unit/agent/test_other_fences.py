@@ -46,7 +46,7 @@ def test_it_is_taken_over_with_its_records(earlier, tmp_path):
     assert fence.armed and 3600 - 10 * PATIENCE < fence.deadline - time.clock_gettime(time.CLOCK_BOOTTIME) <= 3600
     assert process.wait(timeout=60) == -signals.SIGKILL
     assert fence.alive() and (run_dir / "watchdog").read_text() == "/dev/none" and not old.exists()
-    ((pid, begun, _),) = other_fences.find("elsewhere", str(data))
+    ((pid, begun, _),) = other_fences.find_other_fences("elsewhere", str(data))
     signals.send(pid, signals.SIGKILL, begun)
     os.waitpid(pid, 0)
 

@@ -19,10 +19,10 @@ LAST = Configuration(
 def test_the_rest_is_named_until_a_new_agent_takes_it() -> None:
     agent = LAST.agent._replace(name="b", tags=Tags(nofailover=True))
     fresh = LAST._replace(agent=agent, postgres=PostgresSection("/other", port=5433))
-    taken, fixed = reload.takeable(fresh, LAST)
+    taken, fixed = reload.split_reloadable(fresh, LAST)
     assert (taken.agent.name, taken.agent.tags.nofailover) == ("a", True)
     assert (taken.postgres.data_dir, taken.postgres.port) == ("/data", 5433)
-    assert fixed == ("name, scope or run_dir", "data_dir or config_dir") == reload.takeable(fresh, taken)[1]
+    assert fixed == ("name, scope or run_dir", "data_dir or config_dir") == reload.split_reloadable(fresh, taken)[1]
 
 
 @pytest.mark.parametrize(
@@ -30,14 +30,14 @@ def test_the_rest_is_named_until_a_new_agent_takes_it() -> None:
 )
 def test_another_password_means_the_same_store(options: dict[str, object], same: bool) -> None:
     last = StoreSection("etcd3", {"hosts": "h", "password": "old", "cert": "/c"})
-    assert reload.same_store(StoreSection("etcd3", options), last) is same
+    assert reload.is_same_dcs(StoreSection("etcd3", options), last) is same
 
 
 def test_a_host_of_etcd_that_comes_or_goes_leaves_it_the_same_store() -> None:
     last = StoreSection("etcd3", {"hosts": ["a:1", "b:1"]})
-    assert reload.same_store(StoreSection("etcd3", {"hosts": ["b:1", "c:1"]}), last)
-    assert not reload.same_store(StoreSection("etcd3", {"hosts": ["c:1"]}), last)
-    assert not reload.same_store(StoreSection("etcd3", {"hosts": ["b:1"], "protocol": "https"}), last)
+    assert reload.is_same_dcs(StoreSection("etcd3", {"hosts": ["b:1", "c:1"]}), last)
+    assert not reload.is_same_dcs(StoreSection("etcd3", {"hosts": ["c:1"]}), last)
+    assert not reload.is_same_dcs(StoreSection("etcd3", {"hosts": ["b:1"], "protocol": "https"}), last)
 
 
 def test_an_agent_whose_files_were_replaced_keeps_the_configuration_that_it_has() -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.agent.fencing import watchdog as watchdogs
-from pgctl.agent.fencing.watchdog import Watchdog, wanted
+from pgctl.agent.fencing.watchdog import Watchdog, requested_timeout
 from pgctl.agent.fencing.watchdog_devices import FileDevice, LinuxDevice
 from pgctl.config.sections import WatchdogSection
 from pgctl.model.settings.settings_table import NEW_CLUSTER
@@ -70,7 +70,7 @@ def test_the_time_out(tmp_path: Path, mode: str, margin: int, ttl: float, second
 
 def test_off_opens_nothing(tmp_path: Path) -> None:
     leader = WatchedLeader(tmp_path, "off")
-    assert leader.watchdog.arm(TTL) is None and not leader.watchdog.missing and leader.watchdog.fault(TTL) is None
+    assert leader.watchdog.arm(TTL) is None and not leader.watchdog.missing and leader.watchdog.unusable_reason(TTL) is None
     assert leader.extend(30) == 30 and leader.watchdog.lead_duration(TTL) == TTL
     leader.watchdog.close()
     assert leader.device.told == []
@@ -84,7 +84,7 @@ def test_one_that_cannot_be_used(tmp_path: Path, mode: str, fault: str, ttl: flo
     leader.device.fault = fault
     required = mode == "required"
     assert (word in (leader.watchdog.arm(ttl) or "")) is required
-    assert (word in (leader.watchdog.fault(ttl) or "")) is required
+    assert (word in (leader.watchdog.unusable_reason(ttl) or "")) is required
     assert leader.watchdog.missing is required and not leader.watchdog.open
     assert leader.device.told == []
 
@@ -149,10 +149,10 @@ def test_what_is_no_device_is_not_used(tmp_path: Path) -> None:
     path.touch()
     own = Watchdog(WatchdogSection("required", str(path)), str(tmp_path), FakeClock())
     assert str(path) in own.arm(TTL) and own.missing
-    assert isinstance(watchdogs.device_of(WatchdogSection()), LinuxDevice)
-    assert isinstance(watchdogs.device_of(WatchdogSection(driver="testing")), FileDevice)
+    assert isinstance(watchdogs.make_device(WatchdogSection()), LinuxDevice)
+    assert isinstance(watchdogs.make_device(WatchdogSection(driver="testing")), FileDevice)
 
 
 @pytest.mark.parametrize(("ttl", "timeout"), [(30, 25), (10, 5), (NEW_CLUSTER["ttl"], 5)])
 def test_the_default_margin_leaves_a_new_cluster_its_watchdog(ttl: int, timeout: int) -> None:
-    assert wanted(WatchdogSection(), ttl) == timeout
+    assert requested_timeout(WatchdogSection(), ttl) == timeout

@@ -55,4 +55,4 @@ def test_same(one: object, other: object, equal: bool) -> None:
 
 @pytest.mark.parametrize("key", merge.SLOTS)
 def test_a_slot_whose_plugin_is_a_path_names_a_program(key: str) -> None:
-    assert program_settings.named({}, {key: {"a": {"plugin": "/tmp/x"}}}) == ("slots.a.plugin",)
+    assert program_settings.changed_paths({}, {key: {"a": {"plugin": "/tmp/x"}}}) == ("slots.a.plugin",)

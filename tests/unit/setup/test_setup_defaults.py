@@ -25,7 +25,7 @@ def test_the_lease_leaves_a_second_of_ten_for_the_promotion_and_suits_a_watchdog
     file = yaml.safe_load(text(MEMBER))
     begin, corrections = settings_document.read(file["bootstrap"]["dcs"])
     assert (begin.ttl, corrections) == (9, ())
-    assert watchdog.wanted(WatchdogSection(**file["watchdog"]), begin.ttl) >= watchdog.SHORTEST
+    assert watchdog.requested_timeout(WatchdogSection(**file["watchdog"]), begin.ttl) >= watchdog.MIN_TIMEOUT
 
 
 @pytest.mark.parametrize(
