@@ -45,7 +45,7 @@ class FenceProcess:
 
     def _guard(self) -> None:
         node, stopper = self._node, guard.ServerStopper("")
-        stopper.remember_program = lambda: None
+        stopper.remember_executable = lambda: None
         while True:
             self.woken.clear()
             self.mark = now_ns()
@@ -89,7 +89,7 @@ class HostFence(Fence):
         self._fence.woken.set()
 
     def _tick(self) -> None:
-        self._record.alive = now_ns()
+        self._record.ticked_at = now_ns()
         self._fence.record = self._record
 
     def _is_lock_held(self) -> bool:
@@ -129,7 +129,7 @@ def postmaster_pid(data_dir: str) -> int:
     return POSTMASTER if _host().server.running else 0
 
 
-def child_pids(data_dir: str, parent: int, program: str) -> list[int]:
+def child_pids(data_dir: str, postmaster: int, executable: str) -> list[int]:
     return []
 
 

@@ -1,4 +1,8 @@
-"""What all collectors have in common."""
+"""Defines the base class of the collectors.
+
+A collector observes something at intervals, and publishes it as a *part* of the member's report (`shared.observations`).
+A client of the REST API can ask for fresh observations; the collector then runs in the thread of that request.
+"""
 
 import threading
 from abc import ABC, abstractmethod
@@ -19,10 +23,10 @@ from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 
 SOON = 3.0
-"""Seconds between two runs of a cheap collector, and for which a server is left alone after a start or a promotion."""
+"""This is the default interval in seconds. After a start or a promotion, the server is also left alone for this long."""
 QUERY_WITHIN = Seconds(2.0)
 _LONGEST_RUN = 60.0
-"""Seconds beyond two intervals for which an observation is good, so that one slow or failed run leaves no gap."""
+"""An observation is valid for two intervals plus this many seconds, so that one slow or failed run leaves no gap."""
 
 
 class Trigger(Enum):
@@ -41,7 +45,7 @@ class Collector(ABC):
     every = SOON
     delay = SOON
     needs_server = False
-    """It waits until the server `is_askable`, and what it observes ends with that server's `incarnation`."""
+    """If true, the collector runs only while `may_query_server`, and a restart or promotion discards its observations."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
@@ -52,35 +56,42 @@ class Collector(ABC):
         return Task(self.name, self._run, self.every, self.condition, self.delay)
 
     def condition(self, view: View) -> object:
-        """Returns the value of `Task.condition`."""
+        """Returns a value that is true while the collector is to run. Each change of it causes a run (`Task.condition`)."""
         return not self.needs_server or incarnation(view)
 
     @abstractmethod
     def collect(self, view: View, trigger: Trigger, /) -> float | None:
-        """Observes and publishes. It may return the seconds until its next run. One thread at a time runs it."""
+        """Observes and publishes, in one thread at a time. Returns the seconds until the next run, or None for `every`."""
 
     def run_for_request(self, trigger: Trigger = Trigger.ROUTINE_REQUEST) -> None:
-        """Runs it in the caller's thread, after a run that is under way."""
+        """Runs the collector in the caller's thread. If a run is under way, waits for its end first."""
         pause = self._run(trigger)
         if pause is not None:
             self.bring_forward(pause)
 
     def bring_forward(self, pause: float = 0.0) -> None:
+        """Makes the next scheduled run begin after `pause` seconds at the latest."""
         self._services.tasks.bring_forward(self.name, pause)
 
     def _run(self, trigger: Trigger = Trigger.SCHEDULE) -> float | None:
         with self._running:
             view = self._services.published_state.last_view
-            return SOON if self.needs_server and not may_query_server(view) else self.collect(view, trigger)
+            if self.needs_server and not may_query_server(view):
+                return SOON
+            return self.collect(view, trigger)
 
     def _publish(self, view: View, fields: MemberReport, part: str | None = None, *, adds_to: str | None = None) -> None:
-        """Publishes what was observed since that view. A collector names its parts if they can fail separately."""
+        """Publishes fields of the report, which were observed on the server that `view` shows.
+
+        A collector gives its fields separate `part` names if their observation can fail separately. With `adds_to`, the fields
+        are reported only together with the part of that name.
+        """
         good_until = self._services.clock.now() + 2 * self.every + _LONGEST_RUN
         server = incarnation(view) if self.needs_server else None
         self._services.published_state.collected.put(part or self.name, Part(fields, adds_to, good_until, server))
 
     def _query(self, read: Callable[[Connection, Instant], None], within: float = 2 * QUERY_WITHIN) -> None:
-        """Calls `read` with a new session and a deadline. The cycles report a server that gives the agent no session."""
+        """Calls `read` with a new session and a deadline. A ServerError is ignored: the cycles report a refused session."""
         instance = self._services.server.configured()
         deadline = instance.after(Seconds(within))
         with suppress(ServerError), connection.local(instance, "inspection", deadline, timeout=QUERY_WITHIN) as conn:
@@ -88,6 +99,6 @@ class Collector(ABC):
 
 
 def may_query_server(view: View) -> bool:
-    """Returns whether the server runs, and neither a job nor a failing probe speaks against another session."""
-    owned = view.running is not None and view.running.owns is not Owns.NOTHING
-    return not owned and view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and not any(view.server.probe)
+    """Returns whether a collector may open a session: the server is up, no job is working on it, and no probe is failing."""
+    is_owned_by_job = view.running is not None and view.running.owns is not Owns.NOTHING
+    return not is_owned_by_job and view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and not any(view.server.probe)

@@ -1,4 +1,8 @@
-"""Decides when the trial of each database is due, and keeps its outcome. A trial without one keeps the last one."""
+"""Decides when the trial of each database is due, and keeps the results.
+
+A *trial* opens a session in a database, and checks that it could be used after a promotion. A server may have thousands of
+databases, so each *round* tries only a few of them. An inconclusive trial leaves the database's last result in place.
+"""
 
 import math
 from collections.abc import Callable, Mapping
@@ -11,55 +15,58 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
-_BUDGET = 10
-"""The most databases that a round opens a session in, unless all are requested."""
+_DATABASES_PER_ROUND = 10
+"""A round opens a session in at most this many databases besides the agent's own, unless all are requested."""
 _ROUNDS_FOR_ALL = 50
-"""Within the budget, so many rounds visit each database once. Each login may leave lines in the server's log."""
-_GOOD_FOR = 3600.0
-"""Seconds for which a result counts."""
-_RECENT = 300.0
-"""The same, once all databases have been requested."""
-_MOST_UNKNOWN = 3
-"""After so many trials without an outcome, the server is left alone until the next round."""
-_MOST_PUBLISHED = 20
+"""The trials of all databases are spread over up to this many rounds, as each login may leave lines in the server's log."""
+_RESULT_LIFETIME = 3600.0
+"""After this many seconds without a trial, a database counts as untried again."""
+_RESULT_LIFETIME_ON_REQUEST = 300.0
+"""When all databases are requested, those with a result older than this many seconds count as untried."""
+_MAX_INCONCLUSIVE_TRIALS = 3
+"""After this many inconclusive trials, the server is left alone until the next round."""
+_MAX_PUBLISHED_FAILURES = 20
 
 
 class DatabaseTrials:
-    """One thread at a time may use it. It calls `on_progress` when `left` or `untried` may have changed."""
+    """Runs the rounds, in one thread at a time. It calls `on_progress` when `left` or `untried` may have changed."""
 
     def __init__(self, on_progress: Callable[[], None] = lambda: None) -> None:
         self._on_progress = on_progress
         self.databases: Mapping[str, MemberReport] = {}
         """What was read in each database."""
-        self._of_databases: Mapping[str, tuple[FailedTrial, ...]] = {}
+        self._failures_by_database: Mapping[str, tuple[FailedTrial, ...]] = {}
         self._tried_at: dict[str, float] = {}
         self._are_all_requested = False
         self._are_some_requested = False
         self.untried: frozenset[str] = frozenset()
-        """The databases that have no result that counts."""
+        """The databases that have no result, or only an outdated one."""
         self.left = 0
         """How many databases the present round has yet to visit."""
 
     @property
     def failures(self) -> tuple[FailedTrial, ...]:
-        """Returns the failures. A library that several databases lack is there once."""
-        local = {(failure.trial, failure.target): failure for each in self._of_databases.values() for failure in each}
-        skipped_last = sorted(local.values(), key=lambda failure: failure.trial == Trial.SKIPPED)
-        return tuple(skipped_last)[:_MOST_PUBLISHED]
+        """Returns the failures to publish, with skipped trials last. A library that several databases lack appears once."""
+        distinct = {}
+        for failures in self._failures_by_database.values():
+            for failure in failures:
+                distinct[failure.trial, failure.target] = failure
+        skipped_last = sorted(distinct.values(), key=lambda failure: failure.trial == Trial.SKIPPED)
+        return tuple(skipped_last)[:_MAX_PUBLISHED_FAILURES]
 
     @property
     def may_skip_a_round(self) -> bool:
         """Returns whether all databases have passed, and half as many rounds would still visit each in time."""
-        return not self.untried and not self._of_databases and len(self._tried_at) <= _ROUNDS_FOR_ALL // 2
+        return not self.untried and not self._failures_by_database and len(self._tried_at) <= _ROUNDS_FOR_ALL // 2
 
     def request_all(self, now: float) -> None:
-        """Has the next round visit every database."""
+        """Makes the next round try every database."""
         self._are_all_requested = True
-        self.untried |= self._tried_before(now - _RECENT)
+        self.untried |= self._tried_before(now - _RESULT_LIFETIME_ON_REQUEST)
         self._on_progress()
 
     def request_some(self) -> None:
-        """Has the next round use its whole budget."""
+        """Makes the next round try as many databases as one round may."""
         self._are_some_requested = True
 
     def _tried_before(self, moment: float) -> set[str]:
@@ -67,14 +74,11 @@ class DatabaseTrials:
 
     def try_databases(self, instance: Instance, names: tuple[str, ...], session: Connection) -> None:
         """Visits the databases that are due. `session` has just been opened in the agent's own database."""
-        self.databases = {name: self.databases[name] for name in names if name in self.databases}
-        self._of_databases = {name: self._of_databases[name] for name in names if self._of_databases.get(name)}
-        self.untried = frozenset(name for name in names if name in self.untried or name not in self._tried_at)
-        self._tried_at = {name: self._tried_at.get(name, -math.inf) for name in names}
-        self.untried |= self._tried_before(instance.clock.now() - _GOOD_FOR)
+        self._track_databases(names)
+        self.untried |= self._tried_before(instance.clock.now() - _RESULT_LIFETIME)
         due = self._next_round(instance)
-        unknown = 0
-        while due and unknown < _MOST_UNKNOWN:
+        inconclusive = 0
+        while due and inconclusive < _MAX_INCONCLUSIVE_TRIALS:
             self.left = len(due)
             self._on_progress()
             name = due.pop(0)
@@ -84,40 +88,48 @@ class DatabaseTrials:
                 self.untried -= {name}
             except ServerError:
                 self.untried |= {name}
-                unknown += 1
+                inconclusive += 1
         self.untried |= set(due)
         self._are_all_requested = False
         self._are_some_requested = False
         self.left = 0
 
+    def _track_databases(self, names: tuple[str, ...]) -> None:
+        """Forgets the databases that were dropped, and notes new ones as untried."""
+        self.databases = {name: self.databases[name] for name in names if name in self.databases}
+        failures = self._failures_by_database
+        self._failures_by_database = {name: failures[name] for name in names if failures.get(name)}
+        self.untried = frozenset(name for name in names if name in self.untried or name not in self._tried_at)
+        self._tried_at = {name: self._tried_at.get(name, -math.inf) for name in names}
+
     def _next_round(self, instance: Instance) -> list[str]:
-        """Returns all databases if they are requested, and else those that fit the budget. The longest wait comes first."""
-        by_wait = sorted(self._tried_at, key=self._tried_at.__getitem__)
+        """Returns the databases to try in this round. The one whose last trial is oldest comes first."""
+        oldest_first = sorted(self._tried_at, key=lambda name: self._tried_at[name])
         if self._are_all_requested:
-            return by_wait
-        others = [name for name in by_wait if name != instance.section.database]
-        # A skipped database leaves an error in the server's log, so it rests until its result no longer counts.
-        skipped = {name for name, failed in self._of_databases.items() if failed[0].trial == Trial.SKIPPED}
-        turns = [name for name in others if name not in skipped]
-        failing = [name for name in turns if name in self._of_databases]
+            return oldest_first
+        agent_database = instance.section.database
+        others = [name for name in oldest_first if name != agent_database]
+        # A skipped trial leaves an error in the server's log, so it is repeated only when its result is outdated.
+        skipped = {name for name, failures in self._failures_by_database.items() if failures[0].trial == Trial.SKIPPED}
+        rotation = [name for name in others if name not in skipped]
+        failing = [name for name in rotation if name in self._failures_by_database]
         untried = [name for name in others if name in self.untried]
-        in_turn = others if self._are_some_requested else turns[: math.ceil(len(turns) / _ROUNDS_FOR_ALL)]
-        # Failing databases come first, so that a fix is noticed soon, but they leave half of the budget to the others.
-        by_urgency = list(dict.fromkeys((*failing[: _BUDGET // 2], *untried, *in_turn, *failing)))
-        due = {*by_urgency[:_BUDGET], instance.section.database}
-        return [name for name in by_wait if name in due]
+        share_of_rotation = math.ceil(len(rotation) / _ROUNDS_FOR_ALL)
+        in_turn = others if self._are_some_requested else rotation[:share_of_rotation]
+        # Failing databases come first, so that a fix is noticed soon, but they leave half of the round to the others.
+        by_urgency = list(dict.fromkeys((*failing[: _DATABASES_PER_ROUND // 2], *untried, *in_turn, *failing)))
+        due = {*by_urgency[:_DATABASES_PER_ROUND], agent_database}
+        return [name for name in oldest_first if name in due]
 
     def _try_database(self, instance: Instance, name: str, session: Connection | None) -> None:
-        observed, failed = trials.try_database(instance, name, session)
-        if failed or name in self._of_databases:
-            self._of_databases = {
-                **self._of_databases,
-                name: tuple(without_secrets(instance, failure) for failure in failed),
-            }
-        if observed is not None:
-            self.databases = {**self.databases, name: observed}
+        report, raw_failures = trials.try_database(instance, name, session)
+        if raw_failures or name in self._failures_by_database:
+            failures = tuple(without_secrets(instance, failure) for failure in raw_failures)
+            self._failures_by_database = {**self._failures_by_database, name: failures}
+        if report is not None:
+            self.databases = {**self.databases, name: report}
 
 
 def without_secrets(instance: Instance, failure: FailedTrial) -> FailedTrial:
-    """Returns the failure without secrets."""
+    """Returns the failure with the passwords removed from its message."""
     return failure._replace(message=quoting.clean(failure.message, instance.passwords))

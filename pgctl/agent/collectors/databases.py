@@ -1,4 +1,7 @@
-"""Observes the server's catalogs, statistics and data files, and runs the trials of its databases."""
+"""Observes the server's catalogs, statistics and data files, and runs the trials of its databases (`database_trials`).
+
+A page is *suspect* if the server's log has reported it as invalid, and *damaged* once the agent has verified that itself.
+"""
 
 from collections import deque
 from collections.abc import Iterable
@@ -28,15 +31,15 @@ _BEFORE_SWITCHOVER = 120.0
 """Seconds before a scheduled switchover at which all databases are tried."""
 _CATALOGS_GOOD_FOR = 0.5
 """Seconds for which a primary's catalogs are not read again for a request."""
-_WITHIN = 10.0
-_WHILE_SOUND = 120.0
+_QUERIES_WITHIN = 10.0
+_HEALTHY_INTERVAL = 120.0
 """Seconds between two rounds while nothing is wrong or unknown, and so few databases exist that each still gets its turn."""
 _MOST_PAGES = 10
 _MOST_TABLES = 3
 
 
 class Databases(Collector):
-    """It uses one session for all that it can, also for other collectors, because a login costs more than the queries."""
+    """One session serves this collector and the regular samples of `Subscriptions`, as a login costs more than the queries."""
 
     name = "databases"
     every = 60.0
@@ -48,22 +51,25 @@ class Databases(Collector):
         self._subscriptions = subscriptions
         self._trials = DatabaseTrials(self._publish_progress)
         self._published_failures = self._trials.failures
-        self._all_tried_for: object = None
+        self._last_full_round_key: object = None
         self._catalogs_read_at = -_CATALOGS_GOOD_FOR
-        self._suspects: deque[Page] = deque(maxlen=_MOST_PAGES)
-        self._damaged: tuple[Page, ...] = ()
-        self._counted: tuple[ChecksumFailures, ...] | None = None
+        self._suspect_pages: deque[Page] = deque(maxlen=_MOST_PAGES)
+        self._damaged_pages: tuple[Page, ...] = ()
+        self._checksum_failures: tuple[ChecksumFailures, ...] | None = None
+        """The server's counters of checksum failures, or None if this run could not read them."""
         self._is_repair_new = False
-        self._repaired: tuple[ChecksumFailures, ...] = ()
+        """The last damaged page is gone, and the counters have not been read since."""
+        self._checksum_failures_at_repair: tuple[ChecksumFailures, ...] = ()
         """The server's counters when the last damaged page was repaired or dropped. The server never lowers them."""
 
     def condition(self, view: View) -> object:
-        return (server := super().condition(view)) and (server, _occasion(view))
+        server = super().condition(view)
+        return (server, _full_round_key(view)) if server else None
 
-    def suspect(self, pages: Iterable[Page]) -> None:
-        """Has the pages verified that the server has complained of. Any thread may call it."""
-        if new := [page for page in pages if page not in self._damaged]:
-            self._suspects.extend(new)
+    def add_suspect_pages(self, pages: Iterable[Page]) -> None:
+        """Plans a run that verifies these pages. Any thread may call this."""
+        if new_pages := [page for page in pages if page not in self._damaged_pages]:
+            self._suspect_pages.extend(new_pages)
             self.bring_forward()
 
     def renew_catalogs(self, view: View) -> None:
@@ -76,32 +82,33 @@ class Databases(Collector):
 
     def collect(self, view: View, trigger: Trigger) -> float | None:
         instance = self._services.server.configured()
-        if trigger is Trigger.FULL_REQUEST or _occasion(view) != self._all_tried_for:
-            self._all_tried_for = _occasion(view)
+        if trigger is Trigger.FULL_REQUEST or _full_round_key(view) != self._last_full_round_key:
+            self._last_full_round_key = _full_round_key(view)
             self._trials.request_all(instance.clock.now())
         elif trigger is Trigger.ROUTINE_REQUEST:
             self._trials.request_some()
         if view.server.start_error:
-            self._files.are_in_doubt = True
+            self._files.needs_recheck = True
         volumes = data_check.volumes(instance, tail.files(instance))
         self._publish(view, MemberReport(obstacles=data_check.obstacles(instance.data_dir), volumes=volumes), "data files")
-        self._counted = None
-        self._query(partial(self._read_server, view), _WITHIN)
+        self._checksum_failures = None
+        self._query(partial(self._read_server, view), _QUERIES_WITHIN)
         self._verify_pages(view, instance)
-        return _WHILE_SOUND if self._is_sound(view) and self._trials.may_skip_a_round else None
+        self._publish_checksum_failures(view)
+        return _HEALTHY_INTERVAL if self._is_healthy(view) and self._trials.may_skip_a_round else None
 
-    def _is_sound(self, view: View) -> bool:
+    def _is_healthy(self, view: View) -> bool:
         """Returns whether the server has answered this round, has no damaged page, and could start again."""
-        return self._counted is not None and not self._damaged and not view.server.start_error
+        return self._checksum_failures is not None and not self._damaged_pages and not view.server.start_error
 
     def _read_server(self, view: View, conn: Connection, deadline: Instant) -> None:
         self._read_catalogs(view, conn, deadline)
         names = observations.databases(conn, deadline)
         with suppress(ServerError):
             self._publish(view, MemberReport(limits=observations.limits(conn, deadline)), "limits")
-            self._counted = observations.checksum_failures(conn, deadline)
+            self._checksum_failures = observations.checksum_failures(conn, deadline)
             if observations.has_refused_setting(conn, deadline):
-                self._files.are_in_doubt = True
+                self._files.needs_recheck = True
             self._subscriptions.sample(conn, deadline)
         self._trials.try_databases(self._services.server.configured(), names, conn)
         self._publish_trials(view)
@@ -112,11 +119,17 @@ class Databases(Collector):
             self._publish(view, observations.read(conn, deadline), "catalogs")
 
     def _publish_trials(self, view: View) -> None:
+        """Publishes the failed trials, and what the trials have read in all databases."""
         self._published_failures = self._trials.failures
-        databases = self._trials.databases.values()
-        collations = {name: version for each in databases for name, version in (each.collations or {}).items()}
-        tables = tuple(name for each in databases for name in each.unlogged_tables or ())[:_MOST_TABLES]
-        self._publish(view, MemberReport(collations=collations, unlogged_tables=tables, failed_trials=self._trials.failures))
+        collations: dict[str, str] = {}
+        unlogged_tables: list[str] = []
+        for report in self._trials.databases.values():
+            collations.update(report.collations or {})
+            unlogged_tables.extend(report.unlogged_tables or ())
+        fields = MemberReport(
+            collations=collations, unlogged_tables=tuple(unlogged_tables[:_MOST_TABLES]), failed_trials=self._trials.failures
+        )
+        self._publish(view, fields)
 
     def _publish_progress(self) -> None:
         """Publishes how far the trials are. A changed outcome does not wait for the end of a long round."""
@@ -127,24 +140,30 @@ class Databases(Collector):
         published.collected.put("progress of trials", Part(progress))
 
     def _verify_pages(self, view: View, instance: Instance) -> None:
-        """Verifies the pages that the server has complained of, and again those that were damaged."""
-        known = self._damaged
-        suspects = [self._suspects.popleft() for _ in range(len(self._suspects))]
-        pages = list(dict.fromkeys((*known, *suspects)))[:_MOST_PAGES]
-        self._damaged = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
-        self._is_repair_new |= bool(known) and not self._damaged
-        self._publish(view, MemberReport(damaged_pages=self._damaged), "pages")
-        if self._counted is None:
+        """Verifies the suspect pages, and again those that were damaged, and publishes the result."""
+        previously_damaged = self._damaged_pages
+        suspects = [self._suspect_pages.popleft() for _ in range(len(self._suspect_pages))]
+        pages = list(dict.fromkeys((*previously_damaged, *suspects)))[:_MOST_PAGES]
+        self._damaged_pages = tuple(page for page in pages if data_check.is_sound(instance.data_dir, page) is False)
+        if previously_damaged and not self._damaged_pages:
+            self._is_repair_new = True
+        self._publish(view, MemberReport(damaged_pages=self._damaged_pages), "pages")
+
+    def _publish_checksum_failures(self, view: View) -> None:
+        """Publishes the server's counters. After a repair, a counter is left out until it rises or a page is damaged."""
+        if self._checksum_failures is None:
             return
         if self._is_repair_new:
-            self._repaired = self._counted
+            self._checksum_failures_at_repair = self._checksum_failures
             self._is_repair_new = False
-        failures = tuple(row for row in self._counted if self._damaged or row not in self._repaired)
+        failures = tuple(
+            row for row in self._checksum_failures if self._damaged_pages or row not in self._checksum_failures_at_repair
+        )
         self._publish(view, MemberReport(checksum_failures=failures), "checksum failures")
 
 
-def _occasion(view: View) -> object:
-    """Returns a value that changes when all databases are to be tried."""
+def _full_round_key(view: View) -> object:
+    """Returns a value whose change calls for a trial of all databases: after a restart, and before a scheduled switchover."""
     request = view.last_read.failover_request if view.last_read else None
     scheduled_at = request.scheduled_at if request else None
     is_switchover_near = scheduled_at is not None and scheduled_at.timestamp() - view.wall < _BEFORE_SWITCHOVER

@@ -1,4 +1,8 @@
-"""Compares this member's observations with the leader's, so that an election knows its hazard."""
+"""Compares this member's observations with the leader's, and publishes this member's hazard.
+
+A *hazard* is a reason why a standby that has all WAL would still be a bad primary, such as a library that it lacks. It must
+be known in advance, because the leader can no longer be asked when an election needs it.
+"""
 
 from pgctl.agent.collectors.collector import SOON, Collector, Trigger
 from pgctl.agent.shared.observations import Part
@@ -11,9 +15,9 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
 
-_SOONER = 15.0
+_SHORT_INTERVAL = 15.0
 """Seconds between two comparisons if there are proxies, or if one side has not run its trials."""
-_WITHIN = Seconds(2.0)
+_ANSWER_WITHIN = Seconds(2.0)
 
 
 class OwnHazard(Collector):
@@ -23,33 +27,36 @@ class OwnHazard(Collector):
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
         self._hazard = ""
+        """The hazard that was last published, or "" for none."""
         self._is_incomplete = False
-        self._compared = _inputs(NO_REPORT)
+        """At the last comparison, this member or the leader had not run its trials yet."""
+        self._last_compared_fields = _compared_fields(NO_REPORT)
 
     def condition(self, view: View) -> object:
         return view.last_read and view.last_read.leader_name
 
     def follow_observations(self) -> None:
-        """Plans a run if this member's side of the comparison has changed. Requested trials end with one anyway."""
-        own = self._services.published_state.observations
-        if _inputs(own) != self._compared and not own.trials_under_way:
+        """Plans a run if this member's observations have changed, unless requested trials are running: those end with one."""
+        own_report = self._services.published_state.observations
+        if _compared_fields(own_report) != self._last_compared_fields and not own_report.trials_under_way:
             self.bring_forward()
 
     def collect(self, view: View, trigger: Trigger) -> float | None:
-        """The last hazard stays while no leader answers: that is when an election needs it."""
-        own = self._services.published_state.observations
-        self._compared = _inputs(own)
-        hazard = self._compare(view.last_read, own, trigger) if view.last_read else None
+        """Publishes the hazard if it has changed. While no leader answers, the last one stays, since an election needs it."""
+        own_report = self._services.published_state.observations
+        self._last_compared_fields = _compared_fields(own_report)
+        hazard = self._compare_with_leader(view.last_read, own_report, trigger) if view.last_read else None
         if hazard is not None and hazard != self._hazard:
             self._hazard = hazard
             self._services.published_state.collected.put(self.name, Part(MemberReport(hazard=hazard)))
             self._services.wakeup.set()
-        if hazard is None or hazard:
+        is_known_to_be_safe = hazard == ""
+        if not is_known_to_be_safe:
             return SOON
-        return _SOONER if view.settings.proxy or self._is_incomplete else None
+        return _SHORT_INTERVAL if view.settings.proxy or self._is_incomplete else None
 
-    def _compare(self, cluster: Cluster, own: MemberReport, trigger: Trigger) -> str | None:
-        """Returns the hazard, which may be empty, or None if it is unknown.
+    def _compare_with_leader(self, cluster: Cluster, own_report: MemberReport, trigger: Trigger) -> str | None:
+        """Returns the hazard, "" if there is none, or None if it is unknown.
 
         For a request the leader repeats its trials too, so that both outcomes are of the same moment.
         """
@@ -58,17 +65,19 @@ class OwnHazard(Collector):
             return None
         if leader.name == self._services.name:
             return ""
-        with_trials = schema.with_trials(_WITHIN / 2, is_routine=trigger is Trigger.ROUTINE_REQUEST)
+        with_trials = schema.with_trials(_ANSWER_WITHIN / 2, is_routine=trigger is Trigger.ROUTINE_REQUEST)
         path = schema.DETAILED_FOR_POLLS if trigger is Trigger.SCHEDULE else with_trials
-        (answer,) = self._services.client.status([leader], budget=_WITHIN, path=path)
+        (answer,) = self._services.client.status([leader], budget=_ANSWER_WITHIN, path=path)
         if not answer.reachable:
             return None
-        if hazard := hazards.find(cluster, PeerStatus(self._services.name, True, report=own), answer):
+        if hazard := hazards.find(cluster, PeerStatus(self._services.name, True, report=own_report), answer):
             return hazard
-        # A server that has just started has not been observed yet. Patroni's never is.
-        self._is_incomplete = own.failed_trials is None or (not answer.patroni and answer.report.failed_trials is None)
-        return None if self._is_incomplete and self._hazard not in ("", hazards.Hazard.PROXY) else ""
+        # A server that has just started has had no trials yet. A leader that runs Patroni never has any.
+        leader_lacks_trials = not answer.patroni and answer.report.failed_trials is None
+        self._is_incomplete = own_report.failed_trials is None or leader_lacks_trials
+        last_hazard_needs_trials = self._hazard not in ("", hazards.Hazard.PROXY)
+        return None if self._is_incomplete and last_hazard_needs_trials else ""
 
 
-def _inputs(own: MemberReport) -> object:
-    return own.proxy, own.failed_trials, own.collations
+def _compared_fields(report: MemberReport) -> object:
+    return report.proxy, report.failed_trials, report.collations

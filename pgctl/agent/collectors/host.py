@@ -12,13 +12,13 @@ from pgctl.primitives.errors import ServerError
 
 
 class Updates(Collector):
-    """Observes what a package update has replaced. A request for the member's details runs it too."""
+    """Observes which programs a package update has replaced. A request for the member's details also runs it."""
 
     name = "updates"
     every = 60.0
 
     def condition(self, view: View) -> object:
-        return (view.server.postmaster,)
+        return (view.server.postmaster,)  # the tuple is true without a postmaster too, and changes with each start
 
     def collect(self, view: View, _trigger: Trigger) -> None:
         postmaster = view.server.postmaster
@@ -30,7 +30,7 @@ class Updates(Collector):
 
 
 class ConfigurationFiles(Collector):
-    """Observes changes by hand, which may be overwritten soon, and whether the server could start again."""
+    """Observes manual edits of files that the agent will overwrite, and whether the server could start with its files."""
 
     name = "next start"
     every = 30.0
@@ -38,10 +38,11 @@ class ConfigurationFiles(Collector):
 
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
-        self._stamp: object = None
-        self._observed = NO_REPORT
-        self.are_in_doubt = False
-        """The next run has the files tried even if none has changed."""
+        self._unedited_stamp: object = None
+        """The value of `edits.stamp` when no edit was last found. The files are searched again only once it differs."""
+        self._report = NO_REPORT
+        self.needs_recheck = False
+        """If true, the next run lets PostgreSQL check the files even if none has changed."""
 
     def collect(self, view: View, _trigger: Trigger) -> float | None:
         server = self._services.server
@@ -50,14 +51,15 @@ class ConfigurationFiles(Collector):
             return SOON
         stamp = edits.stamp()
         with suppress(ServerError):
-            if stamp != self._stamp:
-                self._observed = MemberReport(edits=tuple(edits.find(server.configured(), parameters.role_of(conf))))
-                self._stamp = None if self._observed.edits else stamp  # an edit may also end by new settings
-            self._publish(view, self._observed)
-        if self._observed.edits:  # a start would first overwrite those files
+            if stamp != self._unedited_stamp:
+                self._report = MemberReport(edits=tuple(edits.find(server.configured(), parameters.role_of(conf))))
+                # Edits are checked in every run, because new cluster settings can resolve one while the files stay the same.
+                self._unedited_stamp = None if self._report.edits else stamp
+            self._publish(view, self._report)
+        if self._report.edits:  # a start would first overwrite those files
             return SOON
-        force = self.are_in_doubt
-        self.are_in_doubt = False
+        force = self.needs_recheck
+        self.needs_recheck = False
         if server.watch_files(conf, force=force):
             self._services.wakeup.set()
         return SOON if view.server.start_error else None

@@ -1,6 +1,9 @@
-"""Tries the logins that this member needs after a change of primary, and verifies pages that are damaged elsewhere."""
+"""Tries the logins that this member would need after a change of primary: for replication, and for pg_rewind.
 
-from collections.abc import Callable, Mapping
+It also verifies this server's copy of each page that another member reports as damaged, to show where a sound copy exists.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 
 from pgctl.agent.collectors import database_trials
@@ -12,7 +15,8 @@ from pgctl.ha.replication import upstreams
 from pgctl.ha.types.view import View
 from pgctl.model.members.member import Member, State
 from pgctl.model.reports.member_report import MemberReport
-from pgctl.model.server.observations import FailedTrial, Trial
+from pgctl.model.reports.peer_status import PeerStatus
+from pgctl.model.server.observations import FailedTrial, Page, Trial
 from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored.cluster import Cluster
@@ -25,6 +29,7 @@ from pgctl.primitives.units import Seconds
 _REFUSED_EVERY = 60.0
 """Seconds between two rounds while a login is refused, which the other server logs each time."""
 _UNREACHED_EVERY = 15.0
+"""Seconds between two rounds while a server cannot be reached."""
 _MEMBERS_WITHIN = Seconds(1.0)
 _MOST_PAGES = 20
 
@@ -32,66 +37,78 @@ _MOST_PAGES = 20
 class Logins(Collector):
     name = "logins"
     every = 300.0
-    """Each login costs both sides a TLS handshake and a password's hash."""
+    """The interval is long, because each login costs both sides a TLS handshake and a password's hash."""
     needs_server = True
 
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
-        self._failed: Mapping[tuple[str, str], FailedTrial] = {}
+        self._failures: Mapping[tuple[str, str], FailedTrial] = {}
         """The failures by trial and member. A trial whose outcome is unknown keeps the last one."""
 
     def condition(self, view: View) -> object:
         running = [(member.name, member.conn_url) for member in _possible_upstreams(view) if member.state == State.RUNNING]
-        return (server := super().condition(view)) and (server, running)
+        server = super().condition(view)
+        return (server, running) if server else None
 
     def collect(self, view: View, _trigger: Trigger) -> float | None:
-        """The DCS lags behind, so a member's agent says whether its server runs. Only for a silent one does the DCS."""
         instance = self._services.server.configured()
-        others = _possible_upstreams(view)
-        answers = self._services.client.status(others, budget=_MEMBERS_WITHIN) if others else ()
-        running = (
-            member
-            for member, answer in zip(others, answers, strict=True)
-            if (answer.reachable if answer.answered else member.state == State.RUNNING)
-        )
+        members = _possible_upstreams(view)
+        statuses = self._services.client.status(members, budget=_MEMBERS_WITHIN) if members else ()
+        running = (member for member, status in zip(members, statuses, strict=True) if _is_server_running(member, status))
         targets = [target for member in running if (target := upstreams.upstream_of(view, member, slot=False))]
-        before = self._failed
+        previous_failures = self._failures
         self._try_logins(instance, targets, rewind=view.server.can_rewind)
-        damaged = list(dict.fromkeys(page for each in answers for page in each.report.damaged_pages or ()))[:_MOST_PAGES]
-        sound = tuple(page for page in damaged if data_check.is_sound(instance.data_dir, page))
-        self._publish(
-            view, MemberReport(failed_trials=tuple(self._failed.values()), sound_pages=sound), adds_to=Databases.name
-        )
-        if self._failed.keys() - before.keys():  # a new failure may be that of a server that was just being restarted
-            return SOON
-        return min((_REFUSED_EVERY if each.sqlstate else _UNREACHED_EVERY for each in self._failed.values()), default=None)
+        sound_pages = _find_sound_copies(instance, statuses)
+        fields = MemberReport(failed_trials=tuple(self._failures.values()), sound_pages=sound_pages)
+        self._publish(view, fields, adds_to=Databases.name)
+        if self._failures.keys() - previous_failures.keys():
+            return SOON  # a new failure may be that of a server that was just being restarted
+        intervals = (_REFUSED_EVERY if failure.sqlstate else _UNREACHED_EVERY for failure in self._failures.values())
+        return min(intervals, default=None)
 
     def _try_logins(self, instance: Instance, targets: list[Upstream], *, rewind: bool) -> None:
         """Connects to each of these members, as a standby would, and with `rewind` also as pg_rewind would."""
-        kinds: dict[str, Callable[[Instance, Upstream], FailedTrial | None]] = {Trial.REPLICATION: trials.try_replication}
+        attempts: dict[str, Callable[[Instance, Upstream], FailedTrial | None]] = {Trial.REPLICATION: trials.try_replication}
         if rewind:
-            kinds[Trial.REWIND] = trials.try_rewind
+            attempts[Trial.REWIND] = trials.try_rewind
         failures = {}
         for upstream in targets:
-            for trial, attempt in kinds.items():
+            for trial, attempt in attempts.items():
                 key = trial, upstream.name
                 try:
                     failure = attempt(instance, upstream)
                 except ServerError:
-                    failure = self._failed.get(key)
+                    failure = self._failures.get(key)
                 if failure is not None:
                     failures[key] = database_trials.without_secrets(instance, failure)
                     if trial == Trial.REPLICATION and not failure.sqlstate:  # the server was not reached at all
                         break
-        if refused := [failure.role for failure in failures.values() if failure.sqlstate]:
+        if refused_roles := [failure.role for failure in failures.values() if failure.sqlstate]:
             with suppress(ServerError):
-                expired = trials.expired_roles(instance, refused)
+                expired = trials.expired_roles(instance, refused_roles)
                 failures = {key: failure._replace(expired=failure.role in expired) for key, failure in failures.items()}
-        self._failed = failures
+        self._failures = failures
+
+
+def _is_server_running(member: Member, status: PeerStatus) -> bool:
+    """Returns whether a member's server is running. The DCS lags behind, so it counts only if the agent did not answer."""
+    return status.reachable if status.answered else member.state == State.RUNNING
+
+
+def _find_sound_copies(instance: Instance, statuses: Iterable[PeerStatus]) -> tuple[Page, ...]:
+    """Returns the pages that other members report as damaged, and that are sound in this member's data directory."""
+    damaged: list[Page] = []
+    for status in statuses:
+        damaged.extend(status.report.damaged_pages or ())
+    to_verify = list(dict.fromkeys(damaged))[:_MOST_PAGES]
+    return tuple(page for page in to_verify if data_check.is_sound(instance.data_dir, page))
 
 
 def _possible_upstreams(view: View) -> list[Member]:
-    """Returns the leader and the members that could replace it. One that an upgrade or a recovery sets apart has none."""
+    """Returns the members that this one may have to stream from: the leader, and those that could replace it.
+
+    There are none while this member is the subscriber of a major upgrade, or has its data at a recovery target.
+    """
     cluster = view.last_read
     if cluster is None or cluster.upgrade.is_upgrade_subscriber(view.me) or view.server.restored_to:
         return []
@@ -101,7 +118,10 @@ def _possible_upstreams(view: View) -> list[Member]:
 
 
 def _leader_of_standby_cluster(view: View, cluster: Cluster) -> list[Member]:
-    """Returns the member of the partner that this primary would follow after a switch, while that answers and streams."""
+    """Returns the leader of the partner cluster, which this primary would follow after a switchover between the sites.
+
+    The list is empty unless this server is the primary, and the partner answers and is streaming.
+    """
     contact = superseded.contact(view)
     if view.server.phase is not Phase.PRIMARY or contact.report is None or contact.failure or not contact.report.streams:
         return []

@@ -15,7 +15,7 @@ _WITHIN = Seconds(2.0)
 
 
 class OtherAgents(Collector):
-    """A failure counts from its second time in a row. Without the DCS it is unknown who should answer."""
+    """An agent is reported after two failed calls in a row. Nothing is called without the DCS, which lists the members."""
 
     name = "other agents"
     every = 30.0
@@ -30,18 +30,19 @@ class OtherAgents(Collector):
         return view.cluster is not None
 
     def collect(self, view: View, trigger: Trigger) -> float | None:
-        """For a request, a new failure is tried again at once. One that is known is tried every few seconds anyway."""
-        is_request = trigger is not Trigger.SCHEDULE
-        if not (is_request and self._failing_since):
+        if trigger is Trigger.SCHEDULE:
             self._try_all(view)
-            if is_request and self._failing_since:
+        elif not self._failing_since:  # while a call fails, the schedule repeats it every few seconds anyway
+            self._try_all(view)
+            if self._failing_since:  # only a second failure is reported, and the client is waiting
                 self._try_all(view)
         return SOON if self._failing_since else None
 
     def _try_all(self, view: View) -> None:
+        """Calls every other agent, and publishes those that have now failed to answer at least twice in a row."""
         now = self._services.clock.now()
         others = [member for member in view.cluster.members if member.name != view.me] if view.cluster else []
-        calls = [ApiCall(each.name, each.api_url, path=schema.LIVENESS, is_poll=True) for each in others if each.api_url]
+        calls = [ApiCall(peer.name, peer.api_url, path=schema.LIVENESS, is_poll=True) for peer in others if peer.api_url]
         results = self._services.client.call_all(calls, budget=_WITHIN)
         problems = {call: result.problem for call, result in zip(calls, results, strict=True) if result.response is None}
         unreached = tuple(

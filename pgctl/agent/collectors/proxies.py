@@ -13,7 +13,7 @@ from pgctl.primitives.units import Seconds
 
 _WITHIN = Seconds(2.0)
 _GSSENC_REQUEST = bytes.fromhex("0000000804d21630")
-"""A server answers it before any login. Unlike after an SSLRequest, it logs nothing when the client then leaves."""
+"""PostgreSQL answers a GSSENCRequest before any login. Unlike after an SSLRequest, it logs nothing when the client then leaves."""
 
 
 class Proxies(Collector):
@@ -21,16 +21,19 @@ class Proxies(Collector):
 
     def __init__(self, services: SharedServices) -> None:
         super().__init__(services)
-        self._probed = ProxyProbe()
+        self._last_probe = ProxyProbe()
         self._held_address = (False, False)
-        """Whether this host had the virtual address at the last two runs. While it moves, two hosts may seem to."""
+        """Whether this host had the virtual address at each of the last two runs.
+
+        One run is not enough: while the address moves, two hosts could both report it.
+        """
 
     def condition(self, view: View) -> object:
         return view.last_read is not None and view.last_read.settings.proxy is not None
 
     def collect(self, view: View, _trigger: Trigger) -> None:
         self._publish(view, MemberReport(proxy=self._probe(view.last_read)))
-        self._held_address = self._held_address[1], _holds_address(view.last_read)
+        self._held_address = (self._held_address[1], _holds_address(view.last_read))
         self.confirm_address(view)
 
     def confirm_address(self, view: View) -> None:
@@ -39,34 +42,49 @@ class Proxies(Collector):
         self._publish(view, MemberReport(holds_address=is_held), "virtual address")
 
     def _probe(self, cluster: Cluster | None) -> ProxyProbe | None:
-        """A failure counts from its second time under one primary, so that a switchover or a reload is none."""
-        last, self._probed = self._probed, ProxyProbe()
+        """Probes the proxies, and returns what has failed twice in a row under the same leader, or None if that is unknown.
+
+        A single failure may be that of a switchover or of a proxy's reload.
+        """
+        previous = self._last_probe
+        self._last_probe = ProxyProbe()
         proxy = cluster.settings.proxy if cluster else None
         if cluster is None or proxy is None or not membership.is_leading(cluster.leader_member):
             return None
         leader = cluster.leader_name or ""
-        # The ports for writes of a standby cluster need not lead anywhere.
-        now = ProxyProbe(leader, unreached=_unreached(proxy)) if cluster.settings.standby_cluster else probe(proxy, leader)
-        self._probed = now
-        if last.leader != now.leader:
+        if cluster.settings.standby_cluster:  # its ports for writes need not lead anywhere
+            current = ProxyProbe(leader, unreached=_unreached_members(proxy))
+        else:
+            current = probe(proxy, leader)
+        self._last_probe = current
+        if previous.leader != current.leader:
             return None
-        twice = (tuple(each for each in new if each in old) for new, old in zip(now[1:], last[1:], strict=True))
-        return ProxyProbe(now.leader, *twice)
+        return ProxyProbe(
+            current.leader,
+            dead=tuple(address for address in current.dead if address in previous.dead),
+            unreached=tuple(name for name in current.unreached if name in previous.unreached),
+            dead_poolers=tuple(address for address in current.dead_poolers if address in previous.dead_poolers),
+        )
 
 
 def probe(
     proxy: Proxy, leader: str, write_port: int = WRITE_PORT, member_port: int = MEMBER_PORT, pooler_port: int = POOLER_PORT
 ) -> ProxyProbe:
-    """Takes a client's way as far as the primary's first answer, and knocks where the proxies reach each member."""
+    """Connects through each address as a client would, and to each member as a proxy would. Returns what has failed."""
 
-    def dead(port: int) -> tuple[str, ...]:
-        return tuple(each for each in proxy.entries if not net.responds(each, port, _GSSENC_REQUEST, _WITHIN))
+    def dead_addresses(port: int) -> tuple[str, ...]:
+        return tuple(address for address in proxy.entries if not net.responds(address, port, _GSSENC_REQUEST, _WITHIN))
 
-    return ProxyProbe(leader, dead(write_port), _unreached(proxy, member_port), dead(pooler_port) if proxy.pooler else ())
+    return ProxyProbe(
+        leader,
+        dead=dead_addresses(write_port),
+        unreached=_unreached_members(proxy, member_port),
+        dead_poolers=dead_addresses(pooler_port) if proxy.pooler else (),
+    )
 
 
-def _unreached(proxy: Proxy, member_port: int = MEMBER_PORT) -> tuple[str, ...]:
-    return tuple(name for name, at in proxy.hosts.items() if not net.accepts(at, member_port, _WITHIN))
+def _unreached_members(proxy: Proxy, member_port: int = MEMBER_PORT) -> tuple[str, ...]:
+    return tuple(name for name, host in proxy.hosts.items() if not net.accepts(host, member_port, _WITHIN))
 
 
 def _holds_address(cluster: Cluster | None) -> bool:

@@ -1,4 +1,7 @@
-"""Keeps what the server has said about a trouble, for as long as that trouble lasts."""
+"""Reads the server's log, and keeps the messages that explain a trouble for as long as that trouble lasts.
+
+A *trouble* is a server that is neither primary nor streaming, a failing WAL archiver, or a recent crash.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -44,10 +47,10 @@ class ServerLog(Collector):
         return view.server.postmaster, _troubles(view.server)
 
     def collect(self, view: View, _trigger: Trigger) -> float | None:
-        """While something is wrong, it reads the log more often."""
+        """Publishes the messages that explain the present troubles. While something is wrong, the log is read more often."""
         errors = self._watch.poll(view)
         self._publish(view, MemberReport(errors=errors))
-        self._databases.suspect(self._watch.take_suspect_pages())
+        self._databases.add_suspect_pages(self._watch.take_suspect_pages())
         if self._subscriptions.watch.is_due(self._services.clock.now()):
             self._subscriptions.bring_forward()
         is_troubled = errors or any(_troubles(view.server).values()) or self._subscriptions.watch.is_suspicious
@@ -63,7 +66,7 @@ def _troubles(server: ServerState) -> dict[Subject, bool]:
 
 
 class LogWatch:
-    """One thread at a time may use it."""
+    """Follows the server's log, and counts its error messages by subject. One thread at a time may use it."""
 
     def __init__(self, server: Server, on_worker_error: Callable[[str], None] = lambda error: None) -> None:
         self._server = server
@@ -72,10 +75,10 @@ class LogWatch:
         self._on_worker_error = on_worker_error
         self.suspect_pages: list[Page] = []
         """The pages that the server has complained of, until they are taken."""
-        self._has_own_log = False
-        """False until the files have been read once with the present data directory. What they hold then is old."""
+        self._has_read_old_messages = False
+        """False until the files have been read once with the present data directory. A crash in them is not recent."""
         self._read_at = 0.0
-        self._unconfirmed: list[tuple[ErrorMessage, float]] = []
+        self._unconfirmed_crashes: list[tuple[ErrorMessage, float]] = []
         """The messages of crashes for which there is no other evidence yet, each with a time before it was logged."""
 
     def poll(self, view: View) -> tuple[ErrorMessage, ...]:
@@ -85,7 +88,7 @@ class LogWatch:
         now = instance.clock.wall()
         troubles = _troubles(server)
         if view.running is not None and view.running.owns is Owns.DATA:  # a clone or a rewind brings another server's log
-            self._has_own_log = False
+            self._has_read_old_messages = False
             self._tally = Tally()
         else:
             self._read_log(instance, now)
@@ -107,13 +110,13 @@ class LogWatch:
         for message in complaints.pick(logged, instance.passwords):
             if message.subject != Subject.CRASH:
                 self._tally.add(message, now)
-            elif self._has_own_log:
-                self._unconfirmed.append((message, self._read_at))
+            elif self._has_read_old_messages:
+                self._unconfirmed_crashes.append((message, self._read_at))
         if error := complaints.worker_error(logged):
             self._on_worker_error(error)
         pages = (*self.suspect_pages, *complaints.suspect_pages(logged))
         self.suspect_pages = list(dict.fromkeys(pages))[:_MOST_SUSPECTS]
-        self._has_own_log = True
+        self._has_read_old_messages = True
         self._read_at = now
 
     def _confirm_crashes(self, instance: Instance, phase: Phase, now: float) -> None:
@@ -122,11 +125,11 @@ class LogWatch:
         After a crash the postmaster writes its new shared memory and its status to postmaster.pid.
         """
         started_at = now
-        if self._unconfirmed and phase in (Phase.PRIMARY, Phase.STANDBY):
+        if self._unconfirmed_crashes and phase in (Phase.PRIMARY, Phase.STANDBY):
             with suppress(OSError):
                 started_at = instance.pid_file.stat().st_mtime + 1  # some file systems keep whole seconds
-        for message, since in self._unconfirmed:
-            if since <= started_at:
+        for message, logged_after in self._unconfirmed_crashes:
+            if logged_after <= started_at:
                 self._tally.add(message, now)
         oldest = max(started_at, now - _CONFIRMED_WITHIN)
-        self._unconfirmed = [(message, since) for message, since in self._unconfirmed if since > oldest]
+        self._unconfirmed_crashes = [(message, logged_after) for message, logged_after in self._unconfirmed_crashes if logged_after > oldest]

@@ -24,13 +24,17 @@ _DISABLED_HINT = "Fix the cause, and run ALTER SUBSCRIPTION with ENABLE. To leav
 
 
 class SubscriptionWatch:
-    """Finds failing workers in the server's views. The log only supplies the message, because a client can forge it."""
+    """Finds failing workers by comparing *samples*, which are readings of the server's views of its subscriptions.
+
+    The log only supplies the message, because a client can forge lines in it.
+    """
 
     def __init__(self, failures: Failures) -> None:
         self._failures = failures
         self._workers: Mapping[str, Worker] = {}
         self._sampled_at = -math.inf
         self.is_suspicious = False
+        """The log or the last sample suggests that a worker is failing, so further samples are needed."""
         self._logged_error = ""
 
     def note_logged(self, error: str) -> None:
@@ -39,26 +43,30 @@ class SubscriptionWatch:
         self.is_suspicious = True
 
     def is_due(self, now: float) -> bool:
-        """Returns whether a sample is needed before the next visit to the databases."""
+        """Returns whether an extra sample is needed now, without waiting for the regular one."""
         return self.is_suspicious and now - self._sampled_at >= _MIN_SAMPLE_INTERVAL
 
     def compare(self, workers: Mapping[str, Worker], now: float) -> None:
-        """Compares a sample with the last one. A failure ends when a worker has lasted, and has ended its transaction."""
+        """Compares a sample with the last one, and notes or clears the failure of each subscription.
+
+        A subscription fails if its worker has exited or counted an error. The failure ends once the same worker is in both
+        samples, and is no longer in the same transaction.
+        """
         if workers and now - self._sampled_at < _MIN_SAMPLE_INTERVAL:
             return
         self.is_suspicious = False
         for name in self._workers.keys() - workers.keys():
             self._failures.clear(Subject.SUBSCRIPTION, name)
         for name, worker in workers.items():
-            last = self._workers.get(name, worker)
-            has_exited = worker.pid is None or worker.pid != last.pid
-            if has_exited or worker.errors > last.errors:
+            previous = self._workers.get(name, worker)
+            has_exited = worker.pid is None or worker.pid != previous.pid
+            if has_exited or worker.errors > previous.errors:
                 self.is_suspicious = True
                 error = self._error(worker)
                 self._failures.note(
                     Subject.SUBSCRIPTION, name, error, tolerated=_MIN_SAMPLE_INTERVAL, stands_for=_FAILURE_LIFETIME
                 )
-            elif worker.transaction is None or worker.transaction != last.transaction:
+            elif worker.transaction is None or worker.transaction != previous.transaction:
                 self._failures.clear(Subject.SUBSCRIPTION, name)
         self._workers = workers
         self._sampled_at = now

@@ -1,4 +1,4 @@
-"""The table of the collectors, and which of them a request runs."""
+"""Constructs the collectors, and defines which of them run when a client of the REST API asks for fresh observations."""
 
 from pgctl.agent.collectors.collector import Trigger
 from pgctl.agent.collectors.databases import Databases
@@ -29,10 +29,10 @@ def tasks(services: SharedServices) -> list[Task]:
     hazard = OwnHazard(services)
     other_agents = OtherAgents(services)
     # Each of these may use what those before it have observed.
-    with_trials = (ServerLog(services, databases, subscriptions), databases, files, Logins(services), hazard)
+    trial_collectors = (ServerLog(services, databases, subscriptions), databases, files, Logins(services), hazard)
     repeated_at = dict.fromkeys(Trigger, -_TRIALS_GOOD_FOR)
 
-    def renew() -> None:
+    def renew_observations() -> None:
         updates.run_for_request()
         proxies.confirm_address(published.last_view)
         databases.renew_catalogs(published.last_view)
@@ -43,15 +43,15 @@ def tasks(services: SharedServices) -> list[Task]:
             return
         published.collected.put("request", Part(MemberReport(trials_under_way=True)))
         try:
-            for each in with_trials:
-                each.run_for_request(trigger)
+            for collector in trial_collectors:
+                collector.run_for_request(trigger)
             if not is_routine:
                 other_agents.run_for_request(trigger)
         finally:
             repeated_at[trigger] = services.clock.now()
             published.collected.put("request", Part(MemberReport(trials_under_way=False)))
 
-    published.renew_observations = renew
+    published.renew_observations = renew_observations
     published.repeat_trials = repeat_trials
     published.collected.on_change = hazard.follow_observations
-    return [each.task for each in (updates, proxies, subscriptions, other_agents, *with_trials)]
+    return [collector.task for collector in (updates, proxies, subscriptions, other_agents, *trial_collectors)]

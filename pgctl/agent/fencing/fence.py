@@ -1,4 +1,4 @@
-"""The agent's side of the fence: keeps the fence process running and tells it when the lease ends.
+"""This is the agent's side of the fence. It keeps the fence process running and tells it when the lease ends.
 
 Invariant: nothing may make the server writable unless a live fence is armed for the lease that allows it (`alive`, `arm`).
 
@@ -42,7 +42,9 @@ class Fence:
         self._lock = threading.Lock()
         self._boot_id = boot_id()
         self._child_pid = 0
+        """The pid of a fence that this agent has started and not yet reaped, or 0."""
         self._file = -1
+        """The descriptor of the record's file, or -1 before `adopt`."""
         self._record = FenceRecord()
         self._armed_at = 0
         """When the fence was last armed and woken."""
@@ -63,11 +65,13 @@ class Fence:
             self._tick()
 
     def _is_obsolete(self, record: FenceRecord) -> bool:
-        """Whether the previous agent's lease has ended, and no server process that ran under it is left."""
+        """Returns whether the previous agent and its lease have ended, and no server process of that lease is left."""
         if fence_record.now_ns() < record.deadline - record.margin or fence_record.is_agent_running(record):
             return False
-        server = signals.postmaster_pid(self._data_dir)
-        return not (fence_record.lease_covers(record, server) if server else signals.child_pids(self._data_dir, 0, ""))
+        postmaster = signals.postmaster_pid(self._data_dir)
+        if postmaster:
+            return not fence_record.lease_covers(record, postmaster)
+        return not signals.child_pids(self._data_dir, postmaster=0, executable="")
 
     def start(self) -> None:
         """Adopts the running fence, or starts one. Raises ServerError if that fails."""
@@ -78,15 +82,15 @@ class Fence:
             self._spawn()
 
     def alive(self) -> bool:
-        """Whether a fence for this data directory runs and writes its mark on time."""
+        """Returns whether a fence for this data directory is running and writes its mark on time."""
         self._reap()
         if self._file < 0:
             return False
-        instant, pid, directory = fence_record.read_mark(self._file)
+        marked_at, pid, data_dir_checksum = fence_record.read_mark(self._file)
         now = fence_record.now_ns()
         armed = self._record.armed
-        shown = fence_record.is_mark_recent(now, instant, self._armed_at, armed=armed)
-        return shown and directory == self._data_dir_checksum and signals.start_ticks(pid) != 0
+        is_recent = fence_record.is_mark_recent(now, marked_at, self._armed_at, armed=armed)
+        return is_recent and data_dir_checksum == self._data_dir_checksum and signals.start_ticks(pid) != 0
 
     @property
     def armed(self) -> bool:
@@ -97,15 +101,16 @@ class Fence:
         return Instant(self._record.deadline / SECOND)
 
     def arm(self, deadline: Instant, margin: Seconds) -> None:
-        """From now on the server is stopped unless the deadline is moved in time."""
+        """Makes the fence stop the server `margin` before `deadline`, unless `move` postpones the deadline in time."""
         with self._lock:
-            rested = not self._record.armed
-            if rested:  # set before `armed`, because other threads may call `alive` in between
+            was_disarmed = not self._record.armed
+            if was_disarmed:  # set before `armed`, because other threads may call `alive` in between
                 self._armed_at = fence_record.now_ns()
             self._record.armed = True
-            self._record.deadline, self._record.margin = _ns(deadline), _ns(margin)
+            self._record.deadline = _ns(deadline)
+            self._record.margin = _ns(margin)
             self._tick()
-        if rested:
+        if was_disarmed:
             self.wake()
 
     def wake(self) -> None:
@@ -118,11 +123,12 @@ class Fence:
         """Moves the deadline after the lease was extended. Does not arm a disarmed fence."""
         with self._lock:
             if self._record.armed:
-                self._record.deadline, self._record.margin = _ns(deadline), _ns(margin)
+                self._record.deadline = _ns(deadline)
+                self._record.margin = _ns(margin)
             self._tick()
 
     def disarm(self) -> None:
-        """The fence leaves the server alone."""
+        """Makes the fence leave the server alone."""
         with self._lock:
             self._record.armed = False
             self._tick()
@@ -135,12 +141,12 @@ class Fence:
 
     def _tick(self) -> None:
         """Writes the record, with the current time as the agent's sign of life."""
-        self._record.alive = fence_record.now_ns()
+        self._record.ticked_at = fence_record.now_ns()
         self._record.sequence += 1
         os.pwrite(self._file, self._record.pack(self._boot_id), 0)
 
     def _is_lock_held(self) -> bool:
-        """Whether some fence holds the lock of this run directory."""
+        """Returns whether some fence process holds the lock file of this run directory."""
         try:
             file = os.open(f"{self._run_dir}/{LOCK_FILE}", os.O_RDWR | os.O_CLOEXEC)
         except OSError:
@@ -156,33 +162,34 @@ class Fence:
     def _kill_stuck_fence(self) -> None:
         """Kills a fence that holds the lock but is stuck, or guards another data directory."""
         _, pid, _ = fence_record.read_mark(self._file)
-        begun = signals.start_ticks(pid)
-        if begun and _is_fence(pid, self._run_dir):
-            signals.send(pid, signals.SIGKILL, begun)
+        start_ticks = signals.start_ticks(pid)
+        if start_ticks and _is_fence(pid, self._run_dir):
+            signals.send(pid, signals.SIGKILL, start_ticks)
             signals.wait_for_exit(pid, 2 * SECOND)
         self._reap()
 
     def _spawn(self) -> None:
+        """Starts a fence process, and waits until it reports on its standard output that it is ready. Raises ServerError."""
         command = [sys.executable, "-I", "-S", process.__file__, self._run_dir, self._data_dir]
-        log = f"{self._run_dir}/fence.log"
-        ready, ready_for_child = os.pipe()
-        files = [
+        log_path = f"{self._run_dir}/fence.log"
+        ready_pipe, child_stdout = os.pipe()
+        file_actions = [
             (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
-            (os.POSIX_SPAWN_DUP2, ready_for_child, 1),
-            (os.POSIX_SPAWN_OPEN, 2, log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600),
+            (os.POSIX_SPAWN_DUP2, child_stdout, 1),
+            (os.POSIX_SPAWN_OPEN, 2, log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600),
         ]
         try:
-            self._child_pid = os.posix_spawn(sys.executable, command, {}, file_actions=files)
+            self._child_pid = os.posix_spawn(sys.executable, command, {}, file_actions=file_actions)
         except OSError as error:
             raise ServerError("could not start the fence process", detail=str(error)) from error
         finally:
-            os.close(ready_for_child)
-            up = self._child_pid > 0 and _wait_until_ready(ready)
-            os.close(ready)
-        if not up:
+            os.close(child_stdout)
+            is_ready = self._child_pid > 0 and _wait_until_ready(ready_pipe)
+            os.close(ready_pipe)
+        if not is_ready:
             raise ServerError(
                 "the fence process did not come up",
-                detail=f"see {log}",
+                detail=f"see {log_path}",
                 hint="Without it this member must not be the leader. Its log says why.",
             )
 
@@ -193,13 +200,15 @@ class Fence:
                 self._child_pid = 0
 
 
-def _wait_until_ready(file: int) -> bool:
-    waiter = select.poll()
-    waiter.register(file, select.POLLIN)
-    return bool(waiter.poll(_READY_WITHIN * 1000)) and os.read(file, 1) == b"."
+def _wait_until_ready(pipe: int) -> bool:
+    """Returns whether a new fence writes in time the dot by which it says that it is ready."""
+    poller = select.poll()
+    poller.register(pipe, select.POLLIN)
+    return bool(poller.poll(_READY_WITHIN * 1000)) and os.read(pipe, 1) == b"."
 
 
 def _is_fence(pid: int, run_dir: str) -> bool:
+    """Returns whether the process's command line is that of a fence for this run directory."""
     try:
         with open(f"/proc/{pid}/cmdline", "rb") as file:
             words = file.read().split(b"\0")

@@ -1,4 +1,4 @@
-"""The fence: a small process that outlives its agent and stops the server before the lease runs out.
+"""The fence is a small process that outlives its agent and stops the server before the lease runs out.
 
 Invariant: at the lease's deadline no process of the server can commit any more, whatever has happened to the agent.
 
@@ -19,7 +19,7 @@ armed.
   off the kill either: a shutdown can wait a minute for a lost standby, and the agent can start the server only after it.
 * The clock is CLOCK_BOOTTIME, which keeps counting while the machine is suspended. poll() does not, so the fence checks once
   a second, and acts within a second after a resume. Only the kernel's watchdog protects against a frozen machine. An agent
-  that dies leaves the watchdog running and its mark in the run directory; the fence closes it once the server is gone.
+  that dies leaves the watchdog running and its path in the run directory; the fence closes it once the server is gone.
 * The fence kills the whole process tree, because a backend outlives a killed postmaster while its statement runs, and could
   commit. It first freezes the postmaster (SIGSTOP), so that no process is forked while the children are listed. It finds the
   orphans of a dead postmaster by their program and their working directory, which is the data directory.
@@ -54,6 +54,8 @@ from pgctl.agent.fencing.record import (
 )
 from pgctl.agent.fencing.signals import (
     SIGCONT,
+    SIGHUP,
+    SIGTERM,
     SIGINT,
     SIGKILL,
     SIGQUIT,
@@ -69,16 +71,22 @@ from pgctl.agent.fencing.signals import (
 from pgctl.agent.shared.disk_record import SECOND, boot_id
 from pgctl.primitives import linux
 
-ARMED_CHECK_INTERVAL, DISARMED_CHECK_INTERVAL = SECOND, 10 * SECOND
-"""The longest wait between two checks, armed and disarmed. `record` says when an unresponsive fence counts as dead."""
-NOTHING, FAST_SHUTDOWN, KILL_SERVER, KILL_AGENT = range(4)
+# These are the longest waits between two checks. The module `record` says when an unresponsive fence counts as dead.
+ARMED_CHECK_INTERVAL = SECOND
+DISARMED_CHECK_INTERVAL = 10 * SECOND
+
+# These are the steps of the table above, in the order in which they become due.
+NOTHING = 0
+FAST_SHUTDOWN = 1
+KILL_SERVER = 2
+KILL_AGENT = 3
 
 
 # --- deciding ---------------------------------------------------------------------------------------------------------
 
 
 def due_step(record: FenceRecord, now: int) -> int:
-    """Which step the record asks for: NOTHING, ASK, KILL or END."""
+    """Returns the latest step that is due: NOTHING, FAST_SHUTDOWN, KILL_SERVER or KILL_AGENT."""
     if not record.armed or now < record.deadline - record.margin:
         return NOTHING
     if now < record.deadline - record.margin // 3:
@@ -87,19 +95,31 @@ def due_step(record: FenceRecord, now: int) -> int:
 
 
 def next_check_in(record: FenceRecord, now: int) -> int:
-    """Nanoseconds until the next check, which is no later than the next step."""
+    """Returns the nanoseconds until the next check, which is no later than the next step."""
     if not record.armed:
         return DISARMED_CHECK_INTERVAL
-    steps = (record.deadline - record.margin, record.deadline - record.margin // 3, record.deadline)
-    return min([ARMED_CHECK_INTERVAL, *(step - now for step in steps if step > now)])
+    step_times = (record.deadline - record.margin, record.deadline - record.margin // 3, record.deadline)
+    return min([ARMED_CHECK_INTERVAL, *(step_time - now for step_time in step_times if step_time > now)])
 
 
 def is_agent_frozen(record: FenceRecord) -> bool:
-    """Whether the agent's last tick is older than the moment at which the fence began to act."""
-    return record.alive < record.deadline - record.margin
+    """Returns whether the agent's last heartbeat is older than the moment at which the fence began to act."""
+    return record.ticked_at < record.deadline - record.margin
 
 
 # --- acting -----------------------------------------------------------------------------------------------------------
+
+
+class PendingShutdown:
+    """The fence has asked this postmaster for a fast shutdown, because the lease in `record` was about to end."""
+
+    def __init__(self, postmaster: int, record: FenceRecord) -> None:
+        self.postmaster = postmaster
+        self.start_ticks = start_ticks(postmaster)
+        self.record = record
+
+    def is_postmaster_running(self) -> bool:
+        return start_ticks(self.postmaster) == self.start_ticks
 
 
 class ServerStopper:
@@ -107,88 +127,103 @@ class ServerStopper:
 
     def __init__(self, data_dir: str) -> None:
         self.data_dir = data_dir
-        self.program = ""
-        self.pid_file = (0, 0)
+        self.executable = ""
+        """The path of the postmaster's executable, once it is known."""
+        self.pid_file_version = (0, 0)
+        """The inode and the modification time that postmaster.pid had when `executable` was read."""
         self.deadline = 0
-        self.stage = NOTHING
-        self.clean = False
-        self.stopping: tuple[int, int, FenceRecord] | None = None
-        """The postmaster that was asked to stop, its start time, and the record that called for it."""
+        """The deadline to which `last_step` and `is_server_gone` apply."""
+        self.last_step = NOTHING
+        self.is_server_gone = False
+        self.shutdown: PendingShutdown | None = None
 
     def effective_record(self, record: FenceRecord) -> FenceRecord:
-        """Returns the record to act on: that of a stop which is under way, if the lease was extended since."""
-        if self.stopping is not None and (not record.armed or start_ticks(self.stopping[0]) != self.stopping[1]):
-            self.stopping = None
-        return record if self.stopping is None or record.deadline <= self.stopping[2].deadline else self.stopping[2]
+        """Returns the record to act on. While a shutdown is under way, an extension of the lease is ignored."""
+        if self.shutdown is None:
+            return record
+        if not record.armed or not self.shutdown.is_postmaster_running():
+            self.shutdown = None
+            return record
+        was_lease_extended = record.deadline > self.shutdown.record.deadline
+        return self.shutdown.record if was_lease_extended else record
 
-    def act(self, latest: FenceRecord, now: int) -> None:
-        """Does what is due. Nothing here waits longer than a sixth of the margin."""
-        record = self.effective_record(latest)
+    def act(self, latest_record: FenceRecord, now: int) -> None:
+        """Takes the step that is due. Nothing here waits longer than a sixth of the margin."""
+        record = self.effective_record(latest_record)
         if record.deadline != self.deadline or not record.armed:
-            self.deadline, self.stage, self.clean = record.deadline, NOTHING, False
-        self.remember_program()
-        stage = due_step(record, now)
-        if stage == NOTHING:
+            self.deadline = record.deadline
+            self.last_step = NOTHING
+            self.is_server_gone = False
+        self.remember_executable()
+        step = due_step(record, now)
+        if step == NOTHING:
             return
-        server = postmaster_pid(self.data_dir)
-        if server and not lease_covers(record, server):
-            self.clean = True  # PostgreSQL does not start while anything of the former server is left
+        postmaster = postmaster_pid(self.data_dir)
+        if postmaster and not lease_covers(record, postmaster):
+            self.is_server_gone = True  # PostgreSQL does not start while anything of the former server is left
             return
-        if stage == FAST_SHUTDOWN and self.stage < FAST_SHUTDOWN and server:
-            write_log(
-                f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and was not renewed: stopping PostgreSQL "
-                f"(fast), process {server}"
-            )
-            self.stopping = (server, start_ticks(server), record)
-            send(server, SIGINT)
-        if stage >= KILL_SERVER and (server or not self.clean):
-            self.kill(server, record, now)
-        if record is not latest:
-            self.stopping = None if stage >= KILL_SERVER else self.stopping
-        elif stage == KILL_AGENT and self.stage < KILL_AGENT:
-            self.end_agent(record)
-        self.stage = max(self.stage, stage)
+        if step == FAST_SHUTDOWN and self.last_step < FAST_SHUTDOWN and postmaster:
+            self.request_fast_shutdown(postmaster, record, now)
+        if step >= KILL_SERVER and (postmaster or not self.is_server_gone):
+            self.kill_server(postmaster, record, now)
+        was_lease_extended = record is not latest_record
+        if was_lease_extended:
+            if step >= KILL_SERVER:
+                self.shutdown = None  # the shutdown is complete, so the extended lease counts from now on
+        elif step == KILL_AGENT and self.last_step < KILL_AGENT:
+            self.kill_frozen_agent(record)
+        self.last_step = max(self.last_step, step)
 
-    def remember_program(self) -> None:
-        """Notes the postmaster's program once for each start. The orphans of a dead postmaster are recognized by it."""
+    def remember_executable(self) -> None:
+        """Notes the postmaster's executable once for each start. The orphans of a dead postmaster are recognized by it."""
         try:
             status = os.stat(f"{self.data_dir}/postmaster.pid")
         except OSError:
             return
-        pid_file = (status.st_ino, status.st_mtime_ns)
-        if pid_file != self.pid_file and (program := executable_path(postmaster_pid(self.data_dir))):
-            self.program, self.pid_file = program, pid_file
+        version = (status.st_ino, status.st_mtime_ns)
+        if version != self.pid_file_version and (executable := executable_path(postmaster_pid(self.data_dir))):
+            self.executable = executable
+            self.pid_file_version = version
 
-    def kill(self, server: int, record: FenceRecord, now: int) -> None:
+    def request_fast_shutdown(self, postmaster: int, record: FenceRecord, now: int) -> None:
+        write_log(
+            f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and was not renewed: stopping PostgreSQL "
+            f"(fast), process {postmaster}"
+        )
+        self.shutdown = PendingShutdown(postmaster, record)
+        send(postmaster, SIGINT)
+
+    def kill_server(self, postmaster: int, record: FenceRecord, now: int) -> None:
         """Kills the whole process tree. Before the deadline the postmaster first gets a moment for an immediate shutdown."""
         grace = min(record.deadline - now, record.margin) // 6
-        if server and grace > 0 and self.stage < KILL_SERVER:
+        if postmaster and grace > 0 and self.last_step < KILL_SERVER:
             write_log(
                 f"the lease ends in {(record.deadline - now) / SECOND:.1f} s and PostgreSQL still runs: stopping it "
-                f"(immediate), process {server}"
+                f"(immediate), process {postmaster}"
             )
-            send(server, SIGQUIT)
-            wait_for_exit(server, grace)
-        if server and start_ticks(server):
-            send(server, SIGSTOP)
+            send(postmaster, SIGQUIT)
+            wait_for_exit(postmaster, grace)
+        if postmaster and start_ticks(postmaster):
+            send(postmaster, SIGSTOP)
         killed = 0
         for _ in range(10):
-            others = child_pids(self.data_dir, server, self.program)
-            if not others:
+            children = child_pids(self.data_dir, postmaster, self.executable)
+            if not children:
                 break
-            killed += sum(send(pid, SIGKILL) for pid in others)
-            wait_for_exit(others[-1], SECOND // 20)
-        if server and start_ticks(server):
-            killed += send(server, SIGKILL)
-            wait_for_exit(server, SECOND // 20)
-        left = postmaster_pid(self.data_dir) or child_pids(self.data_dir, server, self.program)
-        self.clean = not left
+            killed += sum(send(pid, SIGKILL) for pid in children)
+            wait_for_exit(children[-1], SECOND // 20)
+        if postmaster and start_ticks(postmaster):
+            if send(postmaster, SIGKILL):
+                killed += 1
+            wait_for_exit(postmaster, SECOND // 20)
+        has_survivors = postmaster_pid(self.data_dir) or child_pids(self.data_dir, postmaster, self.executable)
+        self.is_server_gone = not has_survivors
         if killed:
             write_log(
                 f"killed PostgreSQL: {killed} processes of {self.data_dir}, before another member may become the leader"
             )
 
-    def end_agent(self, record: FenceRecord) -> None:
+    def kill_frozen_agent(self, record: FenceRecord) -> None:
         if is_agent_frozen(record) and record.agent_pid and start_ticks(record.agent_pid) == record.agent_started:
             write_log(f"the lease has expired and the agent does not respond: killing it, process {record.agent_pid}")
             send(record.agent_pid, SIGKILL, record.agent_started)
@@ -197,107 +232,112 @@ class ServerStopper:
 class AgentWatch:
     """Watches the agent that a record names. Keeps its pidfd until it ends or another agent replaces it."""
 
-    def __init__(self, woken: int) -> None:
-        """`woken` becomes readable when the agent asks for a check at once."""
-        self.named = (0, 0)
-        self.handle = -1
-        self.woken = woken
-        self.waiter = select.poll()
-        self.waiter.register(woken, select.POLLIN)
+    def __init__(self, wakeup_pipe: int) -> None:
+        """`wakeup_pipe` becomes readable when the agent asks for a check at once."""
+        self.identity = (0, 0)
+        """The pid and the start time of the agent to which `pidfd` belongs."""
+        self.pidfd = -1
+        self.wakeup_pipe = wakeup_pipe
+        self.poller = select.poll()
+        self.poller.register(wakeup_pipe, select.POLLIN)
 
-    def lives(self, record: FenceRecord) -> bool:
-        named = (record.agent_pid, record.agent_started)
-        if self.handle >= 0 and named != self.named:
-            self.let_go()
-        if self.handle < 0 and record.agent_pid:
+    def is_running(self, record: FenceRecord) -> bool:
+        """Returns whether the agent that the record names is running, and begins to watch it if it is new."""
+        identity = (record.agent_pid, record.agent_started)
+        if self.pidfd >= 0 and identity != self.identity:
+            self.close_pidfd()
+        if self.pidfd < 0 and record.agent_pid:
             try:
-                self.handle, self.named = linux.pidfd_open(record.agent_pid), named
+                self.pidfd = linux.pidfd_open(record.agent_pid)
             except OSError:
                 return False
-            self.waiter.register(self.handle, select.POLLIN)
+            self.identity = identity
+            self.poller.register(self.pidfd, select.POLLIN)
             if start_ticks(record.agent_pid) != record.agent_started:
-                self.let_go()
-        return self.handle >= 0
+                self.close_pidfd()
+        return self.pidfd >= 0
 
-    def wait(self, longest: int) -> None:
-        """Waits for the agent's end or its signal, at most so many nanoseconds."""
-        for file, _ in self.waiter.poll(longest / 10**6):
-            if file == self.woken:
+    def wait(self, timeout_ns: int) -> None:
+        """Waits until the agent exits or wakes the fence, or the timeout has passed."""
+        for file, _ in self.poller.poll(timeout_ns / 10**6):
+            if file == self.wakeup_pipe:
                 os.read(file, 512)
             else:
-                self.let_go()
+                self.close_pidfd()
 
-    def let_go(self) -> None:
-        self.waiter.unregister(self.handle)
-        os.close(self.handle)
-        self.handle = -1
+    def close_pidfd(self) -> None:
+        self.poller.unregister(self.pidfd)
+        os.close(self.pidfd)
+        self.pidfd = -1
 
 
-def may_close_watchdog(record: FenceRecord, now: int, data_dir: str, program: str) -> bool:
-    """With the agent gone: whether the watchdog may be closed, because the fence is disarmed or the server is stopped."""
-    return not record.armed or (
-        due_step(record, now) > NOTHING and not postmaster_pid(data_dir) and not child_pids(data_dir, 0, program)
-    )
+def may_close_watchdog(record: FenceRecord, now: int, data_dir: str, executable: str) -> bool:
+    """Returns whether a dead agent's watchdog may be closed: the fence is disarmed, or it is acting and no server runs."""
+    if not record.armed:
+        return True
+    return due_step(record, now) > NOTHING and not postmaster_pid(data_dir) and not child_pids(data_dir, 0, executable)
 
 
 def close_watchdog(run_dir: str) -> None:
     """Closes the watchdog of a dead agent: its server is stopped, so the kernel need not reset the machine."""
-    mark = f"{run_dir}/{WATCHDOG_FILE}"
+    watchdog_file = f"{run_dir}/{WATCHDOG_FILE}"
     try:
-        with open(mark, "rb") as file:
+        with open(watchdog_file, "rb") as file:
             device = file.read().decode().strip()
         handle = os.open(device, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
-        os.write(handle, b"V")
+        os.write(handle, b"V")  # the magic character, without which the timer would keep running
         os.close(handle)
-        os.unlink(mark)
+        os.unlink(watchdog_file)
         write_log(f"closed the watchdog {device} of an agent that is gone")
     except OSError as error:
         write_log(f"could not close the watchdog: {error.strerror}")
 
 
-def may_exit(record: FenceRecord, now: int, fence: ServerStopper) -> bool:
-    """With the agent gone: whether the fence may exit, because it is disarmed or the server is gone too."""
-    return not record.armed or (due_step(record, now) == KILL_AGENT and fence.clean)
+def may_exit(record: FenceRecord, now: int, stopper: ServerStopper) -> bool:
+    """Returns whether a fence without an agent may exit: it is disarmed, or the lease has ended and the server is gone."""
+    return not record.armed or (due_step(record, now) == KILL_AGENT and stopper.is_server_gone)
 
 
 def is_lock_replaced(run_dir: str, lock: int) -> bool:
-    """Whether our lock file was replaced by another one."""
+    """Returns whether the file on which this fence holds its lock was replaced by another one."""
     try:
         return os.stat(f"{run_dir}/{LOCK_FILE}").st_ino != os.fstat(lock).st_ino
     except OSError:
         return False
 
 
-def open_signal_pipe(number: int) -> int:
-    """A file that becomes readable when this signal arrives."""
-    woken, wake = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-    _signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
-    _signal.signal(number, lambda *_: None)
-    return woken
+def open_signal_pipe(signal_number: int) -> int:
+    """Returns a pipe that becomes readable when this signal arrives."""
+    read_end, write_end = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+    _signal.set_wakeup_fd(write_end, warn_on_full_buffer=False)
+    _signal.signal(signal_number, lambda *_: None)
+    return read_end
 
 
-def guard_server(run_dir: str, data_dir: str, lock: int, file: int) -> None:
+def guard_server(run_dir: str, data_dir: str, lock: int, record_file: int) -> None:
     """Checks, acts and waits until nothing is left to guard."""
     boot = boot_id()
-    record = read_record(file, boot) or FenceRecord()
-    fence = ServerStopper(data_dir)
+    record = read_record(record_file, boot) or FenceRecord()
+    stopper = ServerStopper(data_dir)
     agent = AgentWatch(open_signal_pipe(SIGCONT))
     while not is_lock_replaced(run_dir, lock):
-        record = read_record(file, boot) or record
+        record = read_record(record_file, boot) or record
         now = now_ns()
-        write_mark(file, now, data_dir)
-        fence.act(record, now)
-        latest = record if due_step(record, now) == NOTHING else read_record(file, boot) or record
-        if not agent.lives(latest):
-            if (read_record(file, boot) or latest).sequence != latest.sequence:
+        write_mark(record_file, now, data_dir)
+        stopper.act(record, now)
+        latest = record
+        if due_step(record, now) != NOTHING:  # the step took time, in which the record may have changed
+            latest = read_record(record_file, boot) or record
+        if not agent.is_running(latest):
+            if (read_record(record_file, boot) or latest).sequence != latest.sequence:
                 continue  # the agent may have armed the fence between our read and its death
-            if os.path.exists(f"{run_dir}/{WATCHDOG_FILE}") and may_close_watchdog(
-                latest, now_ns(), data_dir, fence.program
-            ):
+            is_watchdog_running = os.path.exists(f"{run_dir}/{WATCHDOG_FILE}")
+            if is_watchdog_running and may_close_watchdog(latest, now_ns(), data_dir, stopper.executable):
                 close_watchdog(run_dir)
-            if may_exit(latest, now_ns(), fence):
+            if may_exit(latest, now_ns(), stopper):
                 return
-        agent.wait(min(next_check_in(each, now_ns()) for each in (latest, fence.effective_record(latest))))
+        effective = stopper.effective_record(latest)
+        agent.wait(min(next_check_in(latest, now_ns()), next_check_in(effective, now_ns())))
 
 
 def main(arguments: list[str]) -> int:
@@ -306,16 +346,16 @@ def main(arguments: list[str]) -> int:
     os.chdir("/")
     if os.getpgrp() != os.getpid():  # leaves the agent's session; not every Python's posix_spawn can do that
         os.setsid()
-    for number in (1, SIGINT, 15):
-        _signal.signal(number, _signal.SIG_IGN)
+    for signal_number in (SIGHUP, SIGINT, SIGTERM):
+        _signal.signal(signal_number, _signal.SIG_IGN)
     lock = os.open(f"{run_dir}/{LOCK_FILE}", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError:
         return 3
-    file = os.open(f"{run_dir}/{RECORD_FILE}", os.O_RDWR | os.O_CLOEXEC)
-    write_mark(file, now_ns(), data_dir)
+    record_file = os.open(f"{run_dir}/{RECORD_FILE}", os.O_RDWR | os.O_CLOEXEC)
+    write_mark(record_file, now_ns(), data_dir)
     os.write(1, b".")
     os.close(1)
-    guard_server(run_dir, data_dir, lock, file)
+    guard_server(run_dir, data_dir, lock, record_file)
     return 0

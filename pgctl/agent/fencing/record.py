@@ -1,4 +1,7 @@
-"""The file that agent and fence share: first the agent's record, then the fence's mark.
+"""Reads and writes the file through which the agent and the fence process communicate.
+
+The file has two parts. The agent writes the *record*, which says whether the fence is armed and when the lease ends. The
+fence writes the *mark*, a heartbeat that shows the agent that the fence is still running.
 
 Invariant: each side writes its own part with one pwrite of fixed size into an allocated block, so a full disk cannot stop
 it. A part that is torn, blank or from another boot fails its checksum or its boot id, and is ignored.
@@ -15,20 +18,36 @@ from pgctl.agent.fencing import signals
 from pgctl.agent.shared import disk_record
 from pgctl.agent.shared.disk_record import SECOND, sealed
 
-RECORD_FILE, LOCK_FILE, WATCHDOG_FILE = "fence", "fence.lock", "watchdog"
-MARK_OFFSET, FILE_SIZE = 512, 1024
+# These three files are in the run directory.
+RECORD_FILE = "fence"
+LOCK_FILE = "fence.lock"
+"""The fence process holds a lock on this file for as long as it runs."""
+WATCHDOG_FILE = "watchdog"
+"""This file holds the path of the watchdog device while an agent has the device's timer running."""
 
-_ARMED_STUCK_AFTER, _DISARMED_STUCK_AFTER = 5 * SECOND, 25 * SECOND
-"""A fence that is unresponsive for this long is stuck, armed and disarmed. Each is over twice its longest wait (`guard`)."""
+MARK_OFFSET = 512
+FILE_SIZE = 1024
+
+# A fence that writes no mark for this long is stuck. Each limit is over twice the interval of its checks (see `guard`).
+_ARMED_STUCK_AFTER = 5 * SECOND
+_DISARMED_STUCK_AFTER = 25 * SECOND
 MAGIC = b"pgfence1"
+
 _RECORD_LAYOUT = struct.Struct("<8s16sQ?qqqqQ")
+"""The record is MAGIC, the boot id, and the fields of `FenceRecord` in the order of its parameters."""
 _MARK_LAYOUT = struct.Struct("<8sqQI")
+"""The mark is MAGIC, the time, the fence's pid, and the checksum of the data directory's path."""
 
 
 class FenceRecord:
-    """The agent's record. Instants and durations are nanoseconds of CLOCK_BOOTTIME; `agent_started` is in kernel ticks."""
+    """This is what the agent tells the fence. Instants and durations are nanoseconds of CLOCK_BOOTTIME.
 
-    __slots__ = ("agent_pid", "agent_started", "alive", "armed", "deadline", "margin", "sequence")
+    An `armed` fence begins to stop the server `margin` before the lease's `deadline`. Each write raises `sequence`, and sets
+    `ticked_at` to the present time, as the agent's heartbeat. `agent_pid` and `agent_started`, which is in kernel ticks,
+    identify the agent's process.
+    """
+
+    __slots__ = ("agent_pid", "agent_started", "armed", "deadline", "margin", "sequence", "ticked_at")
 
     def __init__(
         self,
@@ -36,7 +55,7 @@ class FenceRecord:
         armed: bool = False,
         deadline: int = 0,
         margin: int = 0,
-        alive: int = 0,
+        ticked_at: int = 0,
         agent_pid: int = 0,
         agent_started: int = 0,
     ) -> None:
@@ -44,50 +63,58 @@ class FenceRecord:
         self.armed = armed
         self.deadline = deadline
         self.margin = margin
-        self.alive = alive
+        self.ticked_at = ticked_at
         self.agent_pid = agent_pid
         self.agent_started = agent_started
 
     def pack(self, boot: bytes) -> bytes:
         lease = (self.armed, self.deadline, self.margin)
-        agent = (self.alive, self.agent_pid, self.agent_started)
+        agent = (self.ticked_at, self.agent_pid, self.agent_started)
         return sealed(_RECORD_LAYOUT.pack(MAGIC, boot, self.sequence, *lease, *agent))
 
 
 def read_record(file: int, boot: bytes) -> FenceRecord | None:
-    """The record in an open file; None when it is torn, blank, or of another boot."""
+    """Returns the record in an open file, or None if it is torn, blank, or from another boot."""
     record = disk_record.read(file, _RECORD_LAYOUT.size)
     return FenceRecord(*_RECORD_LAYOUT.unpack(record)[2:]) if record.startswith(MAGIC + boot) else None
 
 
 def is_agent_running(record: FenceRecord) -> bool:
-    """Whether the agent that the record names still runs."""
-    return signals.start_ticks(record.agent_pid) == record.agent_started != 0
+    """Returns whether the agent that the record names is still running."""
+    start_ticks = signals.start_ticks(record.agent_pid)
+    return start_ticks != 0 and start_ticks == record.agent_started
 
 
-def lease_covers(record: FenceRecord, server: int) -> bool:
-    """Whether the lease in the record let this postmaster write.
+def lease_covers(record: FenceRecord, postmaster: int) -> bool:
+    """Returns whether this postmaster runs under the lease in the record, so that the fence is responsible for it.
 
-    If the agent is gone, a postmaster that started after the fence had to act is not this agent's.
+    If the agent is gone, a postmaster that started after the fence had to act was started by somebody else.
     """
-    return is_agent_running(record) or signals.start_ns(server) < record.deadline - record.margin
+    return is_agent_running(record) or signals.start_ns(postmaster) < record.deadline - record.margin
 
 
 def write_mark(file: int, now: int, data_dir: str) -> None:
-    """Writes the fence's sign of life beside the record."""
+    """Writes the fence's heartbeat into its part of the file."""
     os.pwrite(file, sealed(_MARK_LAYOUT.pack(MAGIC, now, os.getpid(), checksum(data_dir))), MARK_OFFSET)
 
 
 def read_mark(file: int) -> tuple[int, int, int]:
-    """(instant, pid, checksum of the data directory's name) of the fence's last sign of life; zeros without one."""
+    """Returns the time of the fence's last heartbeat, its pid, and its data directory's `checksum`; zeros without a mark."""
     mark = disk_record.read(file, _MARK_LAYOUT.size, MARK_OFFSET)
-    _, instant, pid, directory = _MARK_LAYOUT.unpack(mark) if mark else (b"", 0, 0, 0)
-    return instant, pid, directory
+    if not mark:
+        return 0, 0, 0
+    _, marked_at, pid, data_dir_checksum = _MARK_LAYOUT.unpack(mark)
+    return marked_at, pid, data_dir_checksum
 
 
-def is_mark_recent(now: int, mark: int, called: int, *, armed: bool) -> bool:
-    """Whether a fence counts as alive. `mark` is its last sign of life, `called` when it was last armed."""
-    return now < (max(mark, called) + _ARMED_STUCK_AFTER if armed else mark + _DISARMED_STUCK_AFTER)
+def is_mark_recent(now: int, marked_at: int, armed_at: int, *, armed: bool) -> bool:
+    """Returns whether the fence's last heartbeat is recent enough for the fence to count as alive.
+
+    A disarmed fence writes its mark rarely. So the shorter limit of an armed one counts from `armed_at` at the earliest.
+    """
+    if armed:
+        return now < max(marked_at, armed_at) + _ARMED_STUCK_AFTER
+    return now < marked_at + _DISARMED_STUCK_AFTER
 
 
 def now_ns() -> int:
@@ -95,5 +122,5 @@ def now_ns() -> int:
 
 
 def checksum(data_dir: str) -> int:
-    """Identifies the data directory in the mark."""
+    """Returns the checksum of the data directory's path, by which the mark says which directory the fence guards."""
     return binascii.crc32(data_dir.encode())

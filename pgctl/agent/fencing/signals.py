@@ -12,11 +12,25 @@ import time
 
 from pgctl.primitives import linux
 
-SIGINT, SIGQUIT, SIGKILL, SIGCONT, SIGSTOP = 2, 3, 9, 18, 19
+# The signals are given by number, because the module `signal` would cost the fence a megabyte of memory.
+SIGHUP = 1
+SIGINT = 2
+SIGQUIT = 3
+SIGKILL = 9
+SIGTERM = 15
+SIGCONT = 18
+SIGSTOP = 19
+
+# These are indexes into the result of `_stat_fields`.
+_STATE = 0
+_PARENT_PID = 1
+_START_TIME = 19
+
+_DEAD_STATES = (b"Z", b"X")
 
 
 def _read_first_block(path: str) -> bytes:
-    """The first 4 kB of a file. Unbuffered, because the fence reads three files at every check."""
+    """Returns the first 4 kB of a file. The read is unbuffered, because the fence reads three files at every check."""
     file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return os.read(file, 4096)
@@ -25,7 +39,7 @@ def _read_first_block(path: str) -> bytes:
 
 
 def _stat_fields(pid: int) -> list[bytes]:
-    """The fields of /proc/PID/stat from the state on; empty if there is no such process. See proc_pid_stat(5)."""
+    """Returns the fields of /proc/PID/stat from the state on, or none if the process is gone. See proc_pid_stat(5)."""
     try:
         return _read_first_block(f"/proc/{pid}/stat").rpartition(b")")[2].split()
     except OSError:
@@ -33,18 +47,18 @@ def _stat_fields(pid: int) -> list[bytes]:
 
 
 def start_ticks(pid: int) -> int:
-    """When a process started, in kernel ticks since boot; 0 when there is none."""
+    """Returns when a process started, in kernel ticks since boot, or 0 if no such process is running."""
     fields = _stat_fields(pid)
-    return int(fields[19]) if fields and fields[0] not in (b"Z", b"X") else 0
+    return int(fields[_START_TIME]) if fields and fields[_STATE] not in _DEAD_STATES else 0
 
 
 def start_ns(pid: int) -> int:
-    """When a process started, in nanoseconds of CLOCK_BOOTTIME."""
+    """Returns when a process started, in nanoseconds of CLOCK_BOOTTIME."""
     return start_ticks(pid) * 10**9 // os.sysconf("SC_CLK_TCK")
 
 
 def executable_path(pid: int) -> str:
-    """The path of a process's program, even if the file was deleted; empty if it cannot be read."""
+    """Returns the path of a process's executable, even if the file was deleted, or "" if the path cannot be read."""
     try:
         return os.readlink(f"/proc/{pid}/exe").removesuffix(" (deleted)")
     except OSError:
@@ -52,7 +66,7 @@ def executable_path(pid: int) -> str:
 
 
 def _has_working_directory(pid: int, directory: str) -> bool:
-    """Whether this is the process's working directory.
+    """Returns whether `directory` is the process's working directory.
 
     Compares inodes, because the same path may be another directory in another container. Compares paths if the directory was
     deleted.
@@ -68,7 +82,7 @@ def _has_working_directory(pid: int, directory: str) -> bool:
 
 
 def postmaster_pid(data_dir: str) -> int:
-    """The pid in `postmaster.pid`, if it is alive and works in that directory; else 0."""
+    """Returns the pid in `postmaster.pid` if that process is running in the data directory, and 0 otherwise."""
     try:
         pid = abs(int(_read_first_block(f"{data_dir}/postmaster.pid").partition(b"\n")[0]))
     except (OSError, ValueError):
@@ -76,52 +90,67 @@ def postmaster_pid(data_dir: str) -> int:
     return pid if pid > 1 and start_ticks(pid) and _has_working_directory(pid, data_dir) else 0
 
 
-def child_pids(data_dir: str, parent: int, program: str) -> list[int]:
-    """All processes of the server but the postmaster: its children, and orphans that work in the data directory."""
+def child_pids(data_dir: str, postmaster: int, executable: str) -> list[int]:
+    """Returns all processes of the server but the postmaster: its children, and the orphans of a dead postmaster.
+
+    An orphan is recognized by its `executable` and its working directory. `postmaster` is 0 if none is running.
+    """
     pids = []
     for name in os.listdir("/proc"):
         pid = int(name) if name.isdigit() else 0
-        if pid in (0, parent, os.getpid()) or not start_ticks(pid):
+        if pid in (0, postmaster, os.getpid()) or not start_ticks(pid):
             continue
-        own = parent and _stat_fields(pid)[1:2] == [b"%d" % parent]
-        if own or (_is_server_executable(executable_path(pid), program) and _has_working_directory(pid, data_dir)):
+        is_child = postmaster != 0 and _parent_pid(pid) == postmaster
+        if is_child or (_is_server_executable(executable_path(pid), executable) and _has_working_directory(pid, data_dir)):
             pids.append(pid)
     return pids
 
 
-def _is_server_executable(exe: str, program: str) -> bool:
-    return exe == program if program else os.path.basename(exe) in ("postgres", "postmaster")
+def _parent_pid(pid: int) -> int:
+    """Returns the pid of a process's parent, or 0 if the process is gone."""
+    fields = _stat_fields(pid)
+    return int(fields[_PARENT_PID]) if len(fields) > _PARENT_PID else 0
 
 
-def send(pid: int, number: int, start: int = 0) -> bool:
-    """Signals a process; with `start` only if it started then. False when it is gone or may not be signalled."""
+def _is_server_executable(path: str, known_executable: str) -> bool:
+    """Returns whether `path` is the server's executable. If that is not known, PostgreSQL's usual file names count."""
+    if known_executable:
+        return path == known_executable
+    return os.path.basename(path) in ("postgres", "postmaster")
+
+
+def send(pid: int, signal_number: int, expected_start_ticks: int = 0) -> bool:
+    """Sends a signal to a process. Returns False if the process is gone or may not be signalled.
+
+    With `expected_start_ticks`, a process that started at another time counts as gone: its pid has been reused.
+    """
     try:
-        handle = linux.pidfd_open(pid)
+        pidfd = linux.pidfd_open(pid)
     except OSError:
         return False
     try:
-        if start and start_ticks(pid) != start:
+        if expected_start_ticks and start_ticks(pid) != expected_start_ticks:
             return False
-        linux.pidfd_send_signal(handle, number)
+        linux.pidfd_send_signal(pidfd, signal_number)
         return True
     except OSError as error:
-        write_log(f"could not send signal {number} to process {pid}: {error.strerror}")
+        write_log(f"could not send signal {signal_number} to process {pid}: {error.strerror}")
         return False
     finally:
-        os.close(handle)
+        os.close(pidfd)
 
 
-def wait_for_exit(pid: int, longest: int) -> bool:
-    """Waits until a process has ended, at most `longest` nanoseconds."""
+def wait_for_exit(pid: int, timeout_ns: int) -> bool:
+    """Waits until a process has exited or the timeout has passed. Returns whether it has exited."""
     try:
-        handle = linux.pidfd_open(pid)
+        pidfd = linux.pidfd_open(pid)
     except OSError:
         return True
-    waiter = select.poll()
-    waiter.register(handle, select.POLLIN)
-    ended = bool(waiter.poll(max(0, longest) // 10**6))
-    os.close(handle)
-    return ended
+    poller = select.poll()
+    poller.register(pidfd, select.POLLIN)
+    has_exited = bool(poller.poll(max(0, timeout_ns) // 10**6))
+    os.close(pidfd)
+    return has_exited
 
 
 def write_log(text: str) -> None:

@@ -1,4 +1,4 @@
-"""The kernel's watchdog on a leader: it resets the machine if neither agent nor fence can stop the server.
+"""Runs the kernel's watchdog on a leader. The watchdog resets the machine if neither agent nor fence can stop the server.
 
 Invariant: while the device is open, the machine is reset before the lease ends, unless the lease was extended in time. The
 device is closed only when the local server cannot confirm a commit, or in maintenance mode.
@@ -34,11 +34,11 @@ from pgctl.primitives.units import Instant
 log = logging.getLogger(__name__)
 
 MIN_TIMEOUT = 5
-"""Seconds. A shorter timeout would leave agent and fence no time to act first."""
+"""The timeout is at least this many seconds. A shorter one would leave agent and fence no time to act first."""
 
 
 class Watchdog:
-    """Used by the loop's thread and by the one that renews the lease."""
+    """The loop's thread and the thread that renews the lease share one watchdog."""
 
     def __init__(self, section: WatchdogSection, run_dir: str, clock: Clock) -> None:
         self._lock = threading.Lock()
@@ -47,7 +47,9 @@ class Watchdog:
         self._mark = Path(run_dir, WATCHDOG_FILE)
         """Names the device that an agent has opened, so that the next agent can close it."""
         self._clock = clock
-        self._requested_timeout = self._timeout = 0
+        self._requested_timeout = 0
+        self._timeout = 0
+        """The timeout in seconds that the device has accepted, or 0 while the device is not open."""
         self._leadership_ends_at = Instant(0)
         """When leadership ends, by the last ping."""
         self._last_problem: str | None = None
@@ -62,15 +64,15 @@ class Watchdog:
 
     @property
     def missing(self) -> bool:
-        """Whether a watchdog is required and not open."""
+        """Returns whether a watchdog is required and not open."""
         return self.required and not self.open
 
     def unusable_reason(self, ttl: float) -> str | None:
-        """Why a required watchdog could not be opened, as far as is known without opening it."""
+        """Returns why a required watchdog cannot be opened, as far as is known without opening it, or None."""
         return self._reason_not_to_open(ttl) if self.missing else None
 
     def lead_duration(self, ttl: float) -> float:
-        """Seconds that leadership lasts after it was prolonged."""
+        """Returns for how many seconds a renewal extends the leadership: the TTL, or less if the watchdog is open."""
         return min(ttl, self._timeout - slack(self._timeout)) if self.open else ttl
 
     def arm(self, ttl: float) -> str | None:
@@ -78,11 +80,11 @@ class Watchdog:
         with self._lock:
             if self._section.mode == "off" or self.open:
                 return None
-            why = self._reason_not_to_open(ttl) or self._open(ttl)
-            if why is not None and why != self._last_problem:
-                log.log(logging.ERROR if self.required else logging.INFO, "the watchdog is not used: %s", why)
-            self._last_problem = why
-            return why if self.required else None
+            problem = self._reason_not_to_open(ttl) or self._open(ttl)
+            if problem is not None and problem != self._last_problem:
+                log.log(logging.ERROR if self.required else logging.INFO, "the watchdog is not used: %s", problem)
+            self._last_problem = problem
+            return problem if self.required else None
 
     def extend(self, deadline: Instant, ttl: float) -> Instant:
         """Pings the device, if that is safe, after the lease was extended to `deadline`. Returns when leadership ends."""
@@ -102,7 +104,10 @@ class Watchdog:
             return min(deadline, self._leadership_ends_at)
 
     def close(self) -> None:
-        """Stops the timer, also one that a previous agent left. Only if the server cannot write, or the operator asks."""
+        """Stops the timer, also one that a previous agent has left running.
+
+        Call this only if the server cannot write, or if the operator asks for it.
+        """
         with self._lock:
             if not self.open and not self._mark.exists():
                 return
@@ -124,7 +129,8 @@ class Watchdog:
         if (section.mode == "off" or section.device != self._section.device) and self.open:
             self.close()
         with self._lock:
-            self._device = self._device if self.open else make_device(section)
+            if not self.open:
+                self._device = make_device(section)
             self._section = section
             self._last_problem = None
 
@@ -135,35 +141,38 @@ class Watchdog:
         return self._device.unusable_reason()
 
     def _open(self, ttl: float) -> str | None:
-        """Writes the mark first, so that another process can close a device that this one leaves open."""
+        """Opens the device and sets its timeout. Returns why that failed, or None.
+
+        The mark is written first, so that another process can close a device that this one leaves open.
+        """
         try:
             self._mark.write_text(self._section.device)
             self._device.open()
-            why = self._set_timeout(ttl)
+            problem = self._set_timeout(ttl)
         except OSError as error:
-            why = f"{self._section.device}: {error.strerror}"
+            problem = f"{self._section.device}: {error.strerror}"
             self._device.abandon()
-        if why is not None:
+        if problem is not None:
             self._timeout = 0
         else:
             log.info("the watchdog guards this machine  device=%s timeout=%ds", self._section.device, self._timeout)
-        return why
+        return problem
 
     def _set_timeout(self, ttl: float) -> str | None:
         """Sets the timeout and starts the timer. If the device offers no usable timeout, closes it and returns why."""
         self._requested_timeout = requested_timeout(self._section, ttl)
-        taken = self._device.set_timeout(self._requested_timeout)
-        if not MIN_TIMEOUT <= taken <= self._requested_timeout:
+        accepted = self._device.set_timeout(self._requested_timeout)
+        if not MIN_TIMEOUT <= accepted <= self._requested_timeout:
             self._device.close()
             self._timeout = 0
-            return f"the device takes a time-out of {taken} s in place of {self._requested_timeout} s"
-        self._timeout = taken
-        self._leadership_ends_at = Instant(self._clock.now() + taken - slack(taken))
+            return f"the device takes a time-out of {accepted} s in place of {self._requested_timeout} s"
+        self._timeout = accepted
+        self._leadership_ends_at = Instant(self._clock.now() + accepted - slack(accepted))
         return None
 
 
 def slack(timeout: int) -> int:
-    """Seconds before the reset by which agent and fence must be done: a sixth of the timeout, 1 to 3.
+    """Returns how many seconds before the reset agent and fence must be done: a sixth of the timeout, from 1 to 3.
 
     The fence closes the device only after it has seen server and agent dead, which takes time on a busy machine.
     """
@@ -171,10 +180,16 @@ def slack(timeout: int) -> int:
 
 
 def requested_timeout(section: WatchdogSection, ttl: float) -> int:
-    """The time-out in whole seconds. The default margin is 5 s, but 4 s where a new cluster's ttl has no room for more."""
+    """Returns the timeout to ask of the device, in whole seconds: the TTL less the safety margin.
+
+    The default margin is 5 s, or 4 s if the TTL is too short for that. A margin of -1 stands for half the TTL.
+    """
     if section.safety_margin is None:
-        return int(ttl - (5 if ttl - 5 >= MIN_TIMEOUT else 4))
-    return int(ttl // 2 if section.safety_margin == -1 else ttl - section.safety_margin)
+        default_margin = 5 if ttl - 5 >= MIN_TIMEOUT else 4
+        return int(ttl - default_margin)
+    if section.safety_margin == -1:
+        return int(ttl // 2)
+    return int(ttl - section.safety_margin)
 
 
 def make_device(section: WatchdogSection) -> LinuxDevice:

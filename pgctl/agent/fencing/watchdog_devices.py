@@ -1,4 +1,4 @@
-"""Watchdog devices: the kernel resets the machine when one is not pinged in time. Never decides when to ping.
+"""Operates a watchdog device. The kernel resets the machine if that is not pinged in time; `watchdog` decides when to ping.
 
 Opening a device starts its timer. Closing it without the magic character leaves the timer running, as it should when a
 process dies. Source: the kernel's Documentation/watchdog/watchdog-api.rst. The ioctl numbers are those of x86, ARM, RISC-V
@@ -9,9 +9,13 @@ import fcntl
 import os
 import struct
 
-_GETSUPPORT, _KEEPALIVE, _SETTIMEOUT = 0x80285700, 0x80045705, 0xC0045706
+_GETSUPPORT = 0x80285700
+_KEEPALIVE = 0x80045705
+_SETTIMEOUT = 0xC0045706
 _INFO = struct.Struct("II32s")
+"""This is the kernel's `struct watchdog_info`: the options, the firmware's version and the device's identity."""
 _MAGIC_CLOSE = 0x0100
+"""A device with this option stops its timer if the magic character was written before it is closed."""
 MAGIC = b"V"
 
 
@@ -23,7 +27,7 @@ class LinuxDevice:
         self._file = -1
 
     def unusable_reason(self) -> str | None:
-        """Why the device cannot be opened, as far as is known without starting its timer; else None."""
+        """Returns why the device cannot be opened, as far as is known without starting its timer, or None."""
         if not os.path.exists(self._path):
             return f"{self._path} does not exist"
         return None if os.access(self._path, os.W_OK) else f"{self._path} may not be written by this user"
@@ -49,7 +53,8 @@ class LinuxDevice:
 
     def abandon(self) -> None:
         """Closes the file and leaves the timer running."""
-        file, self._file = self._file, -1
+        file = self._file
+        self._file = -1
         if file >= 0:
             os.close(file)
 

@@ -4,13 +4,16 @@ Two agents with different names and run directories pass every other check, and 
 other's server. Containers may share nothing but the volume, so the locks live on its file system. None lies in the data
 directory, which initdb wants empty and a base backup copies:
 
-- on the directory itself, which is all that is shared if it is a mount point;
-- on `<data_dir>.lock`, for a directory that does not exist yet, or that another one replaces. That needs a writable
-  parent, as the file does. It is never removed, as the next agent could lock a new one beside an open old one.
+- One lock is on the data directory itself. If that is a mount point, the containers share nothing else.
+- Another is on the file `<data_dir>.lock`. It covers a data directory that does not exist yet, or that is being replaced.
+  The file needs a writable parent directory, but so does creating or replacing the data directory. The file is never
+  removed, because the next agent could then lock a new file while another agent still has the old one open.
 
-A server that outlives its agent has a lock of its own (`server_lock`). The agent also binds an abstract socket name, which
-tells its process, and is all that earlier releases know. Any user can bind such a name, so one that another user holds is
-logged and ignored. See flock(2); unix(7), abstract sockets and SO_PEERCRED.
+A server that outlives its agent has a lock of its own (`server_lock`).
+
+The agent also binds an abstract Unix socket that is named after the data directory. The socket reveals the agent's pid, and
+it is the only lock that earlier releases know. Any user can bind such a name, so a socket that another user holds is logged
+and ignored. See flock(2); unix(7), abstract sockets and SO_PEERCRED.
 """
 
 import errno
@@ -34,8 +37,9 @@ from pgctl.primitives.units import Seconds
 log = logging.getLogger(__name__)
 
 _PEER_CREDENTIALS = struct.Struct("3i")
+"""SO_PEERCRED returns a pid, a uid and a gid."""
 _LOCK_WAIT = Seconds(3.0)
-"""How long the processes of a container that was just killed may take to end."""
+"""The agent waits this long for the locks, which is as long as the processes of a container that was just killed may take to end."""
 
 
 @contextmanager
@@ -57,16 +61,16 @@ def _wait_for_locks(instance: Instance, patience: Seconds) -> ExitStack:
 def _lock(data_dir: Path) -> ExitStack:
     """Takes the locks on the file system, or none of them."""
     with ExitStack() as locks:
-        faults = [_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
-        if not os.path.ismount(data_dir.resolve()):  # beside a mount point is another file system
-            beside = files.beside(data_dir, "lock")
+        errors = [_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
+        if not os.path.ismount(data_dir.resolve()):  # a file next to a mount point would not be on the volume
+            lock_file = files.beside(data_dir, "lock")
             with suppress(OSError):
-                beside.parent.mkdir(parents=True, exist_ok=True)
-            faults.append(_flock(locks, data_dir, beside, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))
+                lock_file.parent.mkdir(parents=True, exist_ok=True)
+            errors.append(_flock(locks, data_dir, lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))
         server_lock.check(data_dir)
-        if all(faults):
+        if all(errors):
             log.warning(
-                "the data directory cannot be locked, so an agent in another container is not noticed: %s", faults[-1]
+                "the data directory cannot be locked, so an agent in another container is not noticed: %s", errors[-1]
             )
         return locks.pop_all()
 
@@ -93,7 +97,7 @@ def _other_agent_error(data_dir: str, detail: str) -> ConfigError:
 
 
 def agent_pid(data_dir: str) -> int:
-    """The process of the agent that looks after this directory; 0 if there is none."""
+    """Returns the pid of the agent that manages this data directory, or 0 if there is none."""
     return _socket_holder(_socket_name(data_dir))[0]
 
 
@@ -122,7 +126,7 @@ def _bind_socket(data_dir: str) -> socket.socket:
 
 
 def _socket_holder(name: str) -> tuple[int, int]:
-    """(process, user) of the agent that holds the lock; process 0 and our own user where that is not known."""
+    """Returns the pid and the uid of the process that has bound the name, or 0 and our own uid if they are not known."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
         connection.setblocking(False)
         try:

@@ -1,4 +1,4 @@
-"""Process 1 of a container: reaps the orphans that are left to it, passes signals on, and ends as the agent does.
+"""Acts as process 1 of a container: reaps orphans, forwards signals to the agent, and exits with the agent's status.
 
 The kernel makes process 1 the parent of every orphan. An orphan that is not reaped stays a zombie, so a dead postmaster
 would look alive. Therefore the agent runs as a child, and this process only reaps and forwards signals. It has no threads
@@ -19,19 +19,19 @@ def is_process_one() -> bool:
 
 def run(agent: Callable[[], int]) -> int:
     """Runs `agent` in a child. Returns its exit code, or 128 plus the signal that killed it, as a shell does."""
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED_SIGNALS)
-    child = os.fork()
-    if child == 0:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+    previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, _AWAITED_SIGNALS)
+    agent_pid = os.fork()
+    if agent_pid == 0:
+        signal.pthread_sigmask(signal.SIG_SETMASK, previous_mask)
         return agent()
     while True:
-        heard = signal.sigwait(_AWAITED_SIGNALS)
-        if heard != signal.SIGCHLD:
-            os.kill(child, heard)
+        signal_number = signal.sigwait(_AWAITED_SIGNALS)
+        if signal_number != signal.SIGCHLD:
+            os.kill(agent_pid, signal_number)
             continue
-        code = _reap_children(child)
-        if code is not None:
-            return code
+        exit_code = _reap_children(agent_pid)
+        if exit_code is not None:
+            return exit_code
 
 
 def _reap_children(child: int) -> int | None:
@@ -46,4 +46,4 @@ def _reap_children(child: int) -> int | None:
             return exit_code
         if pid == child:
             code = os.waitstatus_to_exitcode(status)
-            exit_code = code if code >= 0 else 128 - code
+            exit_code = code if code >= 0 else 128 - code  # a negative code is the signal that killed the child

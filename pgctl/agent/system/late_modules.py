@@ -13,7 +13,7 @@ NAMES = ("pgctl.agent.system.log_file", "pgctl.setup.x509")
 
 
 class _PreloadedModule(SourceFileLoader):
-    """Finds and loads one module from memory."""
+    """Reads one module's code at once, and later serves its import from memory, as both its finder and its loader."""
 
     def __init__(self, name: str, path: str) -> None:
         super().__init__(name, path)
@@ -27,7 +27,7 @@ class _PreloadedModule(SourceFileLoader):
 
 
 def preload() -> None:
-    """Call once, at the start."""
+    """Reads the code of the modules in `NAMES`, without running it. Call this once, when the agent starts."""
     for name in NAMES:
         if (spec := util.find_spec(name)) is not None and isinstance(spec.loader, SourceFileLoader):
             sys.meta_path.insert(0, _PreloadedModule(name, spec.loader.path))

@@ -8,9 +8,9 @@ from logging.handlers import RotatingFileHandler
 class RotatingFile(RotatingFileHandler):
     """Sets the configured mode on each new file before the first line is written."""
 
-    def __init__(self, path: str, mode: int | None, size: int, older: int) -> None:
+    def __init__(self, path: str, mode: int | None, max_bytes: int, backup_count: int) -> None:
         self._mode = mode
-        super().__init__(path, "a", size, older, "utf-8")
+        super().__init__(path, mode="a", maxBytes=max_bytes, backupCount=backup_count, encoding="utf-8")
 
     def _open(self) -> TextIOWrapper:
         stream = super()._open()

@@ -1,7 +1,7 @@
-"""Logging set-up: text and JSON formatters, levels, a rotating file. Only the two programs call it.
+"""Sets up logging from the section `log`: the text or JSON format, the levels, and a rotating file.
 
-Other modules use `logging.getLogger` and never import this one. There is no thread and no queue: a line is written when it
-is logged. Each call of `set_up` replaces the previous one, so a reload may change everything.
+Only the agent's main program imports this module; other modules use `logging.getLogger`. There is no thread and no queue: a
+line is written when it is logged. Each call of `set_up` replaces the previous one, so a reload may change everything.
 """
 
 import json
@@ -20,7 +20,9 @@ from pgctl.primitives.escapes import escape, escape_lines
 FILE: Final = "pgctl.log"
 _DEFAULT_FORMAT: Final = "%(asctime)s %(levelname)s: %(message)s"
 _FORMAT_FIELD: Final = re.compile(r"%\((\w+)\)")
+"""This matches a field in a format, such as `%(message)`."""
 _OWNER_MARK: Final = "pgctl"
+"""`set_up` marks its handler with this name, and the loggers whose level it has set, so that its next call finds them."""
 
 
 class TextFormatter(logging.Formatter):
@@ -30,18 +32,18 @@ class TextFormatter(logging.Formatter):
     """
 
     def __init__(self, section: LogSection) -> None:
-        shape = section.format if isinstance(section.format, str) and section.format else _DEFAULT_FORMAT
-        super().__init__(shape, section.dateformat or None, defaults=dict(section.static_fields))
+        line_format = section.format if isinstance(section.format, str) and section.format else _DEFAULT_FORMAT
+        super().__init__(line_format, section.dateformat or None, defaults=dict(section.static_fields))
         self._tracebacks = _shows_tracebacks(section)
 
     def format(self, record: logging.LogRecord) -> str:
-        told = logging.makeLogRecord(record.__dict__ | {"exc_info": None, "exc_text": None})
+        copy = logging.makeLogRecord(record.__dict__ | {"exc_info": None, "exc_text": None})
         if not record.exc_info:
-            return super().format(told)
+            return super().format(copy)
         if not self._tracebacks:
-            return f"{super().format(told)} ({escape(_exception_summary(record))})"
-        told.exc_text = escape_lines(self.formatException(record.exc_info))
-        return super().format(told)
+            return f"{super().format(copy)} ({escape(_exception_summary(record))})"
+        copy.exc_text = escape_lines(self.formatException(record.exc_info))
+        return super().format(copy)
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         record.message = escape(record.message)
@@ -59,12 +61,12 @@ class JsonFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         values = record.__dict__ | {"message": record.getMessage(), "asctime": self._time(record)}
-        written: dict[str, object] = {shown: values.get(name) for name, shown in self._fields}
-        written |= {key: value for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
-        written |= self._static
+        entry: dict[str, object] = {output_name: values.get(name) for name, output_name in self._fields}
+        entry |= {key: value for key, value in record.__dict__.items() if key not in _STANDARD_ATTRIBUTES}
+        entry |= self._static
         if record.exc_info:
-            written["exc_info"] = self.formatException(record.exc_info) if self._tracebacks else _exception_summary(record)
-        return json.dumps(written, default=str)
+            entry["exc_info"] = self.formatException(record.exc_info) if self._tracebacks else _exception_summary(record)
+        return json.dumps(entry, default=str)
 
     def _time(self, record: logging.LogRecord) -> str:
         if self.datefmt:
@@ -94,11 +96,8 @@ def check(section: LogSection) -> None:
 
 
 def set_up(section: LogSection) -> None:
-    """Makes the root logger write as `section` says, to standard error or to `dir`/pgctl.log.
-
-    A logger that an earlier call gave a level and this section does not name inherits again. Raises ConfigError.
-    """
-    level = _parse_level("log.level", section.level)
+    """Makes the root logger write as `section` says, to standard error or to `dir`/pgctl.log. Raises ConfigError."""
+    root_level = _parse_level("log.level", section.level)
     levels = _parse_logger_levels(section.loggers)
     handler = _make_handler(section)
     handler.name = _OWNER_MARK
@@ -106,17 +105,24 @@ def set_up(section: LogSection) -> None:
     if section.deduplicate_heartbeat_logs:
         handler.addFilter(WithoutRepeats())
     root = logging.getLogger()
-    for old in [known for known in root.handlers if known.name == _OWNER_MARK]:
-        root.removeHandler(old)
-        old.close()
+    for old_handler in list(root.handlers):
+        if old_handler.name == _OWNER_MARK:
+            root.removeHandler(old_handler)
+            old_handler.close()
     root.addHandler(handler)
-    root.setLevel(level)
-    for name, known in list(logging.root.manager.loggerDict.items()):
-        if isinstance(known, logging.Logger) and name not in levels and known.level and getattr(known, _OWNER_MARK, False):
-            known.setLevel(logging.NOTSET)
-    for name, wanted in levels.items():
+    root.setLevel(root_level)
+    _set_logger_levels(levels)
+
+
+def _set_logger_levels(levels: Mapping[str, int]) -> None:
+    """Sets the levels of the named loggers. A logger that only an earlier call has named inherits its level again."""
+    for name, logger in list(logging.root.manager.loggerDict.items()):
+        was_set_earlier = getattr(logger, _OWNER_MARK, False)
+        if isinstance(logger, logging.Logger) and was_set_earlier and logger.level and name not in levels:
+            logger.setLevel(logging.NOTSET)
+    for name, level in levels.items():
         logger = logging.getLogger(name)
-        logger.setLevel(wanted)
+        logger.setLevel(level)
         setattr(logger, _OWNER_MARK, True)
 
 
@@ -147,30 +153,40 @@ def _parse_logger_levels(loggers: Mapping[str, str]) -> dict[str, int]:
     return {name: _parse_level(f"log.loggers.{name}", word) for name, word in loggers.items()}
 
 
-def _parse_level(place: str, word: str) -> int:
-    known = logging.getLevelNamesMapping()
+def _parse_level(setting: str, word: str) -> int:
+    levels_by_name = logging.getLevelNamesMapping()
     if word.isdecimal():
         return int(word)
-    if (level := known.get(word.upper())) is None:
-        raise ConfigError(f'{place} must be DEBUG, INFO, WARNING, ERROR or CRITICAL, not "{word}"')
+    if (level := levels_by_name.get(word.upper())) is None:
+        raise ConfigError(f'{setting} must be DEBUG, INFO, WARNING, ERROR or CRITICAL, not "{word}"')
     return level
 
 
-def _json_fields(shape: object) -> tuple[tuple[str, str], ...]:
-    """The pairs (field, name in the output) of a format list. For a text: the default fields and those like `%(name)s`."""
-    if not isinstance(shape, tuple) or not shape:
-        return tuple((name, name) for name in dict.fromkeys(_FORMAT_FIELD.findall(f"{_DEFAULT_FORMAT} {shape}")))
-    pairs = (pair for item in shape for pair in (item.items() if isinstance(item, Mapping) else [(item, item)]))
-    return tuple((str(name), str(shown)) for name, shown in pairs)
+def _json_fields(log_format: object) -> tuple[tuple[str, str], ...]:
+    """Returns the fields of a JSON line, each as its name in the log record and its name in the output.
+
+    `log.format` may be a list whose items are a field, or a mapping that renames fields. If it is a text, the result has the
+    default fields and those that the text names, as in `%(name)s`.
+    """
+    if not isinstance(log_format, tuple) or not log_format:
+        names = dict.fromkeys(_FORMAT_FIELD.findall(f"{_DEFAULT_FORMAT} {log_format}"))
+        return tuple((name, name) for name in names)
+    fields: list[tuple[str, str]] = []
+    for item in log_format:
+        if isinstance(item, Mapping):
+            fields.extend((str(name), str(output_name)) for name, output_name in item.items())
+        else:
+            fields.append((str(item), str(item)))
+    return tuple(fields)
 
 
 def _shows_tracebacks(section: LogSection) -> bool:
-    """traceback_level DEBUG hides them unless the level is DEBUG too."""
+    """Returns whether tracebacks are logged. A traceback_level of DEBUG hides them unless the level is DEBUG too."""
     return section.traceback_level != "DEBUG" or section.level == "DEBUG"
 
 
 def _exception_summary(record: logging.LogRecord) -> str:
-    """The type and message of the record's exception, on one line."""
+    """Returns the type and message of the record's exception, on one line."""
     error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
     return " ".join(f"{type(error).__name__}: {error}".split())
 

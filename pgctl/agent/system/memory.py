@@ -7,7 +7,7 @@ _M_ARENA_MAX = -8
 
 
 def use_one_arena() -> None:
-    """Call before the first thread starts.
+    """Makes all threads allocate from one arena of malloc. Call this before the first thread starts.
 
     glibc reserves 64 MB for the allocations of each thread, up to eight times for each processor. Python's threads run one
     at a time and gain nothing by that. Other C libraries have neither the arenas nor the call. Source: mallopt(3).

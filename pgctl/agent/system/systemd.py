@@ -12,7 +12,7 @@ PROGRESS = "EXTEND_TIMEOUT_USEC=180000000"
 
 
 def reloading(now: Instant) -> str:
-    """The message that starts a reload for Type=notify-reload. READY ends the reload."""
+    """Returns the message that starts a reload for Type=notify-reload. READY ends the reload."""
     return f"RELOADING=1\nMONOTONIC_USEC={int(now * 1_000_000)}"
 
 

@@ -193,8 +193,8 @@ def test_a_record_survives_packing_and_a_torn_or_foreign_one_is_refused(tmp_path
 
 
 def test_an_agent_counts_as_frozen_when_it_did_not_tick_since_the_fence_began_to_act() -> None:
-    assert guard.is_agent_frozen(FenceRecord(deadline=100, margin=10, alive=89))
-    assert not guard.is_agent_frozen(FenceRecord(deadline=100, margin=10, alive=90))
+    assert guard.is_agent_frozen(FenceRecord(deadline=100, margin=10, ticked_at=89))
+    assert not guard.is_agent_frozen(FenceRecord(deadline=100, margin=10, ticked_at=90))
 
 
 def test_an_obedient_server_is_stopped_fast_before_the_deadline_and_the_ticking_agent_lives(fenced: FencedServer) -> None:
@@ -214,7 +214,7 @@ def test_one_that_rests_looks_as_soon_as_it_is_armed(fenced: FencedServer) -> No
     """This one would rest for an hour."""
     server, fence = fenced.server("obedient"), Fence(str(fenced.run), str(fenced.data))
     fence.adopt()
-    code = "import sys; from pgctl.agent.fencing import guard; guard.LONGEST_REST *= 360; guard.main(sys.argv[2:])"
+    code = "import sys; from pgctl.agent.fencing import guard; guard.DISARMED_CHECK_INTERVAL *= 360; guard.main(sys.argv[2:])"
     command = [sys.executable, "-c", code, fence_process.__file__, fenced.run, fenced.data]
     fenced.started.append(subprocess.Popen(command, stdout=subprocess.PIPE))
     assert fenced.started[-1].stdout.read() == b"."
