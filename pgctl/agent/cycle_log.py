@@ -12,28 +12,36 @@ from pgctl.primitives.units import show_duration
 log = logging.getLogger(__name__)
 
 _ALL_IS_WELL = "lead.90"
-"""The rule that holds when no other does. Its sentence would contradict an alarm."""
+"""This rule holds for a leader when no other does. Its sentence, "all is well", would contradict an alarm."""
+_NUMBER = r"[0-9.]+"
 
 
 class CycleLog:
-    """Remembers the last line. A changed number in the reason is no news, but a changed problem of the server is."""
+    """Remembers the last line, in order to log a repetition at DEBUG. A line that differs only in numbers is one too."""
 
     def __init__(self) -> None:
-        self._last = ""
+        self._last_summary = ""
 
-    def write(self, view: View, decision: Decision, lease_left: float, cut_short: Answer | None) -> None:
+    def write(self, view: View, decision: Decision, lease_left: float, failure: Answer | None) -> None:
+        """Logs a cycle. `failure` is the answer to the effect that has cut the cycle short, if one has."""
         problem = member_key.problem(view)
-        summary = f"{decision.rule} {re.sub(r'[0-9.]+', '#', f'{decision.reason} {problem}')} {cut_short is not None}"
-        level = logging.DEBUG if summary == self._last else logging.WARNING if decision.alarm or problem else logging.INFO
-        self._last = summary
+        without_numbers = re.sub(_NUMBER, "#", f"{decision.reason} {problem}")
+        summary = f"{decision.rule} {without_numbers} {failure is not None}"
+        if summary == self._last_summary:
+            level = logging.DEBUG
+        elif decision.alarm or problem:
+            level = logging.WARNING
+        else:
+            level = logging.INFO
+        self._last_summary = summary
         if log.isEnabledFor(level):
-            log.log(level, "%s", format_line(view, decision, lease_left, cut_short), extra={"cycle": True})
+            log.log(level, "%s", format_line(view, decision, lease_left, failure), extra={"cycle": True})
 
 
-def format_line(view: View, decision: Decision, lease_left: float, cut_short: Answer | None = None) -> str:
-    """`lead.90 all is well  lsn=0/5000060 lease=27s`."""
-    alarming = decision.alarm and decision.rule == _ALL_IS_WELL
-    text = f"{decision.rule} {'this member stays the leader' if alarming else decision.sentence}"
+def format_line(view: View, decision: Decision, lease_left: float, failure: Answer | None = None) -> str:
+    """Returns a cycle's line, such as `lead.90 all is well  lsn=0/5000060 lease=27s`."""
+    contradicts_alarm = decision.alarm and decision.rule == _ALL_IS_WELL
+    text = f"{decision.rule} {'this member stays the leader' if contradicts_alarm else decision.sentence}"
     if decision.reason:
         text += f": {decision.reason}"
     problem = member_key.problem(view)
@@ -44,7 +52,7 @@ def format_line(view: View, decision: Decision, lease_left: float, cut_short: An
         "job": view.job.job.name if view.job is not None and not view.job.ended else "",
         "cut": view.dcs_problem,
         "problem": "" if problem in decision.reason else problem,
-        "ended": f"{cut_short.outcome} ({cut_short.reason})" if cut_short is not None else "",
+        "ended": f"{failure.outcome} ({failure.reason})" if failure is not None else "",
     }
     values = " ".join(f"{name}={value}" for name, value in details.items() if value)
     return f"{text}  {values}" if values else text

@@ -1,7 +1,7 @@
 """Requests a switchover before a leader's agent ends, so that writes pause only briefly and nothing is lost.
 
-The loop keeps running and does the switchover; this module only says when the agent may end. It may end at once if no other
-member could take over or the cluster is paused, and always after `LONGEST` without progress. `shutdown` then does the rest.
+The loop keeps running and does the switchover; this module only says when the agent may exit. It may exit at once if no
+other member could take over or the cluster is paused, and always after `MAX_WITHOUT_PROGRESS`. `shutdown` then follows.
 
 A candidate whose host has just booted may take over only when this agent answers that it is no longer the leader
 (`ha.failover.failsafe`). So the agent keeps answering until the leader lock is taken.
@@ -30,7 +30,10 @@ from pgctl.rest import operations
 log = logging.getLogger(__name__)
 
 MAX_WITHOUT_PROGRESS = 20.0
-"""Seconds without progress. Giving up during a checkpoint would gain nothing, as the shutdown waits for the same one."""
+"""The switchover is given up after this many seconds without progress.
+
+There is no limit on its whole duration: giving up during a checkpoint would gain nothing, as the shutdown waits for it too.
+"""
 REQUESTED_BY = BY_AGENT_EXIT
 _DCS_WITHIN = Seconds(3.0)
 _TAKEOVER_WITHIN = 5.0
@@ -40,7 +43,7 @@ _POLL_INTERVAL = Seconds(0.5)
 
 
 def withdraw_stale_request(services: Services, cluster: Cluster) -> None:
-    """Removes the request that an earlier agent of this member left. If that fails, it is carried out."""
+    """Deletes a switchover that this member's previous agent requested as it ended. If that fails, the switchover happens."""
     request = cluster.failover_request
     if request is not None and (request.leader, request.by) == (services.name, REQUESTED_BY):
         log.info("withdrawing the switchover that the previous agent requested as it ended")
@@ -57,9 +60,9 @@ def wait_for_next_leader(services: Services) -> None:
     has_handed_over = published.decision is not None and published.decision.memory.of(Handover).target is not None
     if not has_handed_over or published.lease.held:
         return
-    until = services.clock.now() + _TAKEOVER_WITHIN
+    deadline = services.clock.now() + _TAKEOVER_WITHIN
     with suppress(PgctlError):
-        while services.clock.now() < until:
+        while services.clock.now() < deadline:
             services.wakeup.clear()
             cluster = services.store.read(budget=_DCS_WITHIN)
             if cluster.leader_name not in (None, services.name):
@@ -69,15 +72,16 @@ def wait_for_next_leader(services: Services) -> None:
 
 
 class ExitSwitchover:
-    """Used by the loop's thread only."""
+    """Tracks the switchover of an agent that was asked to stop. Only the loop's thread uses it."""
 
     def __init__(self, services: Services) -> None:
         self._services = services
         self._deadline: Instant | None = None
+        """The agent exits at this time at the latest. It is None until the agent, as the leader, is asked to stop."""
         self._is_answered = False
 
     def may_exit(self) -> bool:
-        """Whether this agent may end. The first call requests the switchover, if one is possible."""
+        """Returns whether this agent may exit. The first call requests the switchover, if one is possible."""
         if not self._services.lease.read().held:
             return True
         now = self._services.clock.now()
@@ -95,11 +99,11 @@ class ExitSwitchover:
     def _request_switchover(self, now: Instant) -> Instant:
         """Requests the switchover, and returns the deadline for it."""
         log.info("this agent was asked to stop while its member is the leader: switching over first")
-        # A refusal would avert no harm: a failover would follow.
-        last = self._services.published_state.read().view.last_read
-        at_risk = last is None or any(member.unready_slots for member in last.members)
-        hazard = last is None or any(member.hazard for member in last.members)
-        request = FailoverRequest(self._services.name, allow_slot_loss=at_risk, allow_hazard=hazard)
+        # The request accepts lost slots and a candidate's hazard. Refusing it for those would only cause a failover.
+        cluster = self._services.published_state.read().view.last_read
+        may_lose_slots = cluster is None or any(member.unready_slots for member in cluster.members)
+        may_have_hazard = cluster is None or any(member.hazard for member in cluster.members)
+        request = FailoverRequest(self._services.name, allow_slot_loss=may_lose_slots, allow_hazard=may_have_hazard)
         command = Command(operations.SWITCHOVER, request, self._on_reply, Instant(math.inf), REQUESTED_BY)
         self._services.command_queue.put(command)
         return Instant(now + MAX_WITHOUT_PROGRESS)

@@ -1,4 +1,4 @@
-"""What a feature adds to the agent. `wiring` hands each part to the code that runs it."""
+"""Defines what a feature, such as backup, adds to the agent. `wiring` passes each part to the code that runs it."""
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -13,30 +13,31 @@ from pgctl.postgresql.server.state import Completion
 
 @dataclass(frozen=True, slots=True)
 class Extension:
-    """The agent's part of one feature, or of all of them (`combined`)."""
+    """This is the agent's part of one feature, or of all of them (`combine`)."""
 
     jobs: JobFunctions = field(default_factory=dict)
     handlers: Handlers = ()
-    """Of those with the same method and path, the first whose verb a request has is taken."""
+    """These answer the feature's REST operations. If several share a method and path, the first that fits is used."""
     probes: tuple[Completion, ...] = ()
+    """Each adds the feature's fields to the server's state, whenever that is read."""
     cleanups: tuple[Callable[[Instance], object], ...] = ()
-    """They repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
+    """These repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
     tasks: tuple[Callable[[SharedServices], Iterable[Task]], ...] = ()
     """Each returns rows for the table of tasks. It is called once, before the first cycle."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
-    """By their name in create_replica_methods."""
+    """These are further ways to clone a standby, by their name in `create_replica_methods`."""
 
 
 def combine(extensions: Iterable[Extension]) -> Extension:
-    """All of them as one, in the given order."""
-    both = Extension()
-    for each in extensions:
-        both = Extension(
-            {**both.jobs, **each.jobs},
-            (*both.handlers, *each.handlers),
-            both.probes + each.probes,
-            both.cleanups + each.cleanups,
-            both.tasks + each.tasks,
-            {**both.clone_methods, **each.clone_methods},
+    """Returns one extension that has the parts of all, in the given order."""
+    combined = Extension()
+    for extension in extensions:
+        combined = Extension(
+            jobs={**combined.jobs, **extension.jobs},
+            handlers=(*combined.handlers, *extension.handlers),
+            probes=combined.probes + extension.probes,
+            cleanups=combined.cleanups + extension.cleanups,
+            tasks=combined.tasks + extension.tasks,
+            clone_methods={**combined.clone_methods, **extension.clone_methods},
         )
-    return both
+    return combined

@@ -1,4 +1,4 @@
-"""The agent's handlers for the operations of the core."""
+"""This table says which function handles each REST operation of the core. `shared.handlers` explains the columns."""
 
 from collections.abc import Callable
 

@@ -210,7 +210,7 @@ def ask_members(services: Services, request: AskMembers, budget: Seconds) -> Fai
             offers.append(failsafe.read_offer(name, response.headers.get(schema.OFFER)))
         else:
             refused.append((name, response.text[:100].strip() or f"status {response.status}"))
-    return FailsafeAnswers(sent_at, tuple(accepted), tuple(refused), tuple(filter(None, offers)))
+    return FailsafeAnswers(sent_at, accepted=tuple(accepted), refused=tuple(refused), offers=tuple(filter(None, offers)))
 
 
 def extend_without_store(services: Services, request: ExtendLease, settings: Settings) -> Answer:

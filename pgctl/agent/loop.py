@@ -215,7 +215,7 @@ class Loop:
             memory=self.memory,
             lease=services.lease.read(),
             job=services.jobs.latest(),
-            member_request=self._executor.current_request,
+            member_request=self._executor.requests.current,
             promise=services.promise.read(),
             logical=services.logical_slots.result(),
             ended_requests=self._executor.ended.events,

@@ -8,7 +8,7 @@ from pgctl.agent import program
 
 def main() -> int:
     """Runs the program, and returns its exit code."""
-    gc.freeze()  # what the imports have made stays, so no later collection needs to visit it
+    gc.freeze()  # the objects that the imports created live forever, so the garbage collector need not visit them
     return program.main()
 
 

@@ -1,4 +1,9 @@
-"""Polls the cluster and delivers its alerts. `verdict.alerts` decides what is sent, and by whom."""
+"""Polls the cluster, and delivers its alerts and its heartbeat to the receivers in the setting `notify`.
+
+An *alert* reports a change of the cluster's health to a webhook or a command. The *heartbeat* is a regular request to a URL,
+whose receiver raises an alarm when the requests stop. Every agent runs this task; `verdict.alerts` and `verdict.heartbeat`
+decide what is sent, and which one member sends it.
+"""
 
 import logging
 from contextlib import closing, suppress
@@ -36,52 +41,57 @@ class Notifier:
         self._services = services
         self._members = MemberPoller(services.client, services.clock, schema.DETAILED_FOR_POLLS)
         self._state = Alerting(restarted=True)
-        self._beat_at = 0.0
-        self._beat_failure = ""
+        self._next_heartbeat_at = 0.0
+        self._heartbeat_failure = ""
 
     def _is_needed(self, view: View) -> bool:
-        """Returns whether the setting `notify` is set, or no poll has found yet that this agent started without it."""
+        """Returns whether the task must run: while `notify` is set, and after the agent's start until the DCS was read."""
         return view.settings.notify is not None or self._state.restarted
 
     def poll(self) -> None:
-        """Judges the cluster, and sends the alert and the heartbeat that are due, if they fall to this member."""
+        """Judges the cluster, and sends the alert and the heartbeat that are due, if this member is their sender."""
         target = self._services.published_state.last_view.settings.notify or Notify()
-        self._alert(target)
+        self._send_due_alert(target)
         if not target.heartbeat:
-            self._beat_failure = ""
-        elif self._services.clock.now() >= self._beat_at:
-            self._beat(target.heartbeat)
-        self._publish(target)
+            self._heartbeat_failure = ""
+        elif self._services.clock.now() >= self._next_heartbeat_at:
+            self._send_heartbeat(target.heartbeat)
+        self._publish_state(target)
 
-    def _publish(self, target: Notify) -> None:
-        of_alerts = alerts.to_mapping(self._state) if target.url or target.command else {}
-        of_heartbeat = {"heartbeat_failure": self._beat_failure} if self._beat_failure else {}
-        self._services.published_state.alerts = of_alerts | of_heartbeat or None
+    def _publish_state(self, target: Notify) -> None:
+        """Publishes what this member has sent, and which deliveries fail, for its REST API."""
+        alert_fields = alerts.to_mapping(self._state) if target.url or target.command else {}
+        heartbeat_fields = {"heartbeat_failure": self._heartbeat_failure} if self._heartbeat_failure else {}
+        self._services.published_state.alerts = (alert_fields | heartbeat_fields) or None
 
-    def _beat(self, url: str) -> None:
-        began = self._services.clock.now()
-        if self._leader_beats() or not heartbeat.should_send(self._services.name, self._read(self._members)):
-            self._beat_failure = ""
+    def _send_heartbeat(self, url: str) -> None:
+        started_at = self._services.clock.now()
+        if self._does_leader_send_heartbeat() or not heartbeat.should_send(
+            self._services.name, self._read_cluster(self._members)
+        ):
+            self._heartbeat_failure = ""
             return
         try:
-            self._request("the heartbeat URL", url)
-            self._beat_at = began + heartbeat.INTERVAL_S - POLL_EVERY  # the poll after that is still within the minute
-            self._beat_failure = ""
+            self._send_http("the heartbeat URL", url)
+            self._next_heartbeat_at = (
+                started_at + heartbeat.INTERVAL_S - POLL_EVERY
+            )  # the poll after that is still within the minute
+            self._heartbeat_failure = ""
         except PgctlError as error:
-            self._beat_at = began + heartbeat.RETRY_INTERVAL_S
-            self._beat_failure = str(error)
+            self._next_heartbeat_at = started_at + heartbeat.RETRY_INTERVAL_S
+            self._heartbeat_failure = str(error)
             log.warning("a heartbeat was not delivered, and will be tried again  why=%s", error)
 
-    def _alert(self, target: Notify) -> None:
+    def _send_due_alert(self, target: Notify) -> None:
         services = self._services
         if not (target.url or target.command):
-            unread = services.published_state.last_cluster is None
-            self._state = Alerting(restarted=unread)
+            is_dcs_unread = services.published_state.last_cluster is None
+            self._state = Alerting(restarted=is_dcs_unread)
             return
-        if self._sender_is_calm():
+        if self._is_reported_healthy():
             return
-        state, alert = alerts.step(self._state, services.name, self._read(self._members), services.clock.now())
-        if alert is not None:
+        state, alert = alerts.step(self._state, services.name, self._read_cluster(self._members), services.clock.now())
+        if alert is not None:  # the step is repeated with a fresher and more costly reading before anything is sent
             state, alert = alerts.step(self._state, services.name, self._read_for_alert(self._members), services.clock.now())
         self._state = state
         if alert is not None:
@@ -104,24 +114,27 @@ class Notifier:
             reading = self._read_for_alert(MemberPoller(services.client, services.clock))
             answers.append(self._deliver(target, alerts.sample_alert(services.name, reading)))
         if target.heartbeat:
-            answers.append(self._request("the heartbeat URL", target.heartbeat))
+            answers.append(self._send_http("the heartbeat URL", target.heartbeat))
         self._state = self._state._replace(failure="", retry_at=0.0)
-        self._beat_failure = ""
-        self._publish(target)
+        self._heartbeat_failure = ""
+        self._publish_state(target)
         return Notified(answers=tuple(answers))
 
-    def _sender_is_calm(self) -> bool:
-        answer = self._ask(alerts.trusted_sender(self._state))
+    def _is_reported_healthy(self) -> bool:
+        """Returns whether the member that sends the alerts confirms that all is well, so that this one need not poll all."""
+        answer = self._poll_member(alerts.trusted_sender(self._state))
         return answer is not None and alerts.confirms_calm(self._state, answer)
 
-    def _leader_beats(self) -> bool:
-        """Returns whether another member is the leader and runs pgctl's agent, so that the heartbeat falls to that one."""
+    def _does_leader_send_heartbeat(self) -> bool:
+        """Returns whether another member is the leader and runs pgctl's agent. That agent then sends the heartbeat."""
         view = self._services.published_state.last_view
-        answer = self._ask(view.cluster.leader_name) if view.cluster is not None and view.another_leads else None
-        return answer is not None and answer.report.is_from_pgctl
+        if view.cluster is None or not view.another_leads:
+            return False
+        status = self._poll_member(view.cluster.leader_name)
+        return status is not None and status.report.is_from_pgctl
 
-    def _ask(self, name: str | None) -> PeerStatus | None:
-        """Polls one member. Returns None unless the last cycle has found it in the DCS, and its host answering."""
+    def _poll_member(self, name: str | None) -> PeerStatus | None:
+        """Returns a member's status, or None if the last cycle did not find it in the DCS, or found its host unreachable."""
         view = self._services.published_state.last_view
         member = view.cluster.member(name) if view.cluster is not None and name else None
         if member is None or not member.api_url or name in view.silent:
@@ -129,17 +142,17 @@ class Notifier:
         return self._services.client.status([member], budget=_ANSWER_WITHIN, path=schema.DETAILED_FOR_POLLS)[0]
 
     def _read_for_alert(self, members: MemberPoller) -> Reading:
-        """Also renews etcd's members and this server's positions, which would cost too much in every poll."""
+        """Reads the cluster with a fresh state of etcd's members and fresh WAL positions, which is too costly for each poll."""
         published = self._services.published_state
         published.renew_dcs_poll()
-        began = self._services.clock.now()
+        started_at = self._services.clock.now()
         server = published.last_view.server
         if api_status.answers_queries(server) and not server.problem:
             with suppress(ServerError):  # the cycles query the server too, and report the error
                 published.set_positions(self._services.server.positions(_ANSWER_WITHIN), self._services.clock.now())
-        return self._read(members, has_current_lsn=published.positions_at >= began)
+        return self._read_cluster(members, has_current_lsn=published.positions_at >= started_at)
 
-    def _read(self, members: MemberPoller, *, has_current_lsn: bool = False) -> Reading:
+    def _read_cluster(self, members: MemberPoller, *, has_current_lsn: bool = False) -> Reading:
         published = self._services.published_state
         clock = self._services.clock
         cluster = published.last_cluster
@@ -147,34 +160,35 @@ class Notifier:
         return overview.reading(published.read(), poll, clock.now(), clock.wall(), has_current_lsn=has_current_lsn)
 
     def _deliver(self, target: Notify, alert: Alert) -> str:
-        """Returns a sentence with the receiver's answer. Raises PgctlError.
+        """Sends an alert to the webhook, or else runs the command. Returns a sentence with the answer. Raises PgctlError.
 
-        Neither text holds the path of a URL, because that may be secret.
+        Neither the sentence nor the error holds the path of a URL, because that may be secret.
         """
         if target.url:
             url, body = receivers.request(target, alert)
-            return self._request("the webhook", url, net.json_body(body))
+            return self._send_http("the webhook", url, net.json_body(body))
         instance = self._services.server.instance
-        words = [*run.split(target.command), alert.kind, alert.cluster, alert.text]
-        done = instance.run_script(words, instance.after(_DELIVER_WITHIN))
-        outcome = f"{words[0]} exited with status {done.status}"
-        if not done.ok:
-            raise PgctlError(outcome, detail=quoting.of_program(map(quoting.without_urls, done.lines)))
+        command = [*run.split(target.command), alert.kind, alert.cluster, alert.text]
+        result = instance.run_script(command, instance.after(_DELIVER_WITHIN))
+        outcome = f"{command[0]} exited with status {result.status}"
+        if not result.ok:
+            raise PgctlError(outcome, detail=quoting.of_program(map(quoting.without_urls, result.lines)))
         return outcome
 
-    def _request(self, what: str, url: str, body: bytes | None = None) -> str:
+    def _send_http(self, receiver: str, url: str, body: bytes | None = None) -> str:
         """Sends a GET, or a POST with a body, through the web proxy of the agent's environment.
 
         Returns a sentence with the answer. Raises PgctlError unless that confirms the delivery.
         """
-        method, headers = ("GET", {}) if body is None else ("POST", {"content-type": "application/json"})
+        method = "GET" if body is None else "POST"
+        headers = {} if body is None else {"content-type": "application/json"}
         try:
             proxy = net.web_proxy(url, self._services.server.instance.environment)
             with closing(net.Http(proxy=proxy)) as http:
                 response = http.request(method, url, timeout=_DELIVER_WITHIN, body=body, headers=headers)
         except (NotSent, NoReply) as error:
-            raise PgctlError(f"{what}: {error}") from None
-        answer = f"{what} answered {receivers.show_answer(url, response.status, response.text)}"
+            raise PgctlError(f"{receiver}: {error}") from None
+        answer = f"{receiver} answered {receivers.show_answer(url, response.status, response.text)}"
         if not receivers.is_delivered(response.status, response.text):
             raise PgctlError(answer)
         return answer

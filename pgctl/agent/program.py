@@ -1,6 +1,6 @@
-"""`pgctl-agent`: arguments, configuration, signals, exit codes. The only module of the agent that prints.
+"""This is the program `pgctl-agent`: it parses the arguments, reads the configuration, and runs the agent.
 
-SIGTERM and SIGINT shut the agent down; SIGHUP reloads its configuration.
+SIGTERM and SIGINT shut the agent down; SIGHUP reloads its configuration. No other module of the agent prints.
 """
 
 import logging
@@ -40,6 +40,7 @@ class Arguments:
 
     file: str | None = None
     instead_of: str | None = None
+    """The systemd unit of the Patroni whose configuration the agent is to use."""
     validate_config: bool = False
     generate_sample_config: bool = False
     ignore_listen_port: bool = False
@@ -47,8 +48,11 @@ class Arguments:
 
 def parse_arguments(words: Sequence[str]) -> Arguments:
     """Parses the command line. Exits with 2 on a usage error."""
-    if not words or (len(words) == 1 and not words[0].startswith("-")):
-        return Arguments(words[0] if words else None)  # the usual start of an agent needs no parser
+    # The usual ways to start an agent are parsed by hand, because argparse would stay in its memory.
+    if not words:
+        return Arguments()
+    if len(words) == 1 and not words[0].startswith("-"):
+        return Arguments(file=words[0])
     if len(words) == 2 and words[0] == units.INSTEAD_OF:
         return Arguments(instead_of=words[1])
     import argparse
@@ -80,41 +84,46 @@ def main(words: list[str] | None = None) -> int:
     if words is None:  # the program itself, not a call from another one
         privileges.guard()
         offload.enable()
-    chosen = parse_arguments(sys.argv[1:] if words is None else words)
+    arguments = parse_arguments(sys.argv[1:] if words is None else words)
     environment = load.take_environment()
     try:
-        if chosen.generate_sample_config:
-            bin_dir = machine.missing_bin_dir()
-            if chosen.file:
-                write_private(chosen.file, sample.sample(bin_dir=bin_dir, new_password=partial(secrets.token_urlsafe, 18)))
-            else:
-                print(sample.sample(bin_dir=bin_dir), end="")
+        if arguments.generate_sample_config:
+            _generate_sample(arguments.file)
             return ExitCode.DONE
-        if chosen.file == "rules":
+        if arguments.file == "rules":
             decide.show(RULES, print)
             return ExitCode.DONE
-        if chosen.instead_of:
-            unit = units.read(chosen.instead_of)
-            if chosen.validate_config:  # a person runs this, so it has neither the unit's user nor its variables
+        if arguments.instead_of:
+            unit = units.read(arguments.instead_of)
+            if arguments.validate_config:  # a person runs this, so it has neither the unit's user nor its variables
                 units.check_readable(unit)
                 environment = {**units.variables(unit), **environment}
-            chosen.file = units.patronis_file(unit, environment)
-        if chosen.validate_config:
-            return validate(chosen.file, environment, listen_ports=not chosen.ignore_listen_port)
+            arguments.file = units.patronis_file(unit, environment)
+        if arguments.validate_config:
+            return validate(arguments.file, environment, listen_ports=not arguments.ignore_listen_port)
         if init.is_process_one():
-            return init.run(lambda: run(chosen.file, environment))
-        return run(chosen.file, environment)
+            return init.run(lambda: run(arguments.file, environment))
+        return run(arguments.file, environment)
     except PgctlError as error:
         print_error(error)
         return ExitCode.FAILED
 
 
+def _generate_sample(path: str | None) -> None:
+    """Writes a sample configuration with new passwords to `path`, or prints one without passwords."""
+    bin_dir = machine.missing_bin_dir()
+    if path:
+        write_private(path, sample.sample(bin_dir=bin_dir, new_password=partial(secrets.token_urlsafe, 18)))
+    else:
+        print(sample.sample(bin_dir=bin_dir), end="")
+
+
 def write_private(path: str, text: str) -> None:
     """Writes a file that only its owner can read. Raises ConfigError, also if the file is not empty."""
     with explained(f"cannot write {path}", kind=ConfigError):
-        new = 0 if os.path.lexists(path) else os.O_CREAT | os.O_EXCL
-        privileges.act_for(privileges.existing(path) if new else path)
-        descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | new, 0o600)
+        create_flags = 0 if os.path.lexists(path) else os.O_CREAT | os.O_EXCL
+        privileges.act_for(privileges.existing(path) if create_flags else path)
+        descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | create_flags, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:
             if os.fstat(descriptor).st_size:
                 raise ConfigError(f"{path} is not empty", hint="Name another file, or remove this one first.")
@@ -125,28 +134,33 @@ def write_private(path: str, text: str) -> None:
 def print_error(error: PgctlError) -> None:
     """Prints message, detail and hint to standard error, one line each."""
     print(f"pgctl-agent: error: {error.message}", file=sys.stderr)
-    for word, text in (("detail", error.detail), ("hint", privileges.hint(error))):
+    for label, text in (("detail", error.detail), ("hint", privileges.hint(error))):
         if text:
-            print(f"{word}: {text}", file=sys.stderr)
+            print(f"{label}: {text}", file=sys.stderr)
 
 
 def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: bool) -> int:
     """Prints every error in the configuration to standard error. Warnings alone do not fail. Raises ConfigError."""
-    document, _, known = load.document(path, environment)
-    faults: list[Problem] = []
-    try:  # first, because root may become the agent's user here
-        faults.extend(_try_configuration(_read_configuration(path, environment), environment))
+    document, _, load_problems = load.document(path, environment)
+    trial_problems: list[Problem] = []
+    try:  # this comes first, because root may become the agent's user here
+        trial_problems.extend(_try_configuration(_read_configuration(path, environment), environment))
     except PgctlError as error:
         print(f"warning: the server's parameters are not checked: {error.message}", file=sys.stderr)
-    faults[:0] = check.problems(document, known, machine=machine.ThisMachine(), listen_ports=listen_ports)
-    for fault in faults:
-        word = "error" if fault.error else "warning"
-        print(f"{word}: {fault.place}: {fault.message}{'. ' + fault.hint if fault.hint else ''}", file=sys.stderr)
-    return ExitCode.FAILED if any(fault.error for fault in faults) else ExitCode.DONE
+    static_problems = check.problems(document, load_problems, machine=machine.ThisMachine(), listen_ports=listen_ports)
+    problems = [*static_problems, *trial_problems]
+    for problem in problems:
+        severity = "error" if problem.error else "warning"
+        hint = f". {problem.hint}" if problem.hint else ""
+        print(f"{severity}: {problem.place}: {problem.message}{hint}", file=sys.stderr)
+    return ExitCode.FAILED if any(problem.error for problem in problems) else ExitCode.DONE
 
 
 def _read_configuration(path: str | None, environment: Mapping[str, str]) -> Configuration:
-    """Reads the configuration. Root becomes the user who controls it, or the server's binary. Raises ConfigError."""
+    """Reads the configuration. Raises ConfigError.
+
+    If root runs this, the process becomes the user who can change the configuration or the `postgres` binary, if any can.
+    """
     configuration = local.read(path, environment)
     postgres = configuration.postgres
     if program := machine.ThisMachine().program(postgres.bin_names.get("postgres", "postgres"), postgres.bin_dir):
@@ -157,7 +171,7 @@ def _read_configuration(path: str | None, environment: Mapping[str, str]) -> Con
 
 
 def _try_configuration(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
-    """The errors that show only when the log, the DCS and the server try the configuration.
+    """Yields the problems that show only when the log, the DCS and the server try the configuration.
 
     Only a wrong setting is an error. The rest are warnings, because what the file names may be created later. Raises
     PgctlError if the server cannot be asked.
@@ -167,21 +181,25 @@ def _try_configuration(configuration: Configuration, environment: Mapping[str, s
     except ConfigError as error:
         yield Problem("log", f"{error.message}: {error.detail}" if error.detail else error.message)
     section = configuration.store
-    missing = [path for path in table.named_files(section.options) if not os.access(os.path.expanduser(path), os.R_OK)]
+    unreadable_files = [
+        path for path in table.named_files(section.options) if not os.access(os.path.expanduser(path), os.R_OK)
+    ]
     try:
-        if missing and section.kind != "sqlite":  # whose file the first agent creates
-            yield Problem(section.kind, f"was not tried, because {missing[0]} cannot be read yet", error=False)
-        elif not missing:
+        if unreadable_files and section.kind != "sqlite":  # the first agent creates SQLite's file
+            yield Problem(section.kind, f"was not tried, because {unreadable_files[0]} cannot be read yet", error=False)
+        elif not unreadable_files:
             with closing(factory.open_store(section, SystemClock())) as store:
                 store.snapshot(budget=_DCS_TRIAL_WITHIN)
     except StoreUnreachable as error:
         yield Problem(section.kind, f"cannot be read now: {error}", error=False)
     except ConfigError as error:
         yield Problem(section.kind, f"cannot be used: {error}")
-    dynamic = configuration.bootstrap.dcs.get("postgresql") if configuration.bootstrap else None
+    bootstrap_section = configuration.bootstrap.dcs.get("postgresql") if configuration.bootstrap else None
     server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
-    for each in server.rejected_parameters(dynamic if isinstance(dynamic, Mapping) else {}, with_own=True):
-        yield Problem("postgresql.parameters", f"PostgreSQL cannot take {each}", error=False)
+    for parameter in server.rejected_parameters(
+        bootstrap_section if isinstance(bootstrap_section, Mapping) else {}, with_own=True
+    ):
+        yield Problem("postgresql.parameters", f"PostgreSQL cannot take {parameter}", error=False)
 
 
 def run(path: str | None, environment: Mapping[str, str]) -> int:
@@ -191,6 +209,20 @@ def run(path: str | None, environment: Mapping[str, str]) -> int:
     except PgctlError as error:
         refusal.record(error, path, environment)
         raise
+
+
+def _check_access_and_name(configuration: Configuration) -> None:
+    """Checks the passwords and the member's name. Raises ConfigError for an error, and logs a mere warning."""
+    this_machine = machine.ThisMachine()
+    has_data = bool(this_machine.entries(configuration.postgres.data_dir))
+    access_problems = list(check.access_problems(configuration, works=has_data))
+    load.raise_errors(access_problems, configuration.source)
+    for problem in access_problems:
+        log.warning("%s %s", problem.place, problem.message)
+    name_problem = check.name_problem(configuration.agent.name, configuration.postgres.data_dir, this_machine)
+    if name_problem is not None:
+        load.raise_errors([name_problem], configuration.source)
+        log.warning("the name of this member %s. %s", name_problem.message, name_problem.hint)
 
 
 def _run(path: str | None, environment: Mapping[str, str]) -> int:
@@ -207,21 +239,13 @@ def _run(path: str | None, environment: Mapping[str, str]) -> int:
     )
     for warning in configuration.warnings:
         log.warning("%s", warning)
-    here = machine.ThisMachine()
-    passwords = list(check.access_problems(configuration, works=bool(here.entries(configuration.postgres.data_dir))))
-    load.raise_errors(passwords, configuration.source)
-    for each in passwords:
-        log.warning("%s %s", each.place, each.message)
-    fault = check.name_problem(configuration.agent.name, configuration.postgres.data_dir, here)
-    if fault is not None:
-        load.raise_errors([fault], configuration.source)
-        log.warning("the name of this member %s. %s", fault.message, fault.hint)
+    _check_access_and_name(configuration)
     agent = Agent(configuration, path, environment, logs.set_up)
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: agent.loop.stop())
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signal_number, lambda *_: agent.loop.stop())
     signal.signal(signal.SIGHUP, lambda *_: agent.loop.ask_reload())
-    reason = agent.run()
-    if reason:
-        raise ConfigError(reason)
+    quit_reason = agent.run()
+    if quit_reason:
+        raise ConfigError(quit_reason)
     log.info("pgctl-agent ended")
     return ExitCode.DONE

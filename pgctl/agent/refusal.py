@@ -1,4 +1,7 @@
-"""Records in the event history why an agent does not start, since it has no API that the verdict could ask."""
+"""Records in the event history why an agent refuses to start, and later that it has started again.
+
+Such an agent has no REST API to ask, so the event history is the only place where `pgctl` can find the reason.
+"""
 
 import os
 from collections.abc import Mapping
@@ -24,7 +27,7 @@ from pgctl.primitives.units import Seconds
 
 _CALL_WITHIN = Seconds(2.0)
 _COUNTS_AS_STARTED_AFTER = 10.0
-"""Seconds after which an agent has started. It may refuse as late as in its first cycles."""
+"""An agent counts as started after this many seconds, because it may still refuse in its first cycles."""
 
 
 def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) -> None:
@@ -37,8 +40,8 @@ def record(error: PgctlError, path: str | None, environment: Mapping[str, str]) 
         clock = SystemClock()
         clean = partial(quoting.clean, secrets=tuple(configuration.secrets.values()))
         failure = PgctlError(clean(str(error)), hint=clean(error.hint)).with_hint
-        with closing(factory.open_store(configuration.store, clock)) as opened:
-            store = ClusterStore(opened, configuration.agent.scope)
+        with closing(factory.open_store(configuration.store, clock)) as connection:
+            store = ClusterStore(connection, configuration.agent.scope)
             cluster = store.read(budget=_CALL_WITHIN)
             if not _has_agent(cluster, configuration.agent.name, configuration.postgres.data_dir):
                 _record_start_outcome(store, cluster, clock, configuration.agent.name, failure)
@@ -54,7 +57,7 @@ def _has_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
 
 
 def task(services: SharedServices) -> Task:
-    """Returns the task that records the end of a refusal."""
+    """Returns the task that records a successful start, if the event history shows that this member's last start failed."""
 
     def is_on_record(view: View) -> bool:
         return view.cluster is not None and events.agent_start_failure(view.cluster.event_history, view.me) is not None
@@ -67,14 +70,20 @@ def task(services: SharedServices) -> Task:
 
 
 def _record_start_outcome(store: ClusterStore, cluster: Cluster, clock: Clock, member: str, failure: str) -> None:
-    """Writes only news, and keeps one refusal of each member, because systemd starts a failing agent every second."""
+    """Appends the event of an agent's start, unless it repeats the last one. `failure` is empty for a successful start.
+
+    A failure replaces the member's earlier events of that kind, because systemd starts a failing agent every second.
+    """
     event_history = cluster.event_history
-    last = events.agent_start_failure(event_history, member)
-    if not event_history.known or failure == (last.failed if last else ""):
+    last_failure = events.agent_start_failure(event_history, member)
+    recorded_failure = last_failure.failed if last_failure else ""
+    if not event_history.known or failure == recorded_failure:
         return
-    kept = (
-        event for event in event_history.events if not failure or (event.what, event.member) != (EventKind.AGENT, member)
+    earlier_events = list(event_history.events)
+    if failure:
+        earlier_events = [event for event in earlier_events if (event.what, event.member) != (EventKind.AGENT, member)]
+    now = datetime.fromtimestamp(clock.wall(), UTC).isoformat(timespec="milliseconds")
+    new_events = events.trimmed([*earlier_events, Event(now, EventKind.AGENT, member, failed=failure)])
+    store.write_event_history(
+        event_history._replace(events=new_events), expect=cluster.revision("events"), budget=_CALL_WITHIN
     )
-    at = datetime.fromtimestamp(clock.wall(), UTC).isoformat(timespec="milliseconds")
-    written = events.trimmed([*kept, Event(at, EventKind.AGENT, member, failed=failure)])
-    store.write_event_history(event_history._replace(events=written), expect=cluster.revision("events"), budget=_CALL_WITHIN)

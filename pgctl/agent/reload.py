@@ -10,32 +10,42 @@ from pgctl.config.sections import Configuration, StoreSection
 CREDENTIALS = frozenset(
     {"username", "password", "token", "cacert", "cert", "key", "key_password", "auth_data", "sasl_options", "set_acls"}
 )
-"""Options of a DCS that say how to log in, not where it is."""
+"""These options of a DCS say how to log in, not where it is."""
 
 RESTART_AGENT = "restart the agent for it, which on the leader is a switchover"
 
 
-def split_reloadable(fresh: Configuration, last: Configuration) -> tuple[Configuration, tuple[str, ...]]:
-    """Returns `fresh` with the values of `last` for all that needs a restart, and the names of those that differ."""
-    agent = last.agent._replace(tags=fresh.agent.tags, site=fresh.agent.site)
-    postgres = replace(fresh.postgres, data_dir=last.postgres.data_dir, config_dir=last.postgres.config_dir)
-    differing = {"name, scope or run_dir": agent != fresh.agent, "data_dir or config_dir": postgres != fresh.postgres}
-    kept = fresh._replace(agent=agent, postgres=postgres, store=fresh.store._replace(scope=last.store.scope))
-    return kept, tuple(name for name, differs in differing.items() if differs)
+def split_reloadable(new: Configuration, running: Configuration) -> tuple[Configuration, tuple[str, ...]]:
+    """Returns the configuration to apply, and the names of the changed settings that need a restart of the agent.
+
+    The configuration to apply is `new`, except that such settings keep their values from `running`.
+    """
+    agent = running.agent._replace(tags=new.agent.tags, site=new.agent.site)
+    postgres = replace(new.postgres, data_dir=running.postgres.data_dir, config_dir=running.postgres.config_dir)
+    store = new.store._replace(scope=running.store.scope)
+    needs_restart = []
+    if agent != new.agent:
+        needs_restart.append("name, scope or run_dir")
+    if postgres != new.postgres:
+        needs_restart.append("data_dir or config_dir")
+    return new._replace(agent=agent, postgres=postgres, store=store), tuple(needs_restart)
 
 
-def is_same_dcs(fresh: StoreSection, last: StoreSection) -> bool:
-    """Whether both sections name the same DCS, ignoring credentials.
+def is_same_dcs(new: StoreSection, running: StoreSection) -> bool:
+    """Returns whether both sections name the same DCS, whatever their credentials.
 
     For etcd one common host is enough, because hosts come and go.
     """
-    places = [{name: value for name, value in each.options.items() if name not in CREDENTIALS} for each in (fresh, last)]
-    named, known = (place.get("hosts") for place in places)
-    if (
-        fresh.kind == "etcd3"
-        and isinstance(named, list)
-        and isinstance(known, list)
-        and any(host in known for host in named)
-    ):
-        places[0]["hosts"] = known
-    return (fresh.kind, fresh.namespace, places[0]) == (last.kind, last.namespace, places[1])
+    new_options = _without_credentials(new)
+    running_options = _without_credentials(running)
+    if new.kind == "etcd3" and _have_common_host(new_options.get("hosts"), running_options.get("hosts")):
+        new_options["hosts"] = running_options["hosts"]
+    return (new.kind, new.namespace, new_options) == (running.kind, running.namespace, running_options)
+
+
+def _without_credentials(section: StoreSection) -> dict[str, object]:
+    return {name: value for name, value in section.options.items() if name not in CREDENTIALS}
+
+
+def _have_common_host(hosts: object, other_hosts: object) -> bool:
+    return isinstance(hosts, list) and isinstance(other_hosts, list) and any(host in other_hosts for host in hosts)

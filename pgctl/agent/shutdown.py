@@ -1,4 +1,6 @@
-"""Shuts an agent down cleanly: stops the server, runs on_stop, publishes the end of its WAL, releases the leader key, and
+"""Shuts an agent down cleanly.
+
+The agent stops the server, runs the callback on_stop, publishes the end of the server's WAL, releases the leader key, and
 publishes the member as stopped.
 
 A synchronous standby first asks the leader to release it, so that no commit waits for a stopped server. The change of the
@@ -45,12 +47,12 @@ _POLL_INTERVAL = Seconds(0.5)
 def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -> None:
     """Runs all steps in order. Raises no PgctlError, because an agent that was asked to stop must end."""
 
-    def wait_for_job(longest: float) -> None:
-        """Waits until the job has ended, or has made no progress for so many seconds."""
-        begun = services.clock.now()
-        while services.clock.now() < max(begun, services.jobs.progressed_at) + longest and not services.jobs.wait(
-            _POLL_INTERVAL
-        ):
+    def wait_for_job(patience: float) -> None:
+        """Waits until the job has ended, or has made no progress for `patience` seconds."""
+        waiting_since = services.clock.now()
+        while services.clock.now() < max(waiting_since, services.jobs.progressed_at) + patience:
+            if services.jobs.wait(_POLL_INTERVAL):
+                return
             show_progress()
 
     def wait_for_change() -> None:
@@ -60,6 +62,7 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
         show_progress()
 
     def show_progress() -> None:
+        """Keeps the lease renewed, which needs signs of progress now that no cycle runs."""
         now = services.clock.now()
         lease_renewer.note_progress(LoopProgress(driver.settings, now, now))
 
@@ -74,22 +77,25 @@ def shut_down(services: Services, driver: Driver, lease_renewer: LeaseRenewer) -
     wait_for_job(_JOB_WITHIN)
     last_job = services.jobs.latest()
     request_sync_release(services, driver, wait_for_change)
-    stopped = _stop_server(services, driver, wait_for_job)
-    if stopped is None:
+    stopped_server = _stop_server(services, driver, wait_for_job)
+    if stopped_server is None:
         log.error("the server could not be stopped: the leader key is left to expire, and the fence stays")
         return
     services.watchdog.close()
     _run_on_stop(services, driver)
     try:
-        _release_leader_lock(services, stopped)
+        _release_leader_lock(services, stopped_server)
         services.fence.disarm()
-        _publish_stopped_member(services, driver, stopped, last_job, interrupted=interrupted)
+        _publish_stopped_member(services, driver, stopped_server, last_job, interrupted=interrupted)
     except PgctlError as error:
         log.warning("the DCS was not notified that this agent stops: %s", error)
 
 
 def _restore_withheld_upstream(services: Services, driver: Driver) -> None:
-    """Lets a standby connect that waits for its upstream to be compared (`reset_guard`), because no agent will do that."""
+    """Writes a standby's upstream back into its configuration, if the cycles have withheld it (`reset_guard`).
+
+    They withhold it until the agent has compared the two servers' WAL. Without an agent, the standby would never connect.
+    """
     decision = services.published_state.read().decision
     conf = decision.memory.conf if decision is not None else None
     if conf is not None and conf.withheld is not None:
@@ -97,31 +103,31 @@ def _restore_withheld_upstream(services: Services, driver: Driver) -> None:
         driver.perform(WriteConf(replace(conf, upstream=conf.withheld, withheld=None)))
 
 
-def request_sync_release(services: Services, driver: Driver, pause: Callable[[], object]) -> None:
-    """Returns once no commit waits for this server, or after long enough. Raises no PgctlError.
+def request_sync_release(services: Services, driver: Driver, wait_for_change: Callable[[], object]) -> None:
+    """Asks the leader to stop using this server as a synchronous standby. Raises no PgctlError.
 
-    `pause` waits for a change of the DCS, for a moment at most.
+    Returns once no commit can wait for this server, or after a timeout. `wait_for_change` waits briefly for the DCS to change.
     """
     settings = driver.settings
-    begun = services.clock.now()
-    until = Instant(begun + sync_release.release_timeout(settings))
-    requested = False
+    started_at = services.clock.now()
+    deadline = Instant(started_at + sync_release.release_timeout(settings))
+    has_requested = False
     try:
-        while services.clock.now() < until:
+        while services.clock.now() < deadline:
             cluster = services.store.read(budget=_SYNC_RELEASE_BUDGET)
             if not sync_release.may_hold_up_commits(cluster, settings, services.name):
-                if requested:
-                    log.info("no longer a synchronous standby  took=%.2fs", services.clock.now() - begun)
+                if has_requested:
+                    log.info("no longer a synchronous standby  took=%.2fs", services.clock.now() - started_at)
                 return
-            if not requested:
-                own = member_key.member(with_reading(services.published_state.read().view, cluster))
+            if not has_requested:
+                member = member_key.member(with_reading(services.published_state.read().view, cluster))
                 services.store.write_member(
-                    own._replace(tags=sync_release.release_tags(own.tags)),
+                    member._replace(tags=sync_release.release_tags(member.tags)),
                     ttl=Seconds(settings.ttl),
                     budget=_SYNC_RELEASE_BUDGET,
                 )
-                requested = True
-            pause()
+                has_requested = True
+            wait_for_change()
         log.warning("the leader did not release this synchronous standby in time: commits may wait for a moment")
     except PgctlError as error:
         log.warning("this synchronous standby was not released: %s", error)
@@ -129,14 +135,18 @@ def request_sync_release(services: Services, driver: Driver, pause: Callable[[],
 
 def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[float], None]) -> ServerState | None:
     """Stops the server while the lease is still renewed. Returns its state, or None if it still runs."""
-    patience = driver.settings.primary_stop_timeout or _STOP_WITHIN
+    stop_timeout = driver.settings.primary_stop_timeout or _STOP_WITHIN
     if services.server.probe(_CALL_BUDGET).running:
         services.jobs.forget(services.jobs.latest())
         stop = Stop(
-            rule=AT_AGENT_EXIT, mode=StopMode.FAST, checkpoint=True, checkpoint_timeout=patience / 2, timeout=patience
+            rule=AT_AGENT_EXIT,
+            mode=StopMode.FAST,
+            checkpoint=True,
+            checkpoint_timeout=stop_timeout / 2,
+            timeout=stop_timeout,
         )
         services.jobs.start(replace(stop, firm=bool(driver.settings.primary_stop_timeout)))
-        wait_for_job(1.5 * patience + 20.0)
+        wait_for_job(1.5 * stop_timeout + 20.0)
     server = services.server.probe(_CALL_BUDGET)
     return None if server.running else server
 
@@ -144,44 +154,53 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
 def _run_on_stop(services: Services, driver: Driver) -> None:
     """Runs the callback before the leader key is given up, and before a service manager ends remaining processes."""
     decision = services.published_state.read().decision
-    for called in callbacks.at_exit(decision.memory) if decision is not None else ():
-        driver.perform(called)
+    for callback in callbacks.at_exit(decision.memory) if decision is not None else ():
+        driver.perform(callback)
     services.server.wait_for_callback(Seconds(CALLBACK_WITHIN))
 
 
-def _release_leader_lock(services: Services, stopped: ServerState) -> None:
-    """Writes the status and releases the key, if this member is the leader and the end of its WAL is known."""
+def _release_leader_lock(services: Services, stopped_server: ServerState) -> None:
+    """Publishes the end of the WAL, if this member is the leader and its server has stopped cleanly.
+
+    The leader key is then released only if the cluster has no other member. Otherwise it is left to expire.
+    """
     if not services.lease.read().held:
         return
     cluster = services.store.read(budget=_CALL_BUDGET)
     if cluster.leader is None or cluster.leader.name != services.name:
         return
-    if stopped.control is None or not stopped.control.cleanly_stopped:
+    if stopped_server.control is None or not stopped_server.control.cleanly_stopped:
         log.warning("the server did not stop cleanly: the leader key is left to expire")
         return
-    services.store.write_status(cluster.status._replace(optime=stopped.control.checkpoint_lsn), budget=_CALL_BUDGET)
+    services.store.write_status(cluster.status._replace(optime=stopped_server.control.checkpoint_lsn), budget=_CALL_BUDGET)
     if any(member.name != services.name for member in cluster.members):
         log.warning("no other member is known to have all WAL: the leader key is left to expire")
         return
     services.lease.give_up()
     outcome = services.store.release_leader(cluster.leader.revision, budget=_CALL_BUDGET)
-    log.info(
-        "the leader key is released"
-        if not isinstance(outcome, Rejected)
-        else f"the leader key was lost before: {outcome.reason}"
-    )
+    if isinstance(outcome, Rejected):
+        log.info("the leader key was lost before: %s", outcome.reason)
+    else:
+        log.info("the leader key is released")
 
 
 def _publish_stopped_member(
-    services: Services, driver: Driver, stopped: ServerState, last_job: JobState | None, *, interrupted: bool
+    services: Services, driver: Driver, stopped_server: ServerState, last_job: JobState | None, *, interrupted: bool
 ) -> None:
-    """Writes the member key, with the events that no cycle has seen. That of a handover gives its downtime."""
+    """Writes the member key a last time, with the stopped server and with the events that no cycle has published.
+
+    Those are the events of the server's stop and of `last_job`, which the shutdown may have `interrupted`. If that job was
+    the stop for a switchover, its event is needed to compute the write downtime.
+    """
     published = services.published_state.read()
     view = as_last_read(published.view) or with_reading(published.view, services.store.read(budget=_CALL_BUDGET))
     memory = view.memory if published.decision is None else view.memory.put(published.decision.memory.of(OwnEvents))
-    view = replace(view, server=stopped, job=None, memory=memory)
-    now = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
+    view = replace(view, server=stopped_server, job=None, memory=memory)
+
+    view_at_exit = replace(view, now=services.clock.now(), wall=services.clock.wall(), job=last_job)
     latest_job = services.jobs.latest()
-    last_stop = latest_job if latest_job is not None and latest_job.job.rule == AT_AGENT_EXIT else None
-    view = replace(view, memory=memory.put(own_events.at_exit(now, last_stop, interrupted=interrupted)))
+    stop_job = latest_job if latest_job is not None and latest_job.job.rule == AT_AGENT_EXIT else None
+    final_events = own_events.at_exit(view_at_exit, stop_job, interrupted=interrupted)
+
+    view = replace(view, memory=memory.put(final_events))
     services.store.write_member(member_key.member(view), ttl=Seconds(driver.settings.ttl), budget=_CALL_BUDGET)

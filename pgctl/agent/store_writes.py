@@ -42,7 +42,7 @@ EVENT_HISTORY_WITHIN = 1.0
 
 
 def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Seconds) -> Answer:
-    """The answer to a write; `ttl` is for keys that are kept by the lease."""
+    """Performs one write, and returns its answer. `ttl` applies to the member key, which expires with the member's lease."""
     store = services.store
     match request:
         case WriteStatus(status):
@@ -66,10 +66,9 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
         case WriteFailsafe(members, revision):
             return attempt_write(lambda: store.write_failsafe(members, expect=revision, budget=budget))
         case WriteUpgrade(plan, revision):
-            log.log(
-                logging.WARNING if plan.fault else logging.INFO, "upgrade to PostgreSQL %d: %s", plan.to,
-                f"{plan.step}: {plan.fault}" if plan.fault else plan.step,
-            )  # fmt: skip
+            level = logging.WARNING if plan.fault else logging.INFO
+            progress = f"{plan.step}: {plan.fault}" if plan.fault else plan.step
+            log.log(level, "upgrade to PostgreSQL %d: %s", plan.to, progress)
             return attempt_write(lambda: store.write_upgrade(plan, expect=revision, budget=budget))
         case RequestSwitchover(switchover, revision):
             return attempt_write(lambda: store.write_failover_request(switchover, expect=revision, budget=budget))
@@ -91,39 +90,45 @@ def _publish_member(services: Services, request: PublishMember, ttl: Seconds, bu
 
 
 def _write_history(services: Services, request: WriteHistory, budget: Seconds) -> Answer:
-    """Copies the server's own history file. If it does not exist yet, the next cycle does so. Timeline 1 never has one."""
-    own = services.server.timeline_history(request.timeline) if request.timeline > 1 else TimelineHistory(1, ())
-    if own is None:
+    """Updates the timeline history in the DCS from the server's history file. Timeline 1 never has such a file.
+
+    If the file does not exist yet, nothing is written, and the next cycle tries again.
+    """
+    server_history = services.server.timeline_history(request.timeline) if request.timeline > 1 else TimelineHistory(1, ())
+    if server_history is None:
         return Answer(reason="the server has no history file yet")
-    stamp = _time_of_promotion(services, request.timeline)
-    lines = history.updated_history(request.stored, own, services.name, stamp, request.limit)
+    promoted_at = _time_of_promotion(services, request.timeline)
+    lines = history.updated_history(request.stored, server_history, services.name, promoted_at, request.limit)
     return attempt_write(lambda: services.store.write_history(lines, budget=budget))
 
 
 def _time_of_promotion(services: Services, timeline: int) -> str:
-    """Returns when the timeline began to serve, or "" if that is unknown. It is long ago if the DCS is new.
+    """Returns when the server was promoted to this timeline, or "" if that is unknown.
 
-    An upgrade writes the history file in advance, while the former timeline still serves.
+    The time is taken from the server's files, because the promotion may be long past when a new DCS is filled. During an
+    upgrade the present time is used: an upgrade writes the history file in advance, while the former timeline still serves.
     """
     cluster = services.published_state.last_cluster
     has_upgrade = cluster is not None and bool(cluster.upgrade.to)
-    began = services.clock.wall() if has_upgrade else services.server.timeline_began(timeline)
-    return "" if began is None else datetime.fromtimestamp(began, UTC).isoformat()
+    promoted_at = services.clock.wall() if has_upgrade else services.server.timeline_began(timeline)
+    return "" if promoted_at is None else datetime.fromtimestamp(promoted_at, UTC).isoformat()
 
 
 def _write_event_history(services: Services, request: WriteJournal, budget: Seconds) -> Answer:
     """Writes the event history within a second. A failure is only logged, because that must never cut a cycle short."""
-    short = Seconds(min(budget, EVENT_HISTORY_WITHIN))
+    short_budget = Seconds(min(budget, EVENT_HISTORY_WITHIN))
     answer = attempt_write(
-        lambda: services.store.write_event_history(request.event_history, expect=request.revision, budget=short)
+        lambda: services.store.write_event_history(request.event_history, expect=request.revision, budget=short_budget)
     )
     if answer.outcome is not EffectOutcome.APPLIED:
         log.info("the event history could not be written, and is tried again: %s", answer.reason)
     return Answer(reason=answer.reason)
 
 
-def attempt_write(write: Callable[[], Applied | Rejected], applied: Callable[[Applied], object] = lambda _: None) -> Answer:
-    """Calls `write` and converts its outcome for the cycle. Calls `applied` if the DCS applied it."""
+def attempt_write(
+    write: Callable[[], Applied | Rejected], on_applied: Callable[[Applied], object] = lambda _: None
+) -> Answer:
+    """Calls `write`, and returns its outcome as the answer for a cycle. Calls `on_applied` if the DCS has applied it."""
     try:
         outcome = write()
     except (StoreUnreachable, OutcomeUnknown) as error:
@@ -132,5 +137,5 @@ def attempt_write(write: Callable[[], Applied | Rejected], applied: Callable[[Ap
         return Answer(EffectOutcome.REJECTED, str(error))
     if isinstance(outcome, Rejected):
         return Answer(EffectOutcome.REJECTED, outcome.reason)
-    applied(outcome)
+    on_applied(outcome)
     return Answer(revision=outcome.revision)

@@ -1,21 +1,21 @@
 """Constructs the agent's parts, starts them in order, runs the loop, and stops them.
 
-The order of the start: the run directory and the fence, which guards a server that the previous agent left; that agent's
-promise; the lease renewal, which tells the fence that this agent is alive; the name check; the REST server; the
-tasks; the loop. They stop in reverse order.
+The parts start in this order, and stop in reverse order:
+
+1. The fence starts first, because it guards a server that the previous agent has left running.
+2. The failsafe promise of that agent is loaded.
+3. The lease renewal starts, which also tells the fence that this agent is alive.
+4. The member's name is checked against the cluster.
+5. The REST server, the tasks and the loop start.
 """
 
 import logging
-import os
-import stat
 from collections.abc import Callable, Mapping
 from contextlib import closing
 from functools import partial
-from pathlib import Path
 
 from pgctl import features
-from pgctl.agent import exit_switchover, extension, handlers, leadership, reload, shutdown, this_host
-from pgctl.agent import refusal as start_refusal
+from pgctl.agent import exit_switchover, extension, handlers, leadership, name_check, refusal, reload, shutdown, this_host
 from pgctl.agent.collectors import table as collectors
 from pgctl.agent.commands.execute import CommandExecutor
 from pgctl.agent.driver import CONFIGURATION, Driver
@@ -30,7 +30,7 @@ from pgctl.agent.shared.published_state import PublishedState
 from pgctl.agent.shared.services import OwnConfiguration
 from pgctl.agent.shared.tasks import Task, Tasks
 from pgctl.agent.shared.wakeup import Wakeup
-from pgctl.agent.system import data_dir_lock, systemd
+from pgctl.agent.system import data_dir_lock, run_directory, systemd
 from pgctl.agent.workers import analyzer, dcs_servers, prewarm, reconnect, removed_members
 from pgctl.agent.workers.host_watch import HostWatch
 from pgctl.agent.workers.job_kinds.steps import Steps
@@ -53,17 +53,15 @@ from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.server.error_messages import NOT_REPEATED, Subject
 from pgctl.model.settings import settings_document
 from pgctl.model.settings.settings_table import Settings
-from pgctl.model.stored import membership, sync
+from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import (
     ConfigError,
     OutcomeUnknown,
-    PeerError,
     PgctlError,
     ServerError,
     StoreUnreachable,
-    explained,
 )
 from pgctl.primitives.threads import Pool
 from pgctl.primitives.units import Seconds, parse_bool
@@ -75,14 +73,14 @@ log = logging.getLogger(__name__)
 FEATURES = extension.combine(features.load("agent.extension", "EXTENSION"))
 
 _SPARE_THREADS = 4
-"""The loop keeps so many, which is enough to call two members at once."""
+"""The loop keeps this many idle threads, which is enough to call two members at once."""
 _NAME_CHECK_WITHIN = Seconds(3.0)
 _DCS_TRIAL_WITHIN = 2.0
 """Seconds that the DCS has to accept new credentials."""
 
 
 class Agent:
-    """One member's agent. `run` returns the reason if the agent ended by itself, and "" if it was asked to stop."""
+    """This is one member's agent, with all of its parts."""
 
     def __init__(
         self,
@@ -101,8 +99,9 @@ class Agent:
         self._path = path
         self._environment = environment
         settings = initial_settings(configuration, platform.kept_settings)
-        host = host_of(configuration)
-        self.services = services = self._make_services(platform, settings, host)
+        host = member_config(configuration)
+        services = self._make_services(platform, settings, host)
+        self.services = services
         server = services.server
         store = services.store
         self.driver = Driver(services, settings)
@@ -111,12 +110,14 @@ class Agent:
         self._executor = CommandExecutor(
             services,
             services.jobs,
-            self.reload,
-            lambda section: self.driver.wait_for(CONFIGURATION, partial(server.rejected_parameters, section), section),
-            LongCommands(services).begin,
-            all_handlers,
-            lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
-            lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.forecast_change, patch)),
+            reload=self.reload,
+            rejected_parameters=lambda section: self.driver.wait_for(
+                CONFIGURATION, partial(server.rejected_parameters, section), work_key=section
+            ),
+            begin_long=LongCommands(services).begin,
+            handlers=all_handlers,
+            check_set_aside=lambda: self.driver.wait_for(CONFIGURATION, partial(server.check_set_aside, required=True)),
+            forecast_change=lambda patch: self.driver.wait_for(CONFIGURATION, partial(server.forecast_change, patch)),
         )
         self._lease_renewer = LeaseRenewer(services, services.fence, services.watchdog, settings)
         self._watcher = StoreWatcher(store, services.wakeup)
@@ -137,7 +138,7 @@ class Agent:
             systemd.notify(self._environment, systemd.PROGRESS)
 
     def _make_services(self, platform: Platform, settings: Settings, host: MemberConfig) -> Services:
-        """Constructs the services that cycles and threads share."""
+        """Constructs the services that cycles and threads share. The lambdas reach parts that are constructed later."""
         configuration = self._configuration
         section = self._configuration.agent
         clock = platform.clock
@@ -159,33 +160,33 @@ class Agent:
             poolers,
             configuration.bootstrap,
             clock,
-            lambda: self.driver.may_write(),
-            wakeup.set,
-            published_state.note_promotion,
+            may_write=lambda: self.driver.may_write(),
+            wake=wakeup.set,
+            publish_promotion=published_state.note_promotion,
             warm_candidates=lambda *arguments: prewarm.warm_candidates(self.services, *arguments),
             ask_member=self._ask_member,
             call_standbys=lambda: reconnect.call_standbys(self.services),
         )
         return Services(
-            section.name,
-            clock,
-            wakeup,
-            CommandQueue(wakeup),
-            store,
-            server,
-            platform.client,
-            lease,
-            promise,
-            published_state,
-            tasks,
-            OwnConfiguration(lambda: self._configuration, lambda: self.loop.ask_reload()),
-            fence,
-            platform.watchdog,
-            Jobs(steps, {**TABLE, **self._extensions.jobs}, self._extend_stop_timeout, tasks.pool),
-            LogicalSlotWorker(server.maintain_logical_slots, tasks),
-            poolers,
-            Prober(server.configured, clock, wakeup.set, tasks),
-            HostWatch(
+            name=section.name,
+            clock=clock,
+            wakeup=wakeup,
+            command_queue=CommandQueue(wakeup),
+            store=store,
+            server=server,
+            client=platform.client,
+            lease=lease,
+            promise=promise,
+            published_state=published_state,
+            tasks=tasks,
+            own=OwnConfiguration(read=lambda: self._configuration, ask_reload=lambda: self.loop.ask_reload()),
+            fence=fence,
+            watchdog=platform.watchdog,
+            jobs=Jobs(steps, {**TABLE, **self._extensions.jobs}, self._extend_stop_timeout, tasks.pool),
+            logical_slots=LogicalSlotWorker(server.maintain_logical_slots, tasks),
+            poolers=poolers,
+            prober=Prober(server.configured, clock, wakeup.set, tasks),
+            hosts=HostWatch(
                 clock,
                 wakeup.set,
                 lambda budget: platform.store.snapshot(budget=budget),
@@ -194,25 +195,28 @@ class Agent:
         )
 
     def run(self) -> str:
-        """Raises PgctlError when it cannot start."""
+        """Runs the agent until it ends. Returns the reason if it ended by itself, and "" if it was asked to stop.
+
+        Raises PgctlError if it cannot start.
+        """
         with data_dir_lock.held(self.services.server.instance):
             self._start_fence()
             return self.serve()
 
     def _start_fence(self) -> None:
         run_dir = self._configuration.agent.run_dir
-        make_run_dir(run_dir, in_pod="KUBERNETES_SERVICE_HOST" in self._environment)
+        run_directory.make(run_dir, in_pod="KUBERNETES_SERVICE_HOST" in self._environment)
         notice = factory.start_warning(self._configuration.store)
         if notice is not None:
             log.info("%s", notice)
         with other_fences.taken_over(run_dir, self._configuration.postgres.data_dir):
             self.services.fence.start()
         if self.services.fence.armed:
-            left = self.services.fence.deadline - self.services.clock.now()
-            log.info("took over the fence process of the previous agent  armed=yes left=%.1fs", left)
+            time_left = self.services.fence.deadline - self.services.clock.now()
+            log.info("took over the fence process of the previous agent  armed=yes left=%.1fs", time_left)
 
     def serve(self) -> str:
-        """All of `run` that follows once the data directory is locked and the fence has started."""
+        """Starts the other parts, runs the loop, and stops them. The data directory must be locked and the fence running."""
         Pool(_SPARE_THREADS).reserve()
         self.services.promise.load(self.services.clock.now())
         self.services.server.recover_interrupted_clone()
@@ -220,15 +224,15 @@ class Agent:
             clean_up(self.services.server.instance)
         self._lease_renewer.start()
         if (cluster := self._read_at_start()) is not None:
-            self._refuse_duplicate_name(cluster)
+            name_check.refuse_duplicate(self._configuration.agent.name, cluster, self.services.client, _NAME_CHECK_WITHIN)
             exit_switchover.withdraw_stale_request(self.services, cluster)
         self._rest.start()
         self.services.tasks.start(self._tasks(), self._is_cluster_whole)
         systemd.notify(self._environment, systemd.READY)
-        reason = self.loop.run()
+        quit_reason = self.loop.run()
         systemd.notify(self._environment, systemd.STOPPING)
-        self._end(orderly=not reason)
-        return reason
+        self._stop_parts(orderly=not quit_reason)
+        return quit_reason
 
     def _is_cluster_whole(self) -> bool:
         """Returns whether the DCS answers, a leader runs, and no member is missing."""
@@ -238,17 +242,18 @@ class Agent:
     def _tasks(self) -> list[Task]:
         """Returns the table of tasks: those of the core, then those of each feature."""
         services = self.services
-        return [
+        tasks = [
             self._watcher.task,
             services.hosts.task(services.tasks.stopped),
             *collectors.tasks(services),
             self._notifier.task,
             analyzer.Analyzer(services).task,
-            start_refusal.task(services),
+            refusal.task(services),
             *removed_members.tasks(services),
-            *(task for tasks_of in self._extensions.tasks for task in tasks_of(services)),
-            *dcs_servers.tasks(services),
         ]
+        for feature_tasks in self._extensions.tasks:
+            tasks.extend(feature_tasks(services))
+        return [*tasks, *dcs_servers.tasks(services)]
 
     def reload(self) -> tuple[str, ...]:
         """Reads the configuration again, and applies all that a running agent can apply.
@@ -272,9 +277,9 @@ class Agent:
     def _reload(self) -> tuple[str, ...]:
         failures = self.services.server.failures
         try:
-            fresh, fixed = reload.split_reloadable(local.read(self._path, self._environment), self._configuration)
-            client = MemberClient.of_member(fresh.ctl, self.services.clock)
-            self._rest.reload(fresh.rest)
+            new, needs_restart = reload.split_reloadable(local.read(self._path, self._environment), self._configuration)
+            client = MemberClient.of_member(new.ctl, self.services.clock)
+            self._rest.reload(new.rest)
         except PgctlError as error:
             failures.note(Subject.FILES, "agent", PgctlError(str(error), hint="Correct that, and run `pgctl reload`."))
             raise
@@ -282,27 +287,30 @@ class Agent:
         for subject in NOT_REPEATED:
             failures.clear(subject)
         self.services.client.adopt(client)
-        if fresh.log != self._configuration.log:
-            self._set_up_logs(fresh.log)
-        store, refusal = self._log_in_again(fresh)
-        self.services.server.reconfigure(fresh.postgres)
+        if new.log != self._configuration.log:
+            self._set_up_logs(new.log)
+        store, dcs_problems = self._reload_dcs_credentials(new)
+        self.services.server.reconfigure(new.postgres)
         self.driver.forget_configuration()
-        faults = self._reload_server()
-        self.services.watchdog.reconfigure(fresh.watchdog)
-        self.services.jobs.reconfigure(fresh.bootstrap)
-        self.loop.host = host_of(fresh)
-        self.loop.memory = self.loop.memory._replace(conf=None)
-        self._configuration = fresh._replace(store=store)
-        log.info("the configuration was read again  source=%s", fresh.source)
-        for warning in filter(None, (*fresh.warnings, fresh.rest.warning)):
+        server_problems = self._reload_server()
+        self.services.watchdog.reconfigure(new.watchdog)
+        self.services.jobs.reconfigure(new.bootstrap)
+        self.loop.host = member_config(new)
+        self.loop.memory = self.loop.memory._replace(conf=None)  # so that the next cycle writes the server's files again
+        self._configuration = new._replace(store=store)
+        log.info("the configuration was read again  source=%s", new.source)
+        for warning in filter(None, (*new.warnings, new.rest.warning)):
             log.warning("%s", warning)
-        left = (*(f"{name}: {reload.RESTART_AGENT}" for name in fixed), *refusal, *faults)
-        for sentence in left:
+        not_applied = (*(f"{name}: {reload.RESTART_AGENT}" for name in needs_restart), *dcs_problems, *server_problems)
+        for sentence in not_applied:
             log.warning("not applied: %s", sentence)
-        return (*left, *fresh.warnings)
+        return (*not_applied, *new.warnings)
 
     def _reload_server(self) -> tuple[str, ...]:
-        """Always reloads the server, for a renewed certificate, say. Returns why it could not start with its files."""
+        """Makes the server reload even if nothing has changed, as for a renewed certificate.
+
+        Returns a sentence if the server could not start with its present files.
+        """
         server = self.services.server
         conf = self.loop.memory.conf
         try:
@@ -314,29 +322,32 @@ class Agent:
             server.reload()
         return ()
 
-    def _log_in_again(self, fresh: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
-        """Tries the new credentials, then switches to them. Returns the DCS section in use, and why it is the old one."""
-        last = self._configuration.store
-        kind = fresh.store.kind
-        if not reload.is_same_dcs(fresh.store, last):
-            return last, (f"{kind}: {reload.RESTART_AGENT}",)
+    def _reload_dcs_credentials(self, new: Configuration) -> tuple[StoreSection, tuple[str, ...]]:
+        """Tries the new credentials for the DCS, and switches to them if they work.
+
+        Returns the section that is now in use. If the new one was not applied, it also returns a sentence that says why.
+        """
+        running = self._configuration.store
+        kind = new.store.kind
+        if not reload.is_same_dcs(new.store, running):
+            return running, (f"{kind}: {reload.RESTART_AGENT}",)
         try:
-            with closing(factory.open_store(fresh.store, self.services.clock)) as trial:
+            with closing(factory.open_store(new.store, self.services.clock)) as trial:
                 budget = Seconds(min(_DCS_TRIAL_WITHIN, self.driver.settings.ttl / 6))
                 trial.snapshot(budget=budget)
-                if fresh.store != last:
-                    trial.check_members_rights(fresh.agent.name, budget=budget)
-            if self.services.store.log_in_with(this_host.member_section(fresh)) or fresh.store == last:
-                return fresh.store, ()
+                if new.store != running:
+                    trial.check_members_rights(new.agent.name, budget=budget)
+            if self.services.store.log_in_with(this_host.member_section(new)) or new.store == running:
+                return new.store, ()
         except (StoreUnreachable, OutcomeUnknown, ConfigError) as error:
-            return last, (f"{kind}: the DCS cannot be used with it ({error}); correct that, and reload again",)
-        return last, (f"{kind}: {reload.RESTART_AGENT}",)
+            return running, (f"{kind}: the DCS cannot be used with it ({error}); correct that, and reload again",)
+        return running, (f"{kind}: {reload.RESTART_AGENT}",)
 
     def _read_at_start(self) -> Cluster | None:
-        """Reads the cluster; None if the DCS does not answer.
+        """Reads the cluster for the checks at the start. Returns None if the DCS does not answer, or is not asked.
 
-        It is not asked while the previous agent's promise stands. The name then belongs to this host, and a leader that
-        cannot reach the DCS needs this member's answer before its lease ends.
+        It is not asked while the previous agent's failsafe promise lasts. The promise proves that the name belongs to this host,
+        and a leader that cannot reach the DCS needs this member's REST API before its lease ends.
         """
         promise = self.services.promise.read()
         if promise is not None and promise.ping is not None and self.services.clock.now() < promise.until:
@@ -346,29 +357,7 @@ class Agent:
         except StoreUnreachable:
             return None
 
-    def _refuse_duplicate_name(self, cluster: Cluster) -> None:
-        """Raises ConfigError if an agent of this name runs already, or if PostgreSQL would take it for another member's."""
-        name = self._configuration.agent.name
-        if other := sync.name_collision(name, [each.name for each in cluster.members]):
-            raise ConfigError(
-                f'PostgreSQL cannot tell the member "{name}" from "{other}"',
-                detail=f"It keeps {sync.LONGEST_NAME} bytes of a name.",
-                hint="Give this member another name.",
-            )
-        member = cluster.member(name)
-        if member is None or not member.api_url:
-            return
-        try:
-            self.services.client.get(member, schema.STATUS, budget=_NAME_CHECK_WITHIN)
-        except (OutcomeUnknown, PeerError):
-            return
-        raise ConfigError(
-            f'an agent for a member called "{name}" runs already',
-            detail=f"it answers at {member.api_url}",
-            hint="Give this member another name, or stop the other agent.",
-        )
-
-    def _end(self, *, orderly: bool) -> None:
+    def _stop_parts(self, *, orderly: bool) -> None:
         self._rest.stop()
         if orderly:
             shutdown.shut_down(self.services, self.driver, self._lease_renewer)
@@ -380,25 +369,28 @@ class Agent:
         self.services.server.close()
 
 
-def initial_settings(configuration: Configuration, kept: Mapping[str, object] | None) -> Settings:
-    """The settings until the DCS is read: those that are `kept` in the data directory, else those of a new cluster."""
-    bootstrap = configuration.bootstrap
-    return settings_document.read(kept if kept is not None else bootstrap.dcs if bootstrap else None)[0]
+def initial_settings(configuration: Configuration, settings_copy: Mapping[str, object] | None) -> Settings:
+    """Returns the settings to use until the DCS is read: the data directory's copy, or else those for a new cluster."""
+    document = settings_copy
+    if document is None and configuration.bootstrap:
+        document = configuration.bootstrap.dcs
+    settings, _ = settings_document.read(document)
+    return settings
 
 
-def host_of(configuration: Configuration) -> MemberConfig:
-    """What the HA logic needs to know of this host."""
+def member_config(configuration: Configuration) -> MemberConfig:
+    """Returns the part of this host's configuration that the rules need."""
     postgres = configuration.postgres
     bootstrap = configuration.bootstrap
     proxy = postgres.proxy_address
     return MemberConfig(
         name=MemberName(configuration.agent.name),
-        conn_url=_url(postgres.connect_address, postgres.database),
+        conn_url=_connection_url(postgres.connect_address, postgres.database),
         api_url=configuration.rest.url,
         version=schema.COMPATIBLE_VERSION,
         tags=configuration.agent.tags,
         site=configuration.agent.site,
-        proxy_url=_url(proxy, postgres.database) if proxy else None,
+        proxy_url=_connection_url(proxy, postgres.database) if proxy else None,
         bootstrap=bootstrap.dcs if bootstrap else None,
         database=postgres.database,
         port=postgres.port,
@@ -411,30 +403,6 @@ def host_of(configuration: Configuration) -> MemberConfig:
     )
 
 
-def make_run_dir(path: str, *, in_pod: bool = False) -> None:
-    """Makes the run directory, private to its owner. Raises ConfigError.
-
-    `in_pod` allows parents that all may write: in a pod no other user sees them, and volumes often have that mode.
-    """
-    hint = "Set pgctl.run_dir to a directory that this user may write."
-    with explained(f"could not make the run directory {path}", hint=hint, kind=ConfigError):
-        os.makedirs(path, mode=0o700, exist_ok=True)
-        status = os.stat(path)
-    if status.st_uid != os.getuid() or stat.S_IMODE(status.st_mode) & 0o022:
-        raise ConfigError(
-            f"the run directory {path} is open to others",
-            hint="It must belong to this user, and no other user may write into it.",
-        )
-    for parent in Path(os.path.realpath(path)).parents:
-        mode = parent.stat().st_mode
-        if mode & stat.S_IWOTH and not mode & stat.S_ISVTX and not in_pod:
-            raise ConfigError(
-                f"the run directory {path} can be replaced by other users",
-                detail=f"any user may write into {parent}",
-                hint=f"Use `chmod o-w {parent}`, or set pgctl.run_dir to a directory elsewhere.",
-            )
-
-
-def _url(address: str, database: str) -> str:
+def _connection_url(address: str, database: str) -> str:
     host, port = addresses.split(address, 5432) or (address, 5432)
     return addresses.postgres_url(host, port, database)

@@ -132,4 +132,6 @@ class LogWatch:
             if logged_after <= started_at:
                 self._tally.add(message, now)
         oldest = max(started_at, now - _CONFIRMED_WITHIN)
-        self._unconfirmed_crashes = [(message, logged_after) for message, logged_after in self._unconfirmed_crashes if logged_after > oldest]
+        self._unconfirmed_crashes = [
+            (message, logged_after) for message, logged_after in self._unconfirmed_crashes if logged_after > oldest
+        ]

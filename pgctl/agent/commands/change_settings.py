@@ -1,4 +1,7 @@
-"""Requests to change the cluster's settings. They are stored only if the members and the server here accept them."""
+"""Checks and stores a change of the cluster's settings.
+
+A change is refused if it has a value that no member could use, or a parameter that the local server rejects.
+"""
 
 import logging
 from collections.abc import Callable, Mapping
@@ -35,56 +38,55 @@ _NEEDS_AN_ACCOUNT = (
 def change(
     store: ClusterStore,
     command: Command[Document],
-    ask: AskServer,
+    ask_server: AskServer,
     budget: Callable[[], Seconds],
-    kept: Mapping[str, object] | None = None,
+    settings_copy: Mapping[str, object] | None = None,
 ) -> Reply:
-    """Changes the settings, and returns the reply.
+    """Patches or replaces the settings in the DCS, and returns the reply.
 
-    `kept` is this member's copy of the settings. A patch applies to it if the DCS has lost them.
+    If the DCS has lost the settings, a patch applies to `settings_copy`, which is this member's copy of them.
     """
     cluster = store.read(budget=budget())
-    known = kept if cluster.config is None else cluster.config
+    current = settings_copy if cluster.config is None else cluster.config
     try:
-        body = secret_settings.restore(command.body, known or {})
+        body = secret_settings.restore(command.body, current or {})
     except RequestRefused as error:
         return Reply(400, f"{error.message}. {error.hint}")
     if command.operation is operations.REPLACE_SETTINGS:
-        wanted: Mapping[str, object] = body
+        requested: Mapping[str, object] = body
         kind = Change.REPLACEMENT
-    elif known is None:
+    elif current is None:
         return Reply(503, "the cluster has no usable configuration to change")
     else:
-        wanted = merge.patch_settings(known, body)[0]
+        requested, _ = merge.patch_settings(current, body)
         kind = config_owners.kind_of_patch(body)
     try:
-        wanted = config_owners.permitted(known, wanted, kind)
+        new_settings = config_owners.permitted(current, requested, kind)
     except RequestRefused as error:
         return Reply(409, f"{error.message}. {error.hint}")
-    answer = Reply(200, json_values.dump(secret_settings.for_accounts(wanted)), JSON)
-    if cluster.config is not None and merge.same(cluster.config, wanted):
-        return answer
-    before = known or {}
-    if named := () if command.may_name_programs else program_settings.changed_paths(before, wanted):
-        return Reply(403, f"nothing was stored: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
-    if parse_bool(command.query.get("force")) is not True and (why := _refusal(ask, before, wanted)) is not None:
-        return Reply(400, f"nothing was stored, because {why}. Correct it, or add ?force=true to store it.")
-    outcome = store.change_config(cluster, wanted, kind, budget=budget(), by=command.requested_by)
+    success = Reply(200, json_values.dump(secret_settings.for_accounts(new_settings)), JSON)
+    if cluster.config is not None and merge.same(cluster.config, new_settings):
+        return success
+    if (refusal := _refuse_change(command, ask_server, current or {}, new_settings)) is not None:
+        return refusal
+    outcome = store.change_config(cluster, new_settings, kind, budget=budget(), by=command.requested_by)
     if isinstance(outcome, Rejected):
         return Reply(409, f"the configuration was changed meanwhile: {outcome.reason}")
-    return answer
+    return success
 
 
-def check(command: Command[Document], ask: AskServer, forecast_change: AskForForecast) -> Reply:
+def check(command: Command[Document], ask_server: AskServer, forecast_change: AskForForecast) -> Reply:
     """Answers which settings the server here would reject, which need its restart, and which are overridden here.
 
     Stores nothing. Raises ServerError.
     """
-    if not command.may_name_programs and (named := program_settings.include_paths(command.body)):
-        return Reply(403, f"not checked: {', '.join(named)} {_NEEDS_AN_ACCOUNT}")
-    section = json_values.fields(settings_document.plain_numbers(command.body).get("postgresql"))
-    rules = postgresql_section.changed_rules({}, section)
-    rejected = (*_rejected(ask, {}, command.body), *(ask(rules) if rules else ()))
+    if not command.may_name_programs and (include_paths := program_settings.include_paths(command.body)):
+        return Reply(403, f"not checked: {', '.join(include_paths)} {_NEEDS_AN_ACCOUNT}")
+    section = _postgresql_section(command.body)
+    auth_rules = postgresql_section.changed_rules({}, section)
+    rejected = _rejected_parameters(ask_server, {}, command.body)
+    if auth_rules:
+        rejected += ask_server(auth_rules)
     try:
         forecast = forecast_change(section)
     except ServerError as error:
@@ -94,32 +96,50 @@ def check(command: Command[Document], ask: AskServer, forecast_change: AskForFor
     return Reply(200, json_values.dump(bodies.write(answer)), JSON)
 
 
-def _rejected(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> tuple[RejectedParameter, ...]:
-    """The changed parameters that the local server rejects. Raises ServerError."""
-    sections = [
-        json_values.fields(settings_document.plain_numbers(document).get("postgresql")) for document in (before, after)
-    ]
-    changed = postgresql_section.changed_parameters(*sections)
-    return ask(changed) if changed else ()
+def _refuse_change(
+    command: Command[Document], ask_server: AskServer, before: Mapping[str, object], after: Mapping[str, object]
+) -> Reply | None:
+    """Returns the refusal if the client may not make the change, or if it is invalid and not forced. Otherwise None."""
+    if not command.may_name_programs and (sensitive_paths := program_settings.changed_paths(before, after)):
+        return Reply(403, f"nothing was stored: {', '.join(sensitive_paths)} {_NEEDS_AN_ACCOUNT}")
+    is_forced = parse_bool(command.query.get("force")) is True
+    if not is_forced and (error := _validation_error(ask_server, before, after)) is not None:
+        return Reply(400, f"nothing was stored, because {error}. Correct it, or add ?force=true to store it.")
+    return None
 
 
-def _refusal(ask: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> str | None:
-    """Why the change must be refused: no member can use a new value, or the local server rejects it. Else None.
+def _postgresql_section(document: Mapping[str, object]) -> Mapping[str, object]:
+    return json_values.fields(settings_document.plain_numbers(document).get("postgresql"))
+
+
+def _rejected_parameters(
+    ask_server: AskServer, before: Mapping[str, object], after: Mapping[str, object]
+) -> tuple[RejectedParameter, ...]:
+    """Returns the changed parameters that the local server rejects. Raises ServerError."""
+    changed = postgresql_section.changed_parameters(_postgresql_section(before), _postgresql_section(after))
+    return ask_server(changed) if changed else ()
+
+
+def _validation_error(ask_server: AskServer, before: Mapping[str, object], after: Mapping[str, object]) -> str | None:
+    """Returns why the change is invalid, or None: no member can use a new value, or the local server rejects it.
 
     If PostgreSQL cannot be asked, the change is accepted without its check.
     """
-    known = _unusable(before)
-    if unusable := [sentence for sentence in _unusable(after) if sentence not in known]:
-        return "; ".join(unusable)
+    existing_errors = _unusable_values(before)
+    if new_errors := [sentence for sentence in _unusable_values(after) if sentence not in existing_errors]:
+        return "; ".join(new_errors)
     try:
-        found = _rejected(ask, before, after)
+        rejected = _rejected_parameters(ask_server, before, after)
     except ServerError as error:
         log.warning("these parameters are stored unchecked: %s", error)
         return None
-    return f"the server cannot take {'; '.join(map(str, found))}" if found else None
+    return f"the server cannot take {'; '.join(map(str, rejected))}" if rejected else None
 
 
-def _unusable(document: Mapping[str, object]) -> tuple[str, ...]:
-    """The values that no member can use, and any error in the slot settings: members would drop slots they cannot read."""
+def _unusable_values(document: Mapping[str, object]) -> tuple[str, ...]:
+    """Returns a sentence for each value that no member can use.
+
+    Any error in the slot settings counts too, because members would drop the slots whose definition they cannot read.
+    """
     slots = {key: value for key, value in document.items() if key in (*merge.SLOTS, "ignore_slots")}
     return (*settings_document.unusable(document), *settings_document.errors(slots))

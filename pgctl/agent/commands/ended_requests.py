@@ -27,16 +27,18 @@ class EndedRequests:
         ended_by: str = "",
         why: str = "",
     ) -> None:
-        at = datetime.fromtimestamp(self._clock.wall(), UTC).isoformat(timespec="milliseconds")
-        event = Event(at, what, self._member, by=request.by, ended_by=ended_by, why=why[:MAX_MESSAGE_LENGTH])
+        """Adds the event which says that a request was cancelled, replaced by another one, or dropped."""
+        now = datetime.fromtimestamp(self._clock.wall(), UTC).isoformat(timespec="milliseconds")
+        event = Event(now, what, self._member, by=request.by, ended_by=ended_by, why=why[:MAX_MESSAGE_LENGTH])
         if isinstance(request, FailoverRequest):
             kind = EventKind.SWITCHOVER if request.switchover else EventKind.FAILOVER
-            due = request.scheduled_at.isoformat() if request.scheduled_at else ""
-            event = event._replace(request=kind, target=request.candidate or "", scheduled_at=due)
+            scheduled_at = request.scheduled_at.isoformat() if request.scheduled_at else ""
+            event = event._replace(request=kind, target=request.candidate or "", scheduled_at=scheduled_at)
         elif isinstance(request, ScheduledRestart):
             event = event._replace(request=EventKind.RESTART, scheduled_at=request.schedule)
         else:
-            event = event._replace(request=request.fulfilled_by[0].event)
+            usual_job = request.fulfilled_by[0]
+            event = event._replace(request=usual_job.event)
         self.events += (event,)
 
     def clear(self) -> None:

@@ -1,4 +1,7 @@
-"""Removing a member permanently: whether the leader may do so, and whether it is done. Pure."""
+"""Decides whether the leader may forget a member that is permanently gone, and when that is complete. Pure.
+
+To *forget* a member is to drop its replication slot, and to remove it from the synchronous standbys and the failsafe key.
+"""
 
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.slots import wanted_slots
@@ -9,7 +12,7 @@ from pgctl.model.stored.cluster import Cluster
 
 
 def blocker(cluster: Cluster, view: View, name: str) -> str | None:
-    """Why the member cannot be forgotten now; None if it can. `cluster` is a fresh reading."""
+    """Returns why the member cannot be forgotten now, or None. `cluster` is a fresh reading of the DCS."""
     if cluster.leader_name != view.me:
         return f"only the leader forgets members, and {cluster.leader_name or 'no member'} is the leader"
     if name == view.me:
@@ -24,20 +27,21 @@ def blocker(cluster: Cluster, view: View, name: str) -> str | None:
 
 
 def reply_once_forgotten(view: View, name: str) -> Reply | None:
-    """The reply once the cluster keeps nothing for the member; None until then."""
+    """Returns the reply once the cluster keeps nothing for the member, and None until then."""
     if not was_read(view) or not view.leads or not view.server.queried:
         return None
     cluster = view.cluster
-    slot = slot_name(name)
-    wanted = wanted_slots.wanted(view, leading=True)
-    needed = slot in wanted  # by the setting `slots`, or by a member whose name gives the same slot
-    there = {each.name for each in view.server.slots if not wanted_slots.ignored(view, each)}
-    if not needed and slot in {*cluster.status.retain_slots, *there}:
+    member_slot = slot_name(name)
+    # The setting `slots` may need the slot, or another member whose name gives the same slot name.
+    is_slot_needed = member_slot in wanted_slots.wanted(view, leading=True)
+    existing_slots = {slot.name for slot in view.server.slots if not wanted_slots.ignored(view, slot)}
+    is_slot_left = member_slot in existing_slots or member_slot in cluster.status.retain_slots
+    if is_slot_left and not is_slot_needed:
         return None
     if cluster.settings.synchronous and cluster.sync.lists(name):
         return None
     if cluster.settings.failsafe_mode and name in (cluster.failsafe or {}):
         return None
-    return Reply(
-        200, f"forgotten; the replication slot {slot} is still needed, and stays" if needed else ApiAnswer.FORGOTTEN
-    )
+    if is_slot_needed:
+        return Reply(200, f"forgotten; the replication slot {member_slot} is still needed, and stays")
+    return Reply(200, ApiAnswer.FORGOTTEN)

@@ -1,4 +1,7 @@
-"""Settings of the cluster that run programs on its hosts, or allow logins to its servers. Pure."""
+"""Recognizes the cluster's settings that can run programs on its hosts, read files, or allow logins to its servers. Pure.
+
+These settings are *sensitive*: the REST API lets only an authenticated or local client change them (`change_settings`).
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -12,39 +15,54 @@ _SENSITIVE_PARAMETER = re.compile(
     r"(command|librar(y|ies)|provider|file|filename|director(y|ies)|location|classpath|vmoptions|library_path|control_path)\Z",
     re.IGNORECASE,
 )
-"""Names of parameters that hold a program, a library, a file, or code that a procedural language runs when it starts."""
+"""This matches parameters that hold a program, a library, a file, or code that a procedural language runs when it starts.
+
+Examples are `include_dir`, `plperl.on_init`, `archive_command` and `shared_preload_libraries`.
+"""
 _HARMLESS_SHAPES = frozenset({"boolean", "number"})
-"""Shapes of keys that cannot name anything. Every other key may name a program, its options, a file or a login."""
+"""A key of the section `postgresql` with such a value is harmless. Any other may name a program, a file or a login."""
 
 
 def changed_paths(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
-    """The paths of such settings that `after` adds or changes."""
-    old, new = (json_values.fields(document.get("postgresql")) for document in (before, after))
-    remote = [json_values.fields(document.get("standby_cluster")) for document in (before, after)]
-    slots = [
-        {name: slot for key in SLOTS for name, slot in json_values.fields(document.get(key)).items()}
-        for document in (before, after)
-    ]
-    return (
-        *_sensitive_parameter_paths(postgresql_section.changed_parameters(old, new)),
-        *(f"postgresql.{key}" for key, value in new.items() if value != old.get(key) and not _is_harmless(key)),
-        # The remote primary supplies the cluster's roles and functions, and receives the replication password.
-        *(f"standby_cluster.{key}" for key, value in remote[1].items() if value != remote[0].get(key)),
-        *(["pair"] if after.get("pair") != before.get("pair") else []),  # the partner supplies all other settings
-        *(["notify"] if after.get("notify") != before.get("notify") else []),  # the agents call what it names
-        *(
-            f"slots.{name}.plugin"
-            for name, slot in slots[1].items()
-            if slot != slots[0].get(name) and _has_plugin_path(slot)
-        ),
-    )
+    """Returns the paths of the sensitive settings that `after` adds or changes, such as `postgresql.pg_hba`."""
+    old_section = json_values.fields(before.get("postgresql"))
+    new_section = json_values.fields(after.get("postgresql"))
+    paths = list(_sensitive_parameter_paths(postgresql_section.changed_parameters(old_section, new_section)))
+    paths += [f"postgresql.{key}" for key in _changed_keys(old_section, new_section) if not _is_harmless(key)]
+
+    # The remote primary supplies the cluster's roles and functions, and receives the replication password.
+    old_remote = json_values.fields(before.get("standby_cluster"))
+    new_remote = json_values.fields(after.get("standby_cluster"))
+    paths += [f"standby_cluster.{key}" for key in _changed_keys(old_remote, new_remote)]
+
+    if after.get("pair") != before.get("pair"):  # the partner supplies all other settings
+        paths.append("pair")
+    if after.get("notify") != before.get("notify"):  # the agents call what it names
+        paths.append("notify")
+
+    new_slots = _slots(after)
+    changed_slots = _changed_keys(_slots(before), new_slots)
+    paths += [f"slots.{name}.plugin" for name in changed_slots if _has_plugin_path(new_slots[name])]
+    return tuple(paths)
 
 
 def include_paths(document: Mapping[str, object]) -> tuple[str, ...]:
-    """The paths of parameters that make PostgreSQL read another file even in a check. Its errors would quote that file."""
+    """Returns the paths of the `include` directives. PostgreSQL reads such a file even in a check, and its errors quote it."""
     section = json_values.fields(document.get("postgresql"))
-    found = _sensitive_parameter_paths(postgresql_section.changed_parameters({}, section))
-    return tuple(place for place in found if place.rpartition(".")[2].lower().startswith("include"))
+    paths = _sensitive_parameter_paths(postgresql_section.changed_parameters({}, section))
+    return tuple(path for path in paths if path.rpartition(".")[2].lower().startswith("include"))
+
+
+def _changed_keys(old: Mapping[str, object], new: Mapping[str, object]) -> list[str]:
+    return [key for key, value in new.items() if value != old.get(key)]
+
+
+def _slots(document: Mapping[str, object]) -> dict[str, object]:
+    """Returns the permanent slots by name, from all spellings of the setting `slots`."""
+    slots: dict[str, object] = {}
+    for key in SLOTS:
+        slots.update(json_values.fields(document.get(key)))
+    return slots
 
 
 def _sensitive_parameter_paths(changed: Mapping[str, object]) -> Iterator[str]:
@@ -55,10 +73,11 @@ def _sensitive_parameter_paths(changed: Mapping[str, object]) -> Iterator[str]:
 
 
 def _has_plugin_path(slot: object) -> bool:
-    """Whether its plugin is a library that is not among PostgreSQL's own."""
+    """Returns whether a slot's output plugin is given by a path, so that it may not be among PostgreSQL's own libraries."""
     return "/" in str(json_values.fields(slot).get("plugin"))
 
 
 def _is_harmless(key: str) -> bool:
-    known = postgresql_section.KEYS.get(key)
-    return key in postgresql_section.PARAMETERS or (known is not None and known.shape in _HARMLESS_SHAPES)
+    """Returns whether a key of the section `postgresql` is harmless. A group of parameters is checked name by name instead."""
+    definition = postgresql_section.KEYS.get(key)
+    return key in postgresql_section.PARAMETERS or (definition is not None and definition.shape in _HARMLESS_SHAPES)

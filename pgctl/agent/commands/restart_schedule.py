@@ -1,4 +1,8 @@
-"""Keeps this member's scheduled restart from its request to its end. `scheduled_restart` and `restart_turns` decide."""
+"""Keeps this member's scheduled restart from its request to its end.
+
+A *single* restart concerns only this member, and `scheduled_restart` decides when it is due. In a *rolling* restart several
+members take turns, and `restart_turns` decides on each step. Only a rolling restart has a `stage`.
+"""
 
 import logging
 
@@ -14,27 +18,32 @@ from pgctl.primitives.units import Wall
 log = logging.getLogger(__name__)
 
 _TURN_POLL_INTERVAL = 0.5
-"""Seconds. If members woke for each other's keys instead, each published WAL position would cause the next one."""
+"""During a rolling restart, a cycle reads the other members' stages after this many seconds.
+
+Waking for each change of their keys would never settle: each cycle publishes a WAL position, which would wake the others.
+"""
 
 
 class RestartSchedule:
-    """The member key shows `restart`."""
+    """Holds the scheduled `restart`, which the cycles publish in this member's key."""
 
     def __init__(self, ended: EndedRequests) -> None:
         self.restart: ScheduledRestart | None = None
         self._ended = ended
         self._is_restored = False
-        self._seen: restart_turns.TurnHistory | None = None
+        self._turn_history: restart_turns.TurnHistory | None = None
+        """What this member has observed since a rolling restart became due, or None outside of one."""
         self._has_second_turn = False
+        """This standby must restart again after the leader, to apply lowered limits such as max_connections."""
 
     @property
     def is_restarting(self) -> bool:
-        """Whether this member is having its turn."""
+        """Returns whether this member is having its turn in a rolling restart."""
         return self.restart is not None and self.restart.stage is Stage.RESTARTING
 
     def put(self, restart: ScheduledRestart) -> None:
         self.restart = restart
-        self._seen = None
+        self._turn_history = None
 
     def cancel(self, by: str) -> None:
         if self.restart is not None and self.restart.stage is not Stage.FAILED:
@@ -43,52 +52,55 @@ class RestartSchedule:
 
     def wake_in(self, wall: Wall) -> float | None:
         """Returns the seconds until the schedule needs a cycle, or None."""
-        if self._seen is not None:
+        if self._turn_history is not None:
             return _TURN_POLL_INTERVAL
         if self.restart is None:
             return None
         return max(0.05, restarts.due_at(self.restart) - wall)
 
     def restore(self, view: View) -> None:
-        """A new agent reads its schedule from its member key, so that a scheduled restart outlives an agent."""
+        """Adopts the schedule in this member's key, once after the agent's start, so that a schedule outlives an agent."""
         if self._is_restored or view.cluster is None:
             return
         self._is_restored = True
-        own = view.cluster.member(view.me)
-        if own is None or own.scheduled_restart is None or self.restart is not None:
+        member = view.cluster.member(view.me)
+        if member is None or member.scheduled_restart is None or self.restart is not None:
             return
-        self.put(own.scheduled_restart)
-        log.info("took over a scheduled restart from the previous agent: %s", own.scheduled_restart.schedule)
+        self.put(member.scheduled_restart)
+        log.info("took over a scheduled restart from the previous agent: %s", member.scheduled_restart.schedule)
         if self.is_restarting:
-            self._ended.add(EventKind.DROPPED, own.scheduled_restart, why="its agent ended before the result was known")
+            self._ended.add(EventKind.DROPPED, member.scheduled_restart, why="its agent ended before the result was known")
             self.end_turn(succeeded=False)
 
-    def due_alone(self, view: View, wall: Wall) -> ScheduledRestart | None:
+    def take_due_single_restart(self, view: View, wall: Wall) -> ScheduledRestart | None:
         """Returns and removes a restart of this member alone, if it is to begin now."""
         restart = self.restart
         if restart is None or restart.stage is not None:
             return None
-        turn = scheduled_restart.decide_single_restart(restart, view, wall)
-        if isinstance(turn, Dropped):
-            self._drop(restart, turn)
-        if turn is not Turn.DUE:
+        decision = scheduled_restart.decide_single_restart(restart, view, wall)
+        if isinstance(decision, Dropped):
+            self._drop(restart, decision)
+        if decision is not Turn.DUE:
             return None
         self.restart = None
         return restart
 
-    def due_in_turn(self, view: View, *, busy: bool) -> ScheduledRestart | None:
+    def advance_rolling_restart(self, view: View, *, busy: bool) -> ScheduledRestart | None:
         """Takes one step in a restart of several members, and returns the restart if it is to begin now."""
         restart = self.restart
         if restart is None and view.host.scheduled_restart is None:
-            self._seen = None  # only now, because the next member waits for the cycle that publishes the end
-        if restart is None or restart.stage is None or (self._seen is None and view.wall < restarts.due_at(restart)):
+            self._turn_history = None  # only now, because the next member waits for the cycle that publishes the end
+        if restart is None or restart.stage is None:
             return None
-        self._seen = restart_turns.observe(restart, view, self._seen)
+        has_begun = self._turn_history is not None
+        if not has_begun and view.wall < restarts.due_at(restart):
+            return None
+        self._turn_history = restart_turns.observe(restart, view, self._turn_history)
         if restart.stage is Stage.FAILED and restart_turns.have_all_given_up(restart, view):
             self.restart = None
         if restart.stage in (Stage.FAILED, Stage.RESTARTING):
             return None
-        stage = restart_turns.next_stage(restart, view, self._seen, busy=busy)
+        stage = restart_turns.next_stage(restart, view, self._turn_history, busy=busy)
         if isinstance(stage, Dropped):
             self._drop(restart, stage)
         elif stage is not None:
@@ -99,14 +111,14 @@ class RestartSchedule:
         return restart
 
     def end_turn(self, *, succeeded: bool) -> None:
-        """Lets the next member go on, or tells the others to give up."""
+        """Ends this member's turn. After a success the next member continues, and after a failure all others give up."""
         restart = self.restart
         assert restart is not None
         if not succeeded:
             self.restart = restart._replace(stage=Stage.FAILED)
         elif self._has_second_turn:
-            for_limits = restart._replace(restart_pending=True, postgres_version=None, postmaster_start_time=None)
-            self.restart = for_limits._replace(stage=Stage.WAITING, second_turn=True)
+            second_restart = restart._replace(restart_pending=True, postgres_version=None, postmaster_start_time=None)
+            self.restart = second_restart._replace(stage=Stage.WAITING, second_turn=True)
         else:
             self.restart = None
 

@@ -1,7 +1,7 @@
 """Decides this member's next step in a restart that is scheduled for several members. Pure.
 
 No member directs the others, so the schedule survives a change of leader and the loss of any host. Each publishes its
-`Stage` in its key, and removes the schedule when it is done.
+`Stage` in its key, and removes the schedule when it is done. A member *claims* its turn by publishing the stage CLAIMED.
 
 Two members never restart at once. A member begins only after one reading of the DCS has shown its own claim and no other,
 and it keeps the claim until its restart has ended. Of two members, the one that claimed later would have read the other's
@@ -22,11 +22,15 @@ from pgctl.primitives.units import Instant, show_duration
 
 
 class TurnHistory(NamedTuple):
-    """What this member has seen since the restart became due."""
+    """This is what a member has observed of the others since the restart became due."""
 
     read_at: Instant
+    """When this member last read the DCS."""
     progressed_at: Instant
-    """When `stages` last changed, or a member had its turn: its own agent ends a restart that makes no progress."""
+    """When `stages` last changed, or another member was last seen restarting.
+
+    A restart counts as progress however long it takes, because that member's own agent ends one that is stuck.
+    """
     stages: tuple[tuple[str, Stage | None], ...] = ()
     restarted: frozenset[str] = frozenset()
     """The other members that have claimed a turn or have restarted."""
@@ -34,77 +38,80 @@ class TurnHistory(NamedTuple):
     """The most seconds that have passed without a reading of the DCS."""
 
 
-def observe(restart: ScheduledRestart, view: View, last: TurnHistory | None) -> TurnHistory:
-    """Adds a view to what has been seen. An agent that started after the due time has seen nothing since then."""
+def observe(restart: ScheduledRestart, view: View, previous: TurnHistory | None) -> TurnHistory:
+    """Returns the history with this view added. For an agent that started after the due time, the time since is a gap."""
     due_at = Instant(view.now - (view.wall - restarts.due_at(restart)))
-    seen = last or TurnHistory(due_at, view.now)
-    seen = seen._replace(longest_gap=max(seen.longest_gap, view.now - seen.read_at))
+    history = previous or TurnHistory(due_at, view.now)
+    history = history._replace(longest_gap=max(history.longest_gap, view.now - history.read_at))
     if not was_read(view):
-        return seen
+        return history
     others = [member for member in view.cluster.members if member.name != view.me]
     stages = tuple((member.name, restarts.stage(member)) for member in others)
-    has_progress = stages != seen.stages or any(stage is Stage.RESTARTING for _, stage in stages)
-    return seen._replace(
+    has_progress = stages != history.stages or any(stage is Stage.RESTARTING for _, stage in stages)
+    return history._replace(
         read_at=view.now,
-        progressed_at=view.now if has_progress else seen.progressed_at,
+        progressed_at=view.now if has_progress else history.progressed_at,
         stages=stages,
-        restarted=seen.restarted | (restarts.restarting(view.cluster) - {view.me}),
+        restarted=history.restarted | (restarts.restarting(view.cluster) - {view.me}),
     )
 
 
-def next_stage(restart: ScheduledRestart, view: View, seen: TurnHistory, *, busy: bool) -> Stage | Dropped | None:
-    """Returns what follows for a member that waits or has claimed its turn, or None if this view does not tell.
+def next_stage(restart: ScheduledRestart, view: View, history: TurnHistory, *, busy: bool) -> Stage | Dropped | None:
+    """Returns the next stage of a member that is waiting or has claimed its turn, or None if it keeps its stage for now.
 
     `busy` says that the member has another job or request.
     """
     settings = view.settings
-    if seen.longest_gap > max(settings.ttl / 2, scheduled_restart.MAX_LOOPS_LATE * settings.loop_wait):
-        return Dropped(f"its agent did not read the DCS for {show_duration(seen.longest_gap)}")
+    if history.longest_gap > max(settings.ttl / 2, scheduled_restart.MAX_LOOPS_LATE * settings.loop_wait):
+        return Dropped(f"its agent did not read the DCS for {show_duration(history.longest_gap)}")
     if not was_read(view):
         return None
-    if (why := _reason_to_stop(restart, view, seen)) is not None:
-        return Dropped(why)
-    own = view.cluster.member(view.me)
-    if own is None or own.scheduled_restart != restart:
+    if (reason := _reason_to_stop(restart, view, history)) is not None:
+        return Dropped(reason)
+    this_member = view.cluster.member(view.me)
+    if this_member is None or this_member.scheduled_restart != restart:
         return None  # the other members cannot see the present stage yet
-    if busy or own.state in restarts.IN_TRANSITION or not _is_next(view, seen):
+    if busy or this_member.state in restarts.IN_TRANSITION or not _is_next(view, history):
         return Stage.WAITING
-    if restarts.unfinished_restarts(view.cluster, seen.restarted):
+    if restarts.unfinished_restarts(view.cluster, history.restarted):
         return None
-    if own.state != State.RUNNING:
-        return Dropped(f"{view.me} {state_phrase(own.state)}")
-    if (why := scheduled_restart.reason_to_drop(restart, view)) is not None:
-        return Dropped(why)
+    if this_member.state != State.RUNNING:
+        return Dropped(f"{view.me} {state_phrase(this_member.state)}")
+    if (reason := scheduled_restart.reason_to_drop(restart, view)) is not None:
+        return Dropped(reason)
     return Stage.RESTARTING if restart.stage is Stage.CLAIMED else Stage.CLAIMED
 
 
-def _reason_to_stop(restart: ScheduledRestart, view: ReadView, seen: TurnHistory) -> str | None:
+def _reason_to_stop(restart: ScheduledRestart, view: ReadView, history: TurnHistory) -> str | None:
     """Returns why no further member is to restart, or None."""
     settings = view.settings
     for member in restarts.taking_part(view.cluster, restart):
         if restarts.stage(member) is Stage.FAILED:
             return f"the restart of {member.name} failed"
-    if (down := restarts.left_down(view.cluster, seen.restarted)) is not None:
+    if (down := restarts.left_down(view.cluster, history.restarted)) is not None:
         return f"{down} did not come up again"
     if settings.pause:
         return "maintenance mode is on"
-    waited = view.since(seen.progressed_at)
+    waited = view.since(history.progressed_at)
     if waited > holdups.longest_restart(settings, restart.timeout or settings.primary_start_timeout):
         return f"its turn did not come for {show_duration(waited)}"
     return None
 
 
-def _is_next(view: ReadView, seen: TurnHistory) -> bool:
-    """Whether the order has reached this member. While the leader changes, there is no order."""
+def _is_next(view: ReadView, history: TurnHistory) -> bool:
+    """Returns whether this member is the first in the order of restarts, and need not wait for its replay to catch up.
+
+    No member is next while the leader is changing.
+    """
     cluster = view.cluster
     if cluster.leader is None or failover_requests.due(view) or restarts.scheduled_turns(cluster)[:1] != (view.me,):
         return False
-    may_wait = view.since(seen.progressed_at) < restarts.REPLAY_WITHIN + view.settings.loop_wait
-    return not (may_wait and restarts.has_to_replay(cluster, view.me))
+    may_wait_for_replay = view.since(history.progressed_at) < restarts.REPLAY_WITHIN + view.settings.loop_wait
+    return not (may_wait_for_replay and restarts.has_to_replay(cluster, view.me))
 
 
 def have_all_given_up(restart: ScheduledRestart, view: View) -> bool:
-    """Whether every other member has given up, so that this one need no longer publish its failure."""
+    """Returns whether every other member has given up, so that this one need no longer publish its failure."""
     if not was_read(view):
         return False
     return all(restarts.stage(member) is Stage.FAILED for member in restarts.taking_part(view.cluster, restart))

@@ -1,4 +1,4 @@
-"""The answers to clients that wait for the result of a command. Pure."""
+"""Derives from a cycle's view the reply to a client that waits for the result of a command. Pure."""
 
 from pgctl.agent.shared.command_queue import Reply
 from pgctl.ha.types.view import JobState, View
@@ -11,28 +11,32 @@ _RELOAD_WITHIN = 3.0
 """Seconds after which a reload is answered although the server's files could not be written now."""
 
 
-def switchover_reply(view: View, closed: str, request: FailoverRequest, former: str | None) -> Reply | None:
-    """The result of a switchover or failover; None while it is not known. `closed`: why the request was closed."""
+def switchover_reply(view: View, close_reason: str, request: FailoverRequest, former_leader: str | None) -> Reply | None:
+    """Returns the reply to a switchover or failover, or None while its result is not known.
+
+    It has succeeded once another member is the leader and, except in a standby cluster, has been promoted. It has failed if
+    the request is gone from the DCS and the leader is the same; `close_reason` then says why, if that is known.
+    """
     cluster = view.cluster
     if cluster is None or cluster.leader is None:
         return None
     failure = ApiAnswer.SWITCHOVER_FAILED if request.switchover else ApiAnswer.FAILOVER_FAILED
-    past = "switched" if request.switchover else "failed"
+    verb = "switched" if request.switchover else "failed"
     leader = cluster.leader.name
-    if leader == former:
+    if leader == former_leader:
         if cluster.failover_request is not None:
             return None
-        return Reply(503, f"{failure}: {closed}" if closed else failure)
+        return Reply(503, f"{failure}: {close_reason}" if close_reason else failure)
     member = cluster.leader_member
     if member is None or (cluster.settings.standby_cluster is None and member.role != Role.PRIMARY):
         return None
     if request.candidate in (None, leader):
-        return Reply(200, f'Successfully {past} over to "{leader}"')
-    return Reply(200, f'{past.capitalize()} over to "{leader}" instead of "{request.candidate}"')
+        return Reply(200, f'Successfully {verb} over to "{leader}"')
+    return Reply(200, f'{verb.capitalize()} over to "{leader}" instead of "{request.candidate}"')
 
 
 def restart_reply(job: JobState) -> Reply | None:
-    """The answer to a request to restart, once its job has ended."""
+    """Returns the reply to a restart, or None until its job has ended."""
     if not job.ended:
         return None
     if job.achieved:
@@ -40,19 +44,24 @@ def restart_reply(job: JobState) -> Reply | None:
     return Reply(503, ApiAnswer.STILL_STARTING if job.still_starting else f"{ApiAnswer.RESTART_FAILED}: {job.message}")
 
 
-def reload_reply(view: View, left: tuple[str, ...], since: Instant) -> Reply | None:
-    """The reply to a reload: the settings that are not in effect, and what to do. `left`: those the agent did not apply."""
-    settled = view.memory.conf is not None or not view.server.running or view.now > since + _RELOAD_WITHIN
-    if view.now <= since or not settled:
+def reload_reply(view: View, not_applied: tuple[str, ...], reloaded_at: Instant) -> Reply | None:
+    """Returns the reply to a reload, or None until a later cycle has written the server's configuration.
+
+    The reply lists the settings that are not in effect. `not_applied` has a sentence for each that the agent did not apply.
+    """
+    server = view.server
+    awaits_conf_write = view.memory.conf is None and server.running and view.now <= reloaded_at + _RELOAD_WITHIN
+    if view.now <= reloaded_at or awaits_conf_write:
         return None
-    waiting = ", ".join(parameter.name for parameter in view.server.pending_restart)
-    refused = tuple(f"the server cannot take {each}" for each in view.server.rejected_parameters)
-    if view.server.running and not view.server.queried:
-        refused = (*refused, "the server's parameters, as far as is known: it did not answer")
-    sentences = (*left, *refused, *((f"{waiting}: restart the server for it",) if waiting else ()))
+    sentences = list(not_applied)
+    sentences.extend(f"the server cannot take {parameter}" for parameter in server.rejected_parameters)
+    if server.running and not server.queried:
+        sentences.append("the server's parameters, as far as is known: it did not answer")
+    if pending_restart := ", ".join(parameter.name for parameter in server.pending_restart):
+        sentences.append(f"{pending_restart}: restart the server for it")
     return Reply(202, f"in effect, except for {'; '.join(sentences)}" if sentences else ApiAnswer.RELOADED)
 
 
 def reinitialize_reply(_job: JobState) -> Reply:
-    """The answer to a request to reinitialize, once its job has begun."""
+    """Returns the reply to a reinitialization, which is sent as soon as its job has begun."""
     return Reply(200, "reinitialize started")

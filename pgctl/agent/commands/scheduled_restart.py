@@ -20,30 +20,41 @@ _OBSOLETE = "the server was restarted meanwhile"
 
 
 class Turn(Enum):
+    """A scheduled restart that is not dropped either keeps waiting, or is to begin now."""
+
     WAITS = auto()
     DUE = auto()
 
 
 class Dropped(NamedTuple):
+    """The scheduled restart will not be done, for this reason."""
+
     why: str
 
 
 def from_request(request: Restart, view: View, by: str) -> ScheduledRestart:
-    """Returns the restart that is asked for. Its `schedule` is empty for an immediate one."""
+    """Returns the restart that is requested. Its `schedule` is empty for an immediate one."""
     postmaster = view.server.postmaster
-    started = postmaster.start_time if postmaster else None
+    start_time = postmaster.start_time if postmaster else None
     if request.in_turn and request.restart_pending:
-        started = None  # another restart may leave settings pending, and the leader must not get them first
-    at, _ = json_values.timestamp(request.schedule)
-    conditions = (request.role, request.postgres_version, request.restart_pending)
-    stage = Stage.WAITING if request.in_turn else None
+        # Without a start time, another restart does not make this one obsolete. That restart may leave settings pending,
+        # and the leader must not get them first.
+        start_time = None
+    scheduled_at, _ = json_values.timestamp(request.schedule)
     return ScheduledRestart(
-        at.isoformat() if at else "", started, *conditions, json_values.seconds(request.timeout), by, stage
+        schedule=scheduled_at.isoformat() if scheduled_at else "",
+        postmaster_start_time=start_time,
+        role=request.role,
+        postgres_version=request.postgres_version,
+        restart_pending=request.restart_pending,
+        timeout=json_values.seconds(request.timeout),
+        by=by,
+        stage=Stage.WAITING if request.in_turn else None,
     )
 
 
 def unmet_condition(restart: ScheduledRestart, view: View) -> str | None:
-    """The condition that does not hold, in words; None when all hold."""
+    """Returns a sentence about the first condition of the restart that does not hold, or None if all hold."""
     server = view.server
     if restart.role and restart.role != member_role(view):
         return f"the role is {member_role(view)}, not {restart.role}"
@@ -57,7 +68,10 @@ def unmet_condition(restart: ScheduledRestart, view: View) -> str | None:
 
 
 def failed_start_blocker(restart: ScheduledRestart, view: View) -> str | None:
-    """Why no restart for pending settings is done: a server has failed to start with them. Any other restart insists."""
+    """Returns why a restart for pending settings is refused: some server has failed to start with them. Otherwise None.
+
+    A restart without the condition `restart_pending` is never refused for that reason.
+    """
     if not restart.restart_pending:
         return None
     if view.server.failed_start is not None:
@@ -66,38 +80,39 @@ def failed_start_blocker(restart: ScheduledRestart, view: View) -> str | None:
 
 
 def decide_single_restart(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:
-    """What becomes of a scheduled restart of this member alone. In maintenance mode it waits until it is too late."""
-    late = wall - restarts.due_at(restart)
+    """Returns whether a restart that is scheduled for this member alone waits, is due, or is dropped.
+
+    In maintenance mode it waits, and is dropped once it is too late.
+    """
+    seconds_late = wall - restarts.due_at(restart)
     if was_restarted_meanwhile(restart, view.server):
         return Dropped(_OBSOLETE)
-    if late < 0:
+    if seconds_late < 0:
         return Turn.WAITS
-    if late > MAX_LOOPS_LATE * view.settings.loop_wait:
-        return Dropped(f"it was missed by {late:.0f} s")
+    if seconds_late > MAX_LOOPS_LATE * view.settings.loop_wait:
+        return Dropped(f"it was missed by {seconds_late:.0f} s")
     if view.settings.pause:
         return Turn.WAITS
-    why = reason_to_drop(restart, view)
-    return Turn.DUE if why is None else Dropped(why)
+    reason = reason_to_drop(restart, view)
+    return Turn.DUE if reason is None else Dropped(reason)
 
 
 def reason_to_drop(restart: ScheduledRestart, view: View) -> str | None:
     """Returns why a restart whose time has come is not done, or None."""
-    return (
-        _OBSOLETE
-        if was_restarted_meanwhile(restart, view.server)
-        else unmet_condition(restart, view) or failed_start_blocker(restart, view)
-    )
+    if was_restarted_meanwhile(restart, view.server):
+        return _OBSOLETE
+    return unmet_condition(restart, view) or failed_start_blocker(restart, view)
 
 
 def was_restarted_meanwhile(restart: ScheduledRestart, server: ServerState) -> bool:
-    """Whether the server was restarted after this restart was scheduled."""
-    now = server.postmaster.start_time if server.postmaster else None
-    return bool(restart.postmaster_start_time and now and restart.postmaster_start_time != now)
+    """Returns whether the server was restarted after this restart was scheduled."""
+    start_time = server.postmaster.start_time if server.postmaster else None
+    return bool(restart.postmaster_start_time and start_time and restart.postmaster_start_time != start_time)
 
 
 def member_role(view: View) -> str:
-    """This member's role as restart conditions name it: `primary`, `standby_leader` or `replica`."""
+    """Returns this member's role as the conditions of a restart name it: `primary`, `standby_leader` or `replica`."""
     if view.server.phase is Phase.PRIMARY:
         return "primary"
-    leads = view.cluster is not None and view.cluster.leader_name == view.me
-    return "standby_leader" if leads and view.settings.standby_cluster is not None else "replica"
+    is_leader = view.cluster is not None and view.cluster.leader_name == view.me
+    return "standby_leader" if is_leader and view.settings.standby_cluster is not None else "replica"

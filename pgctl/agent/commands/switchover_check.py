@@ -24,19 +24,21 @@ log = logging.getLogger(__name__)
 def fetch_statuses(
     cluster: Cluster, request: FailoverRequest, view: View, client: MemberClient, budget: Seconds
 ) -> Mapping[str, PeerStatus]:
-    """Fetches the status of the candidate, or of all members if they matter too, and adds this member's own.
+    """Returns the statuses that the check of the request needs, by member name.
 
-    Without a leader the candidate itself receives a failover request.
+    If the request names a candidate, asking that member is enough, except in quorum mode. Otherwise all are asked. This
+    member's own status is always included, because without a leader the candidate itself receives a failover request.
     """
-    others = [each for each in cluster.members if each.api_url and each.name != view.me]
+    to_ask = [member for member in cluster.members if member.api_url and member.name != view.me]
     if request.candidate and not cluster.sync.quorum:
         # A leader's answer says whether it makes the candidate synchronous, and whether it is in failsafe mode.
         leader_matters = sync_candidate.pending(cluster, request) or failsafe.promised(view)
-        asked = (request.candidate, cluster.leader_name if leader_matters else None)
-        others = [each for each in others if each.name in asked]
+        names = (request.candidate, cluster.leader_name if leader_matters else None)
+        to_ask = [member for member in to_ask if member.name in names]
     if failsafe.promised(view):
-        others += [each for each in membership.possible_failsafe_leaders(cluster) if each not in others]
-    return {peer.name: peer for peer in client.status(others, budget=budget)} | {view.me: candidates.own_status(view)}
+        to_ask += [member for member in membership.possible_failsafe_leaders(cluster) if member not in to_ask]
+    statuses = {status.name: status for status in client.status(to_ask, budget=budget)}
+    return statuses | {view.me: candidates.own_status(view)}
 
 
 def refusal(
@@ -47,14 +49,17 @@ def refusal(
     *,
     failover: bool,
 ) -> Reply | None:
-    """The refusal of the request, or None. A scheduled request has no `statuses` and is checked against the DCS alone."""
+    """Returns the reply that refuses the request, or None. A scheduled request has no `statuses`: only the DCS counts."""
     cluster = election.with_failsafe_leader(cluster, (statuses or {}).values())
     problems = rejections(cluster, request, now=now, statuses=statuses, failover=failover)
     if not problems:
         return None
-    log.info("refused: %s", "; ".join(f"{each.text} {each.hint}".strip() for each in problems))
-    first = problems[0]
-    if not first.rests_on_answers:
-        return Reply(first.status, first.text)
+    log.info("refused: %s", "; ".join(f"{problem.text} {problem.hint}".strip() for problem in problems))
+    first_problem = problems[0]
+    if not first_problem.rests_on_answers:
+        return Reply(first_problem.status, first_problem.text)
     # The client may reach a member that this agent does not. The body stays Patroni's, so the reason is in a header.
-    return replace(Reply.of_error(first.status, PgctlError(first.text, hint=first.hint)), body=first.text)
+    return replace(
+        Reply.of_error(first_problem.status, PgctlError(first_problem.text, hint=first_problem.hint)),
+        body=first_problem.text,
+    )

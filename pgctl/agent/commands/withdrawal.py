@@ -23,7 +23,7 @@ _JOB_END_WITHIN = Seconds(0.5)
 
 
 def withdraw_switchover(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
-    """Deletes the request for a switchover or failover. A switch to the partner goes first."""
+    """Withdraws the switchover or failover. If a switchover to the partner cluster is under way, withdraws that instead."""
     cluster = executor.read_cluster()
     now = datetime.fromtimestamp(executor.clock.wall(), UTC)
     pair = cluster.settings.pair
@@ -31,14 +31,14 @@ def withdraw_switchover(executor: CommandExecutor, command: Command[None], view:
         return _withdraw_switch_to_partner(executor, command, FailoverRequest(pair.stopping, pair.partner))
     if cluster.failover_request is None:
         return Reply(404, "no switchover is scheduled")
-    if (why := request_conflicts.against_withdrawal(cluster, now)) is not None:
-        return Reply(409, why)
+    if (refusal := request_conflicts.against_withdrawal(cluster, now)) is not None:
+        return Reply(409, refusal)
     is_under_way = request_conflicts.under_way(cluster, now) is not None
     is_leader = cluster.leader_name == executor.name
     if is_under_way and is_leader and not _keep_server_running(executor, view):
         return Reply(409, request_conflicts.too_late(executor.name))
-    if isinstance(written := executor.cancel_request(cluster, command), Rejected):
-        return Reply(409, f"the switchover was changed meanwhile: {written.reason}")
+    if isinstance(outcome := executor.cancel_request(cluster, command), Rejected):
+        return Reply(409, f"the switchover was changed meanwhile: {outcome.reason}")
     if not is_under_way:
         return Reply(200, "scheduled switchover deleted")
     if not is_leader:
@@ -60,19 +60,22 @@ def _is_latest_job_a_handover(executor: CommandExecutor) -> bool:
 
 
 def _withdraw_switch_to_partner(executor: CommandExecutor, command: Command[None], request: FailoverRequest) -> Reply | None:
-    """Ends the job. The rules of the pair then take the request out of its record, as after any stop that was given up."""
+    """Cancels the job that prepares the stop of this primary for a switchover to the partner cluster.
+
+    The rules of the pair then remove the request from the setting `pair`, as after any stop that was given up.
+    """
     if not _is_latest_job_a_handover(executor):
         return Reply(409, f"only {request.leader} can withdraw it, while it prepares the stop of its server")
     if not executor.jobs.withdraw():
         return Reply(409, request_conflicts.too_late(executor.name))
     executor.ended.add(EventKind.CANCELLED, request, ended_by=command.requested_by)
 
-    def withdrawn(view: View) -> Reply | None:
+    def find_reply(view: View) -> Reply | None:
         pair = view.settings.pair
-        is_open = pair is not None and (bool(pair.stopping) or not pair.is_primary)
-        return None if is_open else Reply(200, ApiAnswer.WITHDRAWN)
+        is_switch_under_way = pair is not None and (bool(pair.stopping) or not pair.is_primary)
+        return None if is_switch_under_way else Reply(200, ApiAnswer.WITHDRAWN)
 
-    executor.answer_later(command, withdrawn)
+    executor.answer_later(command, find_reply)
     return None
 
 
@@ -82,8 +85,8 @@ def withdraw_restart(executor: CommandExecutor, command: Command[None], view: Vi
     is_scheduled = schedule.restart is not None and not schedule.is_restarting
     if is_scheduled:
         schedule.cancel(command.requested_by)
-    request = executor.open_request(RestartRequest)
-    if request is not None and executor.withdraw(request, command.requested_by):
+    request = executor.requests.find_open(RestartRequest)
+    if request is not None and executor.requests.withdraw(request, command.requested_by):
         schedule.restart = None  # its turn has not failed, so the other members keep theirs
         _confirm_after_next_cycle(executor, command)
         return None
@@ -95,10 +98,11 @@ def withdraw_restart(executor: CommandExecutor, command: Command[None], view: Vi
 
 
 def withdraw_reinitialization(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
-    request = executor.open_request(ReinitRequest)
+    """Withdraws the reinitialization that is waiting or being prepared."""
+    request = executor.requests.find_open(ReinitRequest)
     if request is None:
         return Reply(404, "no reinitialization is requested")
-    if not executor.withdraw(request, command.requested_by):
+    if not executor.requests.withdraw(request, command.requested_by):
         return Reply(409, f"reinitialize {ApiAnswer.BUSY}")
     _confirm_after_next_cycle(executor, command)
     return None

@@ -55,11 +55,11 @@ from pgctl.agent.fencing.record import (
 from pgctl.agent.fencing.signals import (
     SIGCONT,
     SIGHUP,
-    SIGTERM,
     SIGINT,
     SIGKILL,
     SIGQUIT,
     SIGSTOP,
+    SIGTERM,
     child_pids,
     executable_path,
     postmaster_pid,

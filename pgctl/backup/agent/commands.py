@@ -41,9 +41,9 @@ def check_handover(change: ChangeRequest[FailoverRequest]) -> TimeLimit:
 
 def recover(executor: CommandExecutor, command: Command[Target], view: View) -> Reply | None:
     """Has this member recover to the target. It looks for a suitable backup before it changes anything."""
-    if (busy := executor.busy(view)) is not None:
+    if (busy := executor.requests.busy_reason(view)) is not None:
         return Reply(503, busy)
-    request = RecoverRequest(executor.next_id, command.body.to, by=command.requested_by)
+    request = RecoverRequest(executor.requests.next_id, command.body.to, by=command.requested_by)
     return executor.await_job(command, request, _recovering)
 
 

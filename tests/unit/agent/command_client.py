@@ -112,7 +112,7 @@ class CommandClient:
 
     def restart_asked(self) -> int:
         """The number of the restart that the next cycle is told of; 0: none."""
-        asked = self.executor.current_request
+        asked = self.executor.requests.current
         return asked.id if isinstance(asked, RestartRequest) else 0
 
     def finish_cycle(self, seen: View, job: JobState | None = None, reason: str = "") -> Reply | None:

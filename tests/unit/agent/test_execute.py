@@ -390,33 +390,33 @@ def test_a_restart_that_no_rule_takes_up_is_answered_and_dropped(client: Command
     client.order("POST", "/restart", {})
     client.clock.time += 19.8
     assert client.finish_cycle(view()) == Reply(503, "the member is in no state to do this now")
-    assert client.executor.current_request is None
+    assert client.executor.requests.current is None
 
 
 def test_an_order_that_a_rule_refuses_is_answered_at_once_with_the_reason(client: CommandClient) -> None:
     client.order("POST", "/restart", {})
-    assert client.executor.current_request is not None
+    assert client.executor.requests.current is not None
     refused = replace(decided(), effects=(RefuseRequest("there is no data"),))
     client.executor.answer_pending(view(), refused, None)
     assert client.replies[-1] == Reply(503, "there is no data")
-    assert client.executor.current_request is None
+    assert client.executor.requests.current is None
 
 
 def test_conditions_of_an_immediate_restart(client: CommandClient) -> None:
     assert client.order("POST", "/restart", {"role": "replica"}) == Reply(503, "restart conditions are not satisfied")
-    assert client.executor.current_request is None
+    assert client.executor.requests.current is None
 
 
 def test_a_reinitialize_is_answered_by_its_own_job_and_not_by_the_one_that_it_cancels(client: CommandClient) -> None:
     assert client.order("POST", "/reinitialize", {"force": True, "from_leader": False}) is None
-    order = client.executor.current_request
+    order = client.executor.requests.current
     assert isinstance(order, ReinitRequest)
     automatic = done(Rebuild(), ended=False)
     assert client.finish_cycle(view(job=automatic), automatic) is None
-    assert client.executor.current_request is order
+    assert client.executor.requests.current is order
     begun = done(Rebuild(request_id=order.id), ended=False)
     assert client.finish_cycle(view(job=begun), begun) == Reply(200, "reinitialize started")
-    assert client.executor.current_request is None
+    assert client.executor.requests.current is None
 
 
 # --- the schedule -----------------------------------------------------------------------------------------------------
@@ -500,7 +500,7 @@ def test_a_schedule_that_is_deleted_does_not_begin(client: CommandClient) -> Non
     assert client.order("DELETE", "/restart") == Reply(200, "scheduled restart deleted")
     client.clock.time += 6
     client.executor.begin_scheduled(view())
-    assert client.executor.current_request is None
+    assert client.executor.requests.current is None
 
 
 def test_a_schedule_outlives_the_agent_that_took_it(client: CommandClient) -> None:
@@ -561,7 +561,7 @@ def test_a_request_that_is_not_carried_out_leaves_an_event(client: CommandClient
 def test_a_request_that_waits_for_its_job_is_withdrawn(client, path):
     assert client.order("DELETE", path).status == 404
     assert client.order("POST", path, {}) is None
-    assert client.order("DELETE", path) is None and client.executor.current_request is None
+    assert client.order("DELETE", path) is None and client.executor.requests.current is None
     assert [event.what for event in client.executor.ended.events] == ["cancelled"]
     client.finish_cycle(view())
     assert [(reply.status, reply.body) for reply in client.replies[1:]] == [

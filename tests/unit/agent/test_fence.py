@@ -214,7 +214,9 @@ def test_one_that_rests_looks_as_soon_as_it_is_armed(fenced: FencedServer) -> No
     """This one would rest for an hour."""
     server, fence = fenced.server("obedient"), Fence(str(fenced.run), str(fenced.data))
     fence.adopt()
-    code = "import sys; from pgctl.agent.fencing import guard; guard.DISARMED_CHECK_INTERVAL *= 360; guard.main(sys.argv[2:])"
+    code = (
+        "import sys; from pgctl.agent.fencing import guard; guard.DISARMED_CHECK_INTERVAL *= 360; guard.main(sys.argv[2:])"
+    )
     command = [sys.executable, "-c", code, fence_process.__file__, fenced.run, fenced.data]
     fenced.started.append(subprocess.Popen(command, stdout=subprocess.PIPE))
     assert fenced.started[-1].stdout.read() == b"."

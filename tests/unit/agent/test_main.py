@@ -14,7 +14,7 @@ import yaml
 
 from pgctl.agent import program, this_host, wiring
 from pgctl.agent.shared.failsafe_promise import PromiseFile
-from pgctl.agent.system import systemd
+from pgctl.agent.system import run_directory, systemd
 from pgctl.config import load, local
 from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives.clock import SystemClock
@@ -123,10 +123,10 @@ def test_a_run_directory_that_others_could_replace_is_refused(tmp_path: Path) ->
     parent.mkdir()
     parent.chmod(0o777)
     with pytest.raises(ConfigError, match="any user may write into"):
-        wiring.make_run_dir(f"{parent}/run/a")
-    wiring.make_run_dir(f"{parent}/run/a", in_pod=True)
+        run_directory.make(f"{parent}/run/a")
+    run_directory.make(f"{parent}/run/a", in_pod=True)
     parent.chmod(0o1777)
-    wiring.make_run_dir(f"{parent}/run/a")
+    run_directory.make(f"{parent}/run/a")
 
 
 def test_every_fault_is_told_and_fails(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -144,7 +144,7 @@ def test_an_agent_without_a_usable_configuration_ends_with_1(file: Path, capsys:
 
 
 def test_what_the_core_is_told_of_this_host(file: Path) -> None:
-    host = wiring.host_of(local.read(str(file), {}))
+    host = wiring.member_config(local.read(str(file), {}))
     assert (host.name, host.conn_url) == ("a", "postgres://192.0.2.7:5999/app")
     assert host.proxy_url == "postgres://[2001:db8::1]:6000/app"
     assert host.bootstrap is None
@@ -191,16 +191,16 @@ def _left(file: Path, before: object, after: object) -> str:
 
 
 def test_the_run_directory_is_private(tmp_path: Path) -> None:
-    wiring.make_run_dir(str(tmp_path / "x" / "run"))
+    run_directory.make(str(tmp_path / "x" / "run"))
     assert (tmp_path / "x" / "run").stat().st_mode & 0o777 == 0o700
-    wiring.make_run_dir(str(tmp_path / "x" / "run"))
+    run_directory.make(str(tmp_path / "x" / "run"))
     (tmp_path / "open").mkdir()
     (tmp_path / "open").chmod(0o777)
     with pytest.raises(ConfigError, match="open to others"):
-        wiring.make_run_dir(str(tmp_path / "open"))
+        run_directory.make(str(tmp_path / "open"))
     (tmp_path / "file").write_text("")
     with pytest.raises(ConfigError, match="could not make"):
-        wiring.make_run_dir(str(tmp_path / "file" / "run"))
+        run_directory.make(str(tmp_path / "file" / "run"))
 
 
 def test_systemd_is_told_if_it_listens(tmp_path: Path) -> None:

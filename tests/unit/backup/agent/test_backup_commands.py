@@ -27,11 +27,11 @@ def test_a_recovery_is_answered_once_it_is_known_whether_it_can_be_done(client: 
     to = datetime(2025, 12, 31, tzinfo=UTC)
     for ended, ok, state, status in ((True, False, None, 503), (False, False, State.CREATING_REPLICA, 200)):
         assert client.order("POST", "/recover", {"to": to.isoformat()}) is None
-        asked = client.executor.current_request
+        asked = client.executor.requests.current
         assert isinstance(asked, RecoverRequest) and asked.to == to
         job = JobState(Recover(to=to, request_id=asked.id), client.clock.now())
         assert client.finish_cycle(replace(view(), job=job), job) is None, "it still looks for a backup"
-        assert client.executor.current_request is None
+        assert client.executor.requests.current is None
         job = replace(job, ended=ended, ok=ok, state=state, message="there is no backup")
         reply = client.finish_cycle(replace(view(), job=job), job)
         assert reply is not None and reply.status == status

@@ -1,0 +1,148 @@
+"""Tracks a request to restart, reinitialize or recover this member, from its arrival until a job carries it out.
+
+The agent has at most one *current* request, which every cycle gets in its view. It stops being current when a cycle starts
+its job or refuses it, when its deadline passes, or when it is withdrawn or replaced.
+
+A reinitialization is *deferred* if the check before irreversible actions (`ha.irreversible`) holds it back. Its client is
+answered at once, and the request stays current without a deadline.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Protocol
+
+from pgctl.agent.commands.ended_requests import EndedRequests
+from pgctl.agent.shared.command_queue import Reply
+from pgctl.ha import irreversible
+from pgctl.ha.irreversible import Withheld
+from pgctl.ha.types.effects import RefuseRequest
+from pgctl.ha.types.view import Decision, JobState, MemberRequest, ReinitRequest, View
+from pgctl.model.event_history.events import EventKind
+from pgctl.model.reports.api_answers import ApiAnswer
+from pgctl.primitives.clock import Clock
+from pgctl.primitives.units import Instant, Seconds
+
+_REPLY_MARGIN = 0.5
+"""A request expires this many seconds before its deadline, so that its client still gets the reason."""
+
+
+class WithdrawableJobs(Protocol):
+    """This is what a withdrawal needs of `workers.jobs.Jobs`."""
+
+    @property
+    def running(self) -> JobState | None: ...
+
+    def latest(self) -> JobState | None: ...
+
+    def withdraw(self) -> bool: ...
+
+    def wait(self, longest: Seconds) -> bool: ...
+
+
+class MemberRequests:
+    """Only the loop's thread uses this. After each cycle it calls `note_cycle`, then `find_reply`, then `retire_current`."""
+
+    def __init__(self, jobs: WithdrawableJobs, ended: EndedRequests, clock: Clock) -> None:
+        self._jobs = jobs
+        self._ended = ended
+        self._clock = clock
+        self.next_id = 1
+        self.current: MemberRequest | None = None
+        self._deadline = Instant(0)
+        self._deferred: ReinitRequest | None = None
+        self._last_started: MemberRequest | None = None
+        """The last request for which a job has started."""
+        self._withdrawn_id = 0
+        self._refusal: str | None = None
+        """Why the last cycle has refused the current request, if it has."""
+        self._job_after_cycle: JobState | None = None
+
+    @property
+    def has_waiting_request(self) -> bool:
+        """Returns whether there is a current request that is not deferred. Any later request may replace a deferred one."""
+        return self.current is not None and self.current is not self._deferred
+
+    def is_current(self, request_id: int) -> bool:
+        return self.current is not None and self.current.id == request_id
+
+    def busy_reason(self, view: View) -> str | None:
+        """Returns a sentence that names the job or request in progress, or None if the member is idle."""
+        job = self._job_after_cycle or view.job  # a cycle's view lacks a job that this same cycle has started
+        if job is not None and not job.ended:
+            return f"{job.job.name} {ApiAnswer.BUSY}"
+        return f"another request {ApiAnswer.BUSY}" if self.has_waiting_request else None
+
+    def submit(self, request: MemberRequest, deadline: Instant) -> None:
+        """Makes the request, whose id must be `next_id`, the current one."""
+        if self.current is not None:
+            self._ended.add(EventKind.REPLACED, self.current, ended_by=request.by)
+        self.next_id += 1
+        self.current = request
+        self._deadline = deadline
+
+    def find_open(self, kind: type[MemberRequest]) -> MemberRequest | None:
+        """Returns the request of that kind which is waiting for its job, or whose job is running."""
+        if isinstance(self.current, kind):
+            return self.current
+        running = self._jobs.running
+        started = self._last_started
+        is_running = isinstance(started, kind) and running is not None and running.job.request_id == started.id
+        return started if is_running else None
+
+    def withdraw(self, request: MemberRequest, by: str) -> bool:
+        """Ends an open request. Returns False if its job is past the point of no return."""
+        job = self._jobs.latest()
+        has_job = job is not None and job.job.request_id == request.id
+        if has_job and not self._jobs.withdraw():
+            return False
+        if request is self.current:
+            self.current = None
+        if self._withdrawn_id != request.id:
+            self._withdrawn_id = request.id
+            self._ended.add(EventKind.CANCELLED, request, ended_by=by)
+        return True
+
+    # --- after a cycle ------------------------------------------------------------------------------------------------
+
+    def note_cycle(self, decision: Decision, job: JobState | None) -> None:
+        """Remembers the job's state after a cycle, and whether that cycle has refused the current request."""
+        self._job_after_cycle = job
+        self._refusal = next((effect.reason for effect in decision.effects if isinstance(effect, RefuseRequest)), None)
+
+    def find_reply(self, view: View, request_id: int, reply_for_job: Callable[[JobState], Reply | None]) -> Reply | None:
+        """Returns the reply to a request, or None while it is not known. Once there is a job, `reply_for_job` decides."""
+        if self._withdrawn_id == request_id:
+            return Reply(503, ApiAnswer.WITHDRAWN)
+        if view.job is not None and view.job.job.request_id == request_id:
+            return reply_for_job(view.job)
+        if not self.is_current(request_id):
+            return None
+        if isinstance(self.current, ReinitRequest) and irreversible.problem(view) is not None:
+            return self._defer(self.current, view)
+        if self._refusal is not None:
+            return Reply(503, self._refusal)
+        return Reply(503, "the member is in no state to do this now") if self._is_past_deadline() else None
+
+    def retire_current(self, view: View) -> None:
+        """Ends the current request if its job has started, if the cycle has refused it, or if it has expired."""
+        request = self.current
+        if request is None:
+            return
+        job = self._job_after_cycle
+        # A deferred reinitialization has no deadline. It expires when this member becomes the leader.
+        has_expired = self._is_past_deadline() if self.has_waiting_request else view.leads
+        if job is not None and job.job.request_id == request.id:
+            self._last_started = request
+            self.current = None
+        elif self._refusal is not None or has_expired:
+            self._ended.add(EventKind.DROPPED, request, why=self._refusal or "the member was in no state for it")
+            self.current = None
+
+    def _defer(self, request: ReinitRequest, view: View) -> Reply:
+        """Defers a reinitialization, and returns the reply that says why. The request no longer interrupts other jobs."""
+        self._deferred = replace(request, force=False)
+        self.current = self._deferred
+        return Reply(202, f"reinitialize waits, because {view.recall(Withheld).objection}")
+
+    def _is_past_deadline(self) -> bool:
+        return self._clock.now() > self._deadline - _REPLY_MARGIN
