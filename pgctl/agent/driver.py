@@ -194,7 +194,8 @@ class Driver:
             answer = self._run_in_lane(lane, partial(self._perform, request), budget, work_key)
         except (StillRunning, ServerError) as error:
             return self._answer_after_error(request, error)  # type: ignore[no-any-return]
-        if self._logged_warnings.pop(type(request).__name__, None) and type(request) in _REPEATED:
+        last_warning = self._logged_warnings.pop(type(request).__name__, None)
+        if last_warning and type(request) in _REPEATED:  # the effect has failed before, and now works again
             self._services.server.failures.clear(Subject.TASK, _REPEATED[type(request)])
         return answer  # type: ignore[no-any-return]
 
@@ -253,9 +254,9 @@ class Driver:
             return Answer(EffectOutcome.UNKNOWN, str(error))
         # In this lane only a failed write of the configuration ends the cycle. Any other error is just reported.
         self._warn_once(type(request).__name__, str(error))
-        if isinstance(error, ServerError) and (work := _REPEATED.get(type(request))):
+        if isinstance(error, ServerError) and (task_name := _REPEATED.get(type(request))):
             stands_for = PASSING + self.settings.loop_wait
-            self._services.server.failures.note(Subject.TASK, work, error, tolerated=PASSING, stands_for=stands_for)
+            self._services.server.failures.note(Subject.TASK, task_name, error, tolerated=PASSING, stands_for=stands_for)
         write_failed = isinstance(request, WriteConf) and not timed_out
         return Answer(EffectOutcome.REJECTED if write_failed else EffectOutcome.APPLIED, str(error))
 
@@ -375,7 +376,7 @@ class Driver:
         return cluster
 
     def _with_probe(self, state: ServerState) -> ServerState:
-        """Adds what the prober knows, and lets it begin its next probe."""
+        """Returns the state with the results of the prober, which tests that the server serves, and lets it probe again."""
         probe = self._services.prober.attend(state, self.settings, self._services.jobs.running)
         return replace(state, probe=probe, read_at=self._server_read_at)
 

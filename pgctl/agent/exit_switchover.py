@@ -43,7 +43,7 @@ _POLL_INTERVAL = Seconds(0.5)
 
 
 def withdraw_stale_request(services: Services, cluster: Cluster) -> None:
-    """Deletes a switchover that this member's previous agent requested as it ended. If that fails, the switchover happens."""
+    """Deletes the switchover that this member's previous agent requested as it ended. If that fails, it is carried out."""
     request = cluster.failover_request
     if request is not None and (request.leader, request.by) == (services.name, REQUESTED_BY):
         log.info("withdrawing the switchover that the previous agent requested as it ended")

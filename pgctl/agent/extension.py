@@ -19,7 +19,7 @@ class Extension:
     handlers: Handlers = ()
     """These answer the feature's REST operations. If several share a method and path, the first that fits is used."""
     probes: tuple[Completion, ...] = ()
-    """Each adds the feature's fields to the server's state, whenever that is read."""
+    """Each adds the feature's fields to the server's state, in every cycle."""
     cleanups: tuple[Callable[[Instance], object], ...] = ()
     """These repair what a crash left, before the first cycle. A ServerError keeps the agent from starting."""
     tasks: tuple[Callable[[SharedServices], Iterable[Task]], ...] = ()

@@ -66,21 +66,23 @@ class Notifier:
 
     def _send_heartbeat(self, url: str) -> None:
         started_at = self._services.clock.now()
-        if self._does_leader_send_heartbeat() or not heartbeat.should_send(
-            self._services.name, self._read_cluster(self._members)
-        ):
+        if not self._is_heartbeat_sender():
             self._heartbeat_failure = ""
             return
         try:
             self._send_http("the heartbeat URL", url)
-            self._next_heartbeat_at = (
-                started_at + heartbeat.INTERVAL_S - POLL_EVERY
-            )  # the poll after that is still within the minute
+            # It is due one poll early, so that the poll which sends it still comes within the interval.
+            self._next_heartbeat_at = started_at + heartbeat.INTERVAL_S - POLL_EVERY
             self._heartbeat_failure = ""
         except PgctlError as error:
             self._next_heartbeat_at = started_at + heartbeat.RETRY_INTERVAL_S
             self._heartbeat_failure = str(error)
             log.warning("a heartbeat was not delivered, and will be tried again  why=%s", error)
+
+    def _is_heartbeat_sender(self) -> bool:
+        if self._does_leader_send_heartbeat():  # this needs one request, while reading the cluster asks all members
+            return False
+        return heartbeat.should_send(self._services.name, self._read_cluster(self._members))
 
     def _send_due_alert(self, target: Notify) -> None:
         services = self._services
@@ -142,7 +144,7 @@ class Notifier:
         return self._services.client.status([member], budget=_ANSWER_WITHIN, path=schema.DETAILED_FOR_POLLS)[0]
 
     def _read_for_alert(self, members: MemberPoller) -> Reading:
-        """Reads the cluster with a fresh state of etcd's members and fresh WAL positions, which is too costly for each poll."""
+        """Reads the cluster with fresh WAL positions and a fresh state of etcd's members. That is too costly for a poll."""
         published = self._services.published_state
         published.renew_dcs_poll()
         started_at = self._services.clock.now()

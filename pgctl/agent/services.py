@@ -1,4 +1,4 @@
-"""References to the objects that `wiring` constructs and the agent's parts use."""
+"""Defines the two bundles of objects that the agent's parts work with: the `Platform`, and the `Services` built on it."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -40,7 +40,7 @@ class Platform:
 
 @dataclass(frozen=True, slots=True)
 class Services(SharedServices):
-    """The services of the loop's thread."""
+    """These are the services of the loop's thread: those that all threads share, and those that the cycles control."""
 
     fence: Fence
     watchdog: Watchdog

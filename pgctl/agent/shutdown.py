@@ -106,7 +106,7 @@ def _restore_withheld_upstream(services: Services, driver: Driver) -> None:
 def request_sync_release(services: Services, driver: Driver, wait_for_change: Callable[[], object]) -> None:
     """Asks the leader to stop using this server as a synchronous standby. Raises no PgctlError.
 
-    Returns once no commit can wait for this server, or after a timeout. `wait_for_change` waits briefly for the DCS to change.
+    Returns once no commit can wait for this server, or after a timeout. `wait_for_change` is called between two reads.
     """
     settings = driver.settings
     started_at = services.clock.now()

@@ -103,10 +103,10 @@ def _write_history(services: Services, request: WriteHistory, budget: Seconds) -
 
 
 def _time_of_promotion(services: Services, timeline: int) -> str:
-    """Returns when the server was promoted to this timeline, or "" if that is unknown.
+    """Returns when this timeline began, or "" if that is unknown.
 
-    The time is taken from the server's files, because the promotion may be long past when a new DCS is filled. During an
-    upgrade the present time is used: an upgrade writes the history file in advance, while the former timeline still serves.
+    The time is taken from the history file, because the promotion may be long past when a new DCS is filled. During an
+    upgrade the present time is used: an upgrade writes that file in advance, while the former timeline still serves.
     """
     cluster = services.published_state.last_cluster
     has_upgrade = cluster is not None and bool(cluster.upgrade.to)

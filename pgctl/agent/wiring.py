@@ -346,8 +346,8 @@ class Agent:
     def _read_at_start(self) -> Cluster | None:
         """Reads the cluster for the checks at the start. Returns None if the DCS does not answer, or is not asked.
 
-        It is not asked while the previous agent's failsafe promise lasts. The promise proves that the name belongs to this host,
-        and a leader that cannot reach the DCS needs this member's REST API before its lease ends.
+        It is not asked while the previous agent's failsafe promise lasts. The promise proves that the name belongs to this
+        host, and a leader that cannot reach the DCS needs this member's REST API before its lease ends.
         """
         promise = self.services.promise.read()
         if promise is not None and promise.ping is not None and self.services.clock.now() < promise.until:

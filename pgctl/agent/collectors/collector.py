@@ -83,8 +83,8 @@ class Collector(ABC):
     def _publish(self, view: View, fields: MemberReport, part: str | None = None, *, adds_to: str | None = None) -> None:
         """Publishes fields of the report, which were observed on the server that `view` shows.
 
-        A collector gives its fields separate `part` names if their observation can fail separately. With `adds_to`, the fields
-        are reported only together with the part of that name.
+        Fields whose observation can fail separately get separate `part` names. With `adds_to`, the fields are reported only
+        together with the part of that name.
         """
         good_until = self._services.clock.now() + 2 * self.every + _LONGEST_RUN
         server = incarnation(view) if self.needs_server else None

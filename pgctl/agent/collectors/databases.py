@@ -39,7 +39,7 @@ _MOST_TABLES = 3
 
 
 class Databases(Collector):
-    """One session serves this collector and the regular samples of `Subscriptions`, as a login costs more than the queries."""
+    """Its session also takes the regular samples of `Subscriptions`, because a login costs more than the queries."""
 
     name = "databases"
     every = 60.0
@@ -163,7 +163,7 @@ class Databases(Collector):
 
 
 def _full_round_key(view: View) -> object:
-    """Returns a value whose change calls for a trial of all databases: after a restart, and before a scheduled switchover."""
+    """Returns a value whose change calls for a trial of all databases: after a restart, or before a scheduled switchover."""
     request = view.last_read.failover_request if view.last_read else None
     scheduled_at = request.scheduled_at if request else None
     is_switchover_near = scheduled_at is not None and scheduled_at.timestamp() - view.wall < _BEFORE_SWITCHOVER

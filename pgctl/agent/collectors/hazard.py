@@ -36,13 +36,13 @@ class OwnHazard(Collector):
         return view.last_read and view.last_read.leader_name
 
     def follow_observations(self) -> None:
-        """Plans a run if this member's observations have changed, unless requested trials are running: those end with one."""
+        """Plans a run if this member's observations have changed. Requested trials end with a run, so they need none."""
         own_report = self._services.published_state.observations
         if _compared_fields(own_report) != self._last_compared_fields and not own_report.trials_under_way:
             self.bring_forward()
 
     def collect(self, view: View, trigger: Trigger) -> float | None:
-        """Publishes the hazard if it has changed. While no leader answers, the last one stays, since an election needs it."""
+        """Publishes the hazard if it has changed. While no leader answers, the last one stays: an election needs it."""
         own_report = self._services.published_state.observations
         self._last_compared_fields = _compared_fields(own_report)
         hazard = self._compare_with_leader(view.last_read, own_report, trigger) if view.last_read else None

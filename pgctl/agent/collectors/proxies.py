@@ -13,7 +13,7 @@ from pgctl.primitives.units import Seconds
 
 _WITHIN = Seconds(2.0)
 _GSSENC_REQUEST = bytes.fromhex("0000000804d21630")
-"""PostgreSQL answers a GSSENCRequest before any login. Unlike after an SSLRequest, it logs nothing when the client then leaves."""
+"""PostgreSQL answers this packet before any login. Unlike after an SSLRequest, it logs nothing if the client then leaves."""
 
 
 class Proxies(Collector):

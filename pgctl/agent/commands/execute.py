@@ -175,7 +175,7 @@ class CommandExecutor:
         return self.store.read(budget=self.budget())
 
     def budget(self, limit: float = 10.0) -> Seconds:
-        """Returns the seconds for the command's next call. All its calls together may delay the cycles by a third of a TTL."""
+        """Returns the seconds for the command's next call. Together its calls may delay the cycles by a third of a TTL."""
         time_left = self._command_deadline - self.clock.now()
         return Seconds(max(_SMALLEST_BUDGET, min(limit, time_left)))
 
@@ -358,7 +358,7 @@ class CommandExecutor:
 
 
 def _upgrade_subscriber_refusal(view: View) -> str | None:
-    """Returns the refusal of a restart or reinitialization while the server is the subscriber of a major upgrade, or None."""
+    """Returns why no restart or reinitialization is done while the server is a major upgrade's subscriber, or None."""
     plan = view.last_read.upgrade if view.last_read is not None else None
     if plan is None or not plan.is_upgrade_subscriber(view.me):
         return None

@@ -47,7 +47,7 @@ def changed_paths(before: Mapping[str, object], after: Mapping[str, object]) -> 
 
 
 def include_paths(document: Mapping[str, object]) -> tuple[str, ...]:
-    """Returns the paths of the `include` directives. PostgreSQL reads such a file even in a check, and its errors quote it."""
+    """Returns the paths of the `include` directives. PostgreSQL reads their files even in a check, and errors quote them."""
     section = json_values.fields(document.get("postgresql"))
     paths = _sensitive_parameter_paths(postgresql_section.changed_parameters({}, section))
     return tuple(path for path in paths if path.rpartition(".")[2].lower().startswith("include"))
@@ -78,6 +78,6 @@ def _has_plugin_path(slot: object) -> bool:
 
 
 def _is_harmless(key: str) -> bool:
-    """Returns whether a key of the section `postgresql` is harmless. A group of parameters is checked name by name instead."""
+    """Returns whether a key of the section `postgresql` is harmless. Parameters are checked name by name instead."""
     definition = postgresql_section.KEYS.get(key)
     return key in postgresql_section.PARAMETERS or (definition is not None and definition.shape in _HARMLESS_SHAPES)

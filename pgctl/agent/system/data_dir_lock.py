@@ -39,7 +39,7 @@ log = logging.getLogger(__name__)
 _PEER_CREDENTIALS = struct.Struct("3i")
 """SO_PEERCRED returns a pid, a uid and a gid."""
 _LOCK_WAIT = Seconds(3.0)
-"""The agent waits this long for the locks, which is as long as the processes of a container that was just killed may take to end."""
+"""The agent waits this long for the locks, because the processes of a container that was just killed take time to end."""
 
 
 @contextmanager
