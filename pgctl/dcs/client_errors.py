@@ -9,6 +9,10 @@ from enum import Enum
 
 from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 
+_REQUEST_TIMEOUT = 408
+_TOO_MANY_REQUESTS = 429
+_CANCELLED = 499
+
 
 class RequestOutcome(Enum):
     """What became of the request."""
@@ -34,14 +38,15 @@ class LeaseGone(Refusal):
 
 
 def outcome_of_status(status: int) -> RequestOutcome:
-    """The outcome of an HTTP answer without an error code of the DCS."""
-    if status == 429:
+    """Classifies an HTTP error by its status alone, for an answer that has no error code of the DCS."""
+    if status == _TOO_MANY_REQUESTS:
         return RequestOutcome.NOT_DONE
-    return RequestOutcome.REFUSED if 400 <= status < 500 and status not in (408, 499) else RequestOutcome.UNKNOWN
+    is_refusal = 400 <= status < 500 and status not in (_REQUEST_TIMEOUT, _CANCELLED)
+    return RequestOutcome.REFUSED if is_refusal else RequestOutcome.UNKNOWN
 
 
 def denial(store: str, text: str, hint: str, outcome: RequestOutcome = RequestOutcome.REFUSED) -> Refusal:
-    """Returns the error for a login that is wrong, or lacks a right."""
+    """Returns the error for credentials that are wrong, or that lack a permission. `store` is the DCS's name in messages."""
     error = Refusal(store, text, outcome, hint)
     error.is_denial = True
     return error
@@ -53,4 +58,6 @@ def error_for(store: str, text: str, outcome: RequestOutcome, hint: str = "") ->
         return NotSent(f"{store} could not serve the request", detail=text, hint=hint)
     if outcome is RequestOutcome.UNKNOWN:
         return NoReply(f"{store} did not finish the request", detail=text, hint=hint)
-    return (LeaseGone if outcome is RequestOutcome.LEASE_GONE else Refusal)(store, text, outcome, hint)
+    if outcome is RequestOutcome.LEASE_GONE:
+        return LeaseGone(store, text, outcome, hint)
+    return Refusal(store, text, outcome, hint)

@@ -1,7 +1,7 @@
 """Reads a cluster from any DCS, and writes its documents.
 
-A write returns or raises as `store` describes, and is never repeated here. A write that only one member may make compares
-the revision that was read.
+A write returns or raises as `store` describes, and is never repeated here. Where two writers could race, the write is a
+compare-and-set: `expect` is the revision that the caller has read, and the write is rejected if the key has changed since.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -35,7 +35,7 @@ from pgctl.model.wal.history import History, TimelineClaim
 from pgctl.primitives.errors import ConfigError, PgctlError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 
-_AGAIN = Seconds(0.05)
+_RETRY_PAUSE = Seconds(0.05)
 
 T = TypeVar("T")
 
@@ -43,7 +43,8 @@ T = TypeVar("T")
 class ClusterStore:
     """One cluster in one DCS. If `/config` is unreadable, the last readable settings stay in effect.
 
-    `settings` apply until `/config` exists, as in a new cluster. `author` returns who changes them through this object.
+    `settings` apply until `/config` exists, as in a new cluster. `author` returns the name that the event history records
+    for a change made through this object.
     """
 
     def __init__(self, store: Store, scope: str, settings: Settings | None = None, author: Callable[[], str] = str) -> None:
@@ -52,7 +53,7 @@ class ClusterStore:
         self.scope = scope
         self._settings = settings
         self._last_parsed: tuple[object, Cluster] | None = None
-        """What was read last, and the cluster in it. The keys of an idle cluster do not change."""
+        """The input and the result of the last parsing. The keys of an idle cluster do not change, so it is often reused."""
         self.revision = Revision(0)
         """Where a watch may continue after the last reading."""
         self.renews_cheaply_after_read = store.renews_cheaply_after_read
@@ -68,11 +69,12 @@ class ClusterStore:
         return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.may_have_alarms else cluster
 
     def parse_snapshot(self, snapshot: Snapshot, *, event_history: bool = True) -> Cluster:
-        """Returns the cluster whose keys were read already, as `read` does."""
-        source = (dict(snapshot.items), event_history)
-        last = self._last_parsed
-        cluster = last[1] if last is not None and last[0] == source else self._parse(snapshot, event_history=event_history)
-        self._last_parsed = source, cluster
+        """Returns the cluster as `read` does, from a snapshot that the caller has already taken."""
+        cache_key = (dict(snapshot.items), event_history)
+        cached_key, cluster = self._last_parsed or (None, None)
+        if cluster is None or cached_key != cache_key:
+            cluster = self._parse(snapshot, event_history=event_history)
+        self._last_parsed = cache_key, cluster
         self.revision = snapshot.revision
         return cluster._replace(pod_namespace=self._store.pod_namespace)
 
@@ -84,7 +86,7 @@ class ClusterStore:
         """Returns the cluster in a snapshot, and notes its settings and errors."""
         text = _value(snapshot, keys.CONFIG)
         config = None if text is None else cluster_documents.read_config(text)
-        self._settings, notes = settings_document.read(config, self._settings, _kept_by_leader(snapshot))
+        self._settings, notes = settings_document.read(config, self._settings, _settings_kept_by_leader(snapshot))
         if text is not None and config is None:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes = (*notes, *malformed_documents(snapshot))
@@ -92,7 +94,10 @@ class ClusterStore:
         return cluster._replace(kept=settings_document.kept(config or {}, self._settings))
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
-        """Adds why the DCS refuses writes, if it does, and answers. That costs it as much as a write."""
+        """Returns the cluster with the DCS's alarms, or unchanged if the DCS does not answer.
+
+        The request costs the DCS as much as a write.
+        """
         with suppress(StoreUnreachable):
             return cluster._replace(alarms=self._store.alarms(budget=budget))
         return cluster
@@ -139,7 +144,7 @@ class ClusterStore:
         return self._store.renew(ttl=ttl, budget=budget)
 
     def release_leader(self, revision: Revision, *, budget: Seconds) -> WriteResult:
-        """Deletes the leader key, if it is still the one seen."""
+        """Deletes the leader key, if it is still at the revision that the caller has read."""
         return self._store.delete(keys.LEADER, expect=revision, budget=budget)
 
     def write_member(self, member: Member, *, ttl: Seconds, budget: Seconds) -> WriteResult:
@@ -162,44 +167,47 @@ class ClusterStore:
         return self._store.put(keys.FAILSAFE, cluster_documents.write_failsafe(members), expect=expect, budget=budget)
 
     def write_event_history(self, event_history: EventHistory, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Writes the event history. It is compared, so that a replaced leader cannot overwrite the new leader's."""
+        """Writes the event history. The comparison keeps a replaced leader from overwriting the new leader's events."""
         return self._store.put(keys.EVENTS, events.write(event_history), expect=expect, budget=budget)
 
     def change_config(
-        self, cluster: Cluster, wanted: Mapping[str, object], change: Change, *, budget: Seconds, by: str = ""
+        self, cluster: Cluster, new_config: Mapping[str, object], change: Change, *, budget: Seconds, by: str = ""
     ) -> WriteResult:
-        """Replaces the settings of that reading, and records who did that.
+        """Replaces `/config`, unless it has changed since `cluster` was read.
 
-        Raises RequestRefused for another owner's key, and ConfigError.
+        The event history records `by` as the author, or else this object's `author`. Raises RequestRefused if this kind of
+        `change` may not alter one of the keys (see `config_owners`), and ConfigError.
         """
-        document = config_owners.permitted(cluster.config, wanted, change)
-        at = events.stamp(self._store.clock.wall())
+        document = config_owners.permitted(cluster.config, new_config, change)
+        timestamp = events.stamp(self._store.clock.wall())
         deadline = Instant(self._store.clock.now() + budget)
         outcome = self.write_config(document, expect=cluster.revision("config"), budget=budget)
         if isinstance(outcome, Applied):
             with suppress(PgctlError):  # the change stands, and the leader records it without its author
-                stored = cluster_documents.read_config(self.config_text(document)) or {}
+                stored_config = cluster_documents.read_config(self.config_text(document)) or {}
                 author = by or self._author()
-                self._record(
-                    lambda event_history: settings_events.recorded(event_history, cluster, stored, at, author), deadline
+                self._update_event_history(
+                    lambda event_history: settings_events.recorded(event_history, cluster, stored_config, timestamp, author),
+                    deadline,
                 )
         return outcome
 
-    def _record(self, change: Callable[[EventHistory], EventHistory], deadline: Instant) -> None:
-        """Changes the event history, which the leader may be writing at the same time."""
+    def _update_event_history(self, change: Callable[[EventHistory], EventHistory], deadline: Instant) -> None:
+        """Applies `change` to the event history, and retries until `deadline` while the leader's writes get in between."""
         clock = self._store.clock
-        while (left := deadline - clock.now()) > 0:
-            half = Seconds(left / 2)
-            item = self._store.snapshot(budget=half).items.get(keys.EVENTS)
+        while (remaining_s := deadline - clock.now()) > 0:
+            request_budget = Seconds(remaining_s / 2)
+            item = self._store.snapshot(budget=request_budget).items.get(keys.EVENTS)
             if item is None:
                 return
             event_history = events.read(item.value)
-            wanted = change(event_history)
-            if wanted == event_history or isinstance(
-                self.write_event_history(wanted, expect=item.revision, budget=half), Applied
-            ):
+            new_history = change(event_history)
+            if new_history == event_history:
                 return
-            clock.sleep(_AGAIN)
+            outcome = self.write_event_history(new_history, expect=item.revision, budget=request_budget)
+            if isinstance(outcome, Applied):
+                return
+            clock.sleep(_RETRY_PAUSE)
 
     def write_config(
         self, document: Mapping[str, object], *, expect: Revision | None = None, budget: Seconds
@@ -210,14 +218,14 @@ class ClusterStore:
     def config_text(self, document: Mapping[str, object]) -> str:
         """Serializes the settings. Raises ConfigError if they are too large for the DCS, or too deep to read again."""
         if json_values.too_deep(document):
-            deep = f"they are nested more than {json_values.DEEPEST} levels deep"
-            raise ConfigError("the cluster's settings could not be read again", detail=deep)
+            detail = f"they are nested more than {json_values.DEEPEST} levels deep"
+            raise ConfigError("the cluster's settings could not be read again", detail=detail)
         text = cluster_documents.write_config(document)
-        most = self._store.largest_value
-        if len(text) <= most:
+        max_bytes = self._store.largest_value
+        if len(text) <= max_bytes:
             return text
-        size = f"they have {show_bytes(len(text))}, and the DCS accepts {show_bytes(most)}"
-        raise ConfigError("the cluster's settings are too large", detail=size, hint="Move long values into a file.")
+        detail = f"they have {show_bytes(len(text))}, and the DCS accepts {show_bytes(max_bytes)}"
+        raise ConfigError("the cluster's settings are too large", detail=detail, hint="Move long values into a file.")
 
     def write_sync(self, sync: SyncState, *, expect: Revision, budget: Seconds) -> WriteResult:
         """Writes the synchronous state, or deletes the key if the state is not active."""
@@ -241,16 +249,16 @@ class ClusterStore:
         return ((), ABSENT) if item is None else (join_tokens.read_tokens(item.value), item.revision)
 
     def write_tokens(self, tokens: Iterable[JoinToken], *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Writes the join tokens. They are compared, so that each is used only once."""
+        """Writes the join tokens. The comparison ensures that each token is used only once."""
         return self._store.put(keys.JOIN_TOKENS, join_tokens.write_tokens(tokens), expect=expect, budget=budget)
 
     def read_grants(self, *, budget: Seconds) -> tuple[tuple[Grant, ...], Revision]:
-        """Returns the access files, and the revision to compare when writing them. Raises StoreUnreachable."""
+        """Returns the grants of the access files, and the revision to expect when writing them. Raises StoreUnreachable."""
         item = self._store.snapshot(budget=budget).items.get(keys.ACCESS)
         return ((), ABSENT) if item is None else (access_grants.read(item.value), item.revision)
 
     def write_grants(self, grants: Iterable[Grant], *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Writes the access files. They are compared, so that no revoked one comes back."""
+        """Writes the grants of the access files. The comparison keeps a revoked grant from being written back."""
         return self._store.put(keys.ACCESS, access_grants.write(grants), expect=expect, budget=budget)
 
     def read_backup(self, *, budget: Seconds) -> tuple[BackupState, Revision]:
@@ -259,25 +267,31 @@ class ClusterStore:
         return (BackupState(), ABSENT) if item is None else (backups.read(item.value), item.revision)
 
     def write_backup(self, state: BackupState, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Writes the state of the backups. It is compared, so that only one member begins each run."""
+        """Writes the state of the backups. The comparison ensures that only one member begins each run."""
         return self._store.put(keys.BACKUP, json_values.dump(backups.to_mapping(state)), expect=expect, budget=budget)
 
     def change_drain(
         self, cluster: Cluster, name: str, drain: Drain | None, *, budget: Seconds, by: str = ""
     ) -> WriteResult:
-        """Writes a member's mark, or with None removes it, if the marks are those of that reading. Records who did that."""
+        """Marks the member `name` as drained, or removes its mark if `drain` is None.
+
+        The write is rejected if `/drains` has changed since `cluster` was read. A new or removed mark is recorded in the
+        event history, with `by` as its author.
+        """
         marks = {member: mark for member, mark in {**cluster.drains, name: drain}.items() if mark is not None}
-        at = events.stamp(self._store.clock.wall())
+        timestamp = events.stamp(self._store.clock.wall())
         deadline = Instant(self._store.clock.now() + budget)
         outcome = self._store.put(keys.DRAINS, drains.write(marks), expect=cluster.revision(keys.DRAINS), budget=budget)
         if isinstance(outcome, Applied) and marks.keys() != cluster.drains.keys():
-            event = Event(at, EventKind.UNDRAIN if drain is None else EventKind.DRAIN, target=name, by=by or self._author())
+            event = Event(
+                timestamp, EventKind.UNDRAIN if drain is None else EventKind.DRAIN, target=name, by=by or self._author()
+            )
             with suppress(PgctlError):  # the change stands
-                self._record(lambda event_history: events.added(event_history, event), deadline)
+                self._update_event_history(lambda event_history: events.added(event_history, event), deadline)
         return outcome
 
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
-        """Writes the plan of a major upgrade. It is compared, because two members may decide at once."""
+        """Writes the plan of a major upgrade. The comparison is needed because two members may decide at once."""
         return self._store.put(keys.UPGRADE, cluster_documents.write_upgrade(plan), expect=expect, budget=budget)
 
     def write_initialize(self, value: str, *, expect: Revision, budget: Seconds) -> WriteResult:
@@ -293,11 +307,12 @@ class ClusterStore:
         deletion may take the whole budget. The keys of another cluster, such as `team/shop` below `team`, stay.
         """
         items = self._store.snapshot(budget=budget).items
-        of_others = {f"{scope}/{key}" for scope, own in namespace.split(items).items() for key in own}
-        keys_present = items.keys() - of_others
-        for key in sorted(keys_present, key=lambda key: (key == keys.INITIALIZE, key)):
+        nested_clusters = namespace.split(items)
+        nested_keys = {f"{scope}/{key}" for scope, nested_items in nested_clusters.items() for key in nested_items}
+        cluster_keys = items.keys() - nested_keys
+        for key in sorted(cluster_keys, key=lambda key: (key == keys.INITIALIZE, key)):
             self._store.delete(key, budget=budget)
-        return len(keys_present)
+        return len(cluster_keys)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         """See `Store.watch`."""
@@ -313,20 +328,20 @@ def build_cluster(
     """Parses the documents of a snapshot. Pure."""
     items = snapshot.items
 
-    def read(key: str, reader: Callable[[str], T], absent: T) -> T:
-        return reader(items[key].value) if key in items else absent
+    def read(key: str, reader: Callable[[str], T], default: T) -> T:
+        return reader(items[key].value) if key in items else default
 
-    named = ((keys.member_name(key), item.value) for key, item in sorted(items.items()))
-    members = (cluster_documents.read_member(name, value) for name, value in named if name is not None)
-    older = read(keys.OPTIME, cluster_documents.read_optime, Status())  # written by Patroni before 2.1.0
+    names_and_texts = ((keys.member_name(key), item.value) for key, item in sorted(items.items()))
+    members = (cluster_documents.read_member(name, value) for name, value in names_and_texts if name is not None)
+    legacy_status = read(keys.OPTIME, cluster_documents.read_optime, Status())  # written by Patroni before 2.1.0
     return Cluster(
         scope,
-        leader=_leader(items.get(keys.LEADER)),
+        leader=_parse_leader(items.get(keys.LEADER)),
         members=tuple(member._replace(cluster=ClusterId(scope)) for member in members),
         initialize=read(keys.INITIALIZE, cluster_documents.read_initialize, None),
         settings=settings,
         config=config,
-        status=read(keys.STATUS, cluster_documents.read_status, older),
+        status=read(keys.STATUS, cluster_documents.read_status, legacy_status),
         sync=read(keys.SYNC, cluster_documents.read_sync, SyncState()),
         failover_request=read(keys.FAILOVER, cluster_documents.read_failover_request, None),
         timeline_claim=read(keys.PROMOTION, cluster_documents.read_timeline_claim, TimelineClaim()),
@@ -357,8 +372,8 @@ def read_clusters(store: Store, *, budget: Seconds, warn: Callable[[str], None] 
 
 
 def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:
-    """Returns one sentence for each document of the wrong kind. Pure."""
-    kinds = {
+    """Returns one sentence for each key whose value is not the kind of document that belongs there. Pure."""
+    validators = {
         keys.STATUS: cluster_documents.is_status,
         keys.HISTORY: cluster_documents.is_history,
         keys.EVENTS: cluster_documents.is_object,
@@ -374,8 +389,8 @@ def malformed_documents(snapshot: Snapshot) -> tuple[str, ...]:
     }
     sentences = []
     for key, item in sorted(snapshot.items.items()):
-        fits = cluster_documents.is_object if keys.member_name(key) else kinds.get(key)
-        if fits is not None and not fits(item.value):
+        is_valid = cluster_documents.is_object if keys.member_name(key) else validators.get(key)
+        if is_valid is not None and not is_valid(item.value):
             sentences.append(f'the key "{key}" does not hold the kind of document that belongs there: it is read as empty')
     return tuple(sentences)
 
@@ -385,13 +400,16 @@ def _value(snapshot: Snapshot, key: str) -> str | None:
     return None if item is None else item.value
 
 
-def _kept_by_leader(snapshot: Snapshot) -> Mapping[str, object]:
+def _settings_kept_by_leader(snapshot: Snapshot) -> Mapping[str, object]:
+    """Returns the values that the leader keeps in effect in place of invalid settings, as its member key reports."""
     name = _value(snapshot, keys.LEADER)
     text = _value(snapshot, keys.member(name)) if name else None
     return {} if name is None or text is None else cluster_documents.read_member(name, text).kept
 
 
-def _leader(item: Item | None) -> Leader | None:
-    """The key's value names the leader, whether or not the key is on our lease."""
-    name = None if item is None else cluster_documents.read_leader(item.value)
-    return None if item is None or name is None else Leader(name, item.revision, item.mine)
+def _parse_leader(item: Item | None) -> Leader | None:
+    """Returns the leader that the leader key names, whether or not the key is on our lease."""
+    if item is None:
+        return None
+    name = cluster_documents.read_leader(item.value)
+    return None if name is None else Leader(name, item.revision, item.mine)

@@ -1,9 +1,11 @@
-"""Sends a request to one of several equivalent servers, under one deadline. The caller supplies the I/O.
+"""Sends a request to one of several equivalent servers of a DCS, under one deadline. The caller supplies the I/O.
 
-The errors of `net` tell whether a request was sent, and so whether it may go to the next server.
+The caller's errors say whether a request may go to the next server: after NotSent it may, and after NoReply only if it is
+*repeatable*, which means that applying it twice does no harm. Servers are either *configured*, or *learnt* from the DCS's
+own list of members.
 
-A watch stays with the server that gets the requests. A stream from a lost host is as silent as one without changes, so only
-a request notices the loss. A watch that stayed behind would miss the end of the leader lock.
+A watch must be on the server that answers the requests. A stream from a lost host is as silent as one without changes, so
+only a request notices the loss. A watch that stayed on the lost host would miss the expiry of the leader lock.
 """
 
 import threading
@@ -26,12 +28,15 @@ T = TypeVar("T")
 Finder = Callable[[Seconds], Sequence[str]]
 """Finds the servers within the given seconds. Raises NotSent if it cannot."""
 
-_LOCAL_EVERY = 10.0
+_TRY_LOCAL_EVERY = 10.0
 _LOCAL_WITHIN = Seconds(0.5)
-_MOST_LEARNT = 2.0
-"""Seconds of patience that one slow answer earns: it may have been a watch that waited for a change."""
-_SHARES = 3
-"""Learnt servers divide the time of a request no further: they may be the configured ones under other names."""
+_MAX_TIMEOUT_FROM_SLOW_ANSWER = 2.0
+"""One slow answer raises the timeouts to at most so many seconds: it may have been a watch that waited for a change."""
+_MAX_SHARES = 3
+"""A request's time is divided into at most so many shares, or into one for each configured server if those are more.
+
+Learnt servers do not add shares, because they may be the configured ones under other names.
+"""
 
 
 class Endpoints:
@@ -41,14 +46,15 @@ class Endpoints:
     """
 
     def __init__(self, store: str, urls: Sequence[str], clock: Clock, find: Finder | None = None) -> None:
-        self._store = store
+        self._dcs_name = store
         self._clock = clock
-        self._given = self._urls = tuple(urls)
+        self._configured_urls = tuple(urls)
+        self._urls = self._configured_urls
         self._find = find
-        self._lost = not urls
-        self._patience: dict[str, float] = {}
-        """Seconds that a server gets in spite of its share, because the DCS has been slow."""
-        self._local_at = Instant(0)
+        self._needs_discovery = not urls
+        self._min_timeouts: dict[str, float] = {}
+        """URL → the seconds that this server gets even if its share is smaller, because the DCS has been slow."""
+        self._try_local_at = Instant(0)
         self._streams: WeakKeyDictionary[Stream, str] = WeakKeyDictionary()
         self._streams_lock = threading.Lock()
 
@@ -60,48 +66,54 @@ class Endpoints:
     def set_configured(self, urls: Sequence[str]) -> None:
         """Replaces the configured addresses, and forgets learnt ones that are not among them."""
         if urls:
-            self._given, known = tuple(urls), self._urls
-            self._urls = (*(url for url in known if url in urls), *(url for url in urls if url not in known))
+            known_urls = self._urls
+            self._configured_urls = tuple(urls)
+            remaining_urls = [url for url in known_urls if url in urls]
+            new_urls = [url for url in urls if url not in known_urls]
+            self._urls = (*remaining_urls, *new_urls)
 
     def learn(self, urls: Sequence[str]) -> None:
         """Appends new servers, and forgets learnt ones that are not in `urls`. An empty list is ignored."""
         if not urls:
             return
-        kept = tuple(url for url in self._urls if url in self._given or url in urls)
-        self._urls = (*kept, *(url for url in urls if url not in kept))
+        remaining_urls = tuple(url for url in self._urls if url in self._configured_urls or url in urls)
+        self._urls = (*remaining_urls, *(url for url in urls if url not in remaining_urls))
 
     def ask_last(self, url: str) -> None:
-        """Puts `url` last."""
+        """Moves `url` to the end of the order in which the servers are asked."""
         self._urls = tuple(sorted(self._urls, key=lambda known: known == url))
 
     def return_to_local(self, read: Callable[[str, Seconds], object]) -> None:
-        """Now and then tries `read` at the one server on this host, and puts it first if it answers.
+        """Every ten seconds, tries `read` at the only server on this host, and asks that server first if it answers.
 
-        The loss of another host then costs no timeout. `read` must need a majority. It runs in the background, so a local
-        server that hangs delays nothing.
+        The loss of another host then costs no timeout. `read` must be a request that needs a quorum, so that a partitioned
+        server fails it. It runs in the background, so a local server that hangs delays nothing.
         """
-        if (now := self._clock.now()) < self._local_at:
+        if (now := self._clock.now()) < self._try_local_at:
             return
-        self._local_at = Instant(now + _LOCAL_EVERY)
-        local = [url for url in self._urls if resolver.is_this_host(urlsplit(url).hostname or "")]
-        if len(local) != 1 or local[0] in self._urls[:1]:
+        self._try_local_at = Instant(now + _TRY_LOCAL_EVERY)
+        local_urls = [url for url in self._urls if resolver.is_this_host(urlsplit(url).hostname or "")]
+        if len(local_urls) != 1 or local_urls[0] in self._urls[:1]:
             return
 
-        def try_it() -> None:
-            read(local[0], _LOCAL_WITHIN)  # an error ends with the call, whose result nobody takes
-            self._urls = tuple(sorted(self._urls, key=lambda known: known != local[0]))
+        def promote_if_it_answers() -> None:
+            read(local_urls[0], _LOCAL_WITHIN)  # an error ends with the call, whose result nobody takes
+            self._urls = tuple(sorted(self._urls, key=lambda known: known != local_urls[0]))
 
         with suppress(RuntimeError):  # no more threads can be started
-            Call(try_it, "local dcs")
+            Call(promote_if_it_answers, "local dcs")
 
     def open_stream(self, begin: Callable[[str, Seconds], Stream], *, budget: Seconds) -> tuple[str, Stream]:
-        """Like `ask`, and returns the server too. The stream is closed once another server answers the requests."""
+        """Opens a stream at the first server that answers, as `ask` does, and returns that server's URL and the stream.
+
+        The stream is closed once another server answers the requests.
+        """
         url, stream = self.ask(lambda url, timeout: (url, begin(url, timeout)), budget=budget, repeatable=True)
         with self._streams_lock:
             self._streams[stream] = url
         return url, stream
 
-    def _close_streams_left_behind(self) -> None:
+    def _close_streams_to_other_servers(self) -> None:
         with self._streams_lock:
             for stream, url in tuple(self._streams.items()):
                 if url not in self._urls[:1]:
@@ -115,17 +127,17 @@ class Endpoints:
         OutcomeUnknown if not `repeatable`. Other errors of `call` pass through.
         """
         failure: NotSent | NoReply | None = None
-        for left in retry.attempts(Seconds(end - self._clock.now()), self._clock):
+        for remaining_s in retry.attempts(Seconds(end - self._clock.now()), self._clock):
             try:
-                return self.ask(call, budget=left, repeatable=repeatable)
+                return self.ask(call, budget=remaining_s, repeatable=repeatable)
             except NotSent as error:
                 failure = error
             except NoReply as error:
                 if not repeatable:
-                    raise OutcomeUnknown(f"{self._store} gave no answer to a write", detail=str(error)) from error
+                    raise OutcomeUnknown(f"{self._dcs_name} gave no answer to a write", detail=str(error)) from error
                 failure = error
         assert failure is not None, "there is at least one attempt"
-        raise StoreUnreachable(f"could not reach {self._store}", detail=str(failure), hint=failure.hint) from failure
+        raise StoreUnreachable(f"could not reach {self._dcs_name}", detail=str(failure), hint=failure.hint) from failure
 
     def ask(self, call: Callable[[str, Seconds], T], *, budget: Seconds, repeatable: bool) -> T:
         """Returns `call(url, timeout)` for the first server that answers, in one round.
@@ -137,39 +149,52 @@ class Endpoints:
         round without any answer, each one that took the request gets twice as long as it has just had.
         """
         deadline = self._clock.now() + budget
-        if self._lost and self._find is not None:
-            try:
-                self._given = self._urls = tuple(self._find(Seconds(budget / 2)))
-            except NotSent:
-                if not self._urls:
-                    raise
-            self._lost = False
+        self._discover_if_needed(Seconds(budget / 2))
         failure: NotSent | NoReply | None = None
         urls = self._urls
-        waited_in_vain: dict[str, float] = {}
-        for tried, url in enumerate(urls):
+        unanswered_waits: dict[str, float] = {}
+        for asked_count, url in enumerate(urls):
             began = self._clock.now()
-            left = deadline - began
-            if left <= 0 and waited_in_vain:  # the servers that were not asked go first in the next round
+            remaining_s = deadline - began
+            if remaining_s <= 0 and unanswered_waits:  # the servers that were not asked go first in the next round
                 break
-            share = left / min(len(urls) - tried, max(_SHARES, len(self._given))) if repeatable else left
+            share_count = min(len(urls) - asked_count, max(_MAX_SHARES, len(self._configured_urls)))
+            share_s = remaining_s / share_count if repeatable else remaining_s
+            timeout = Seconds(min(remaining_s, max(share_s, self._min_timeout(url))))
             try:
-                answer = call(url, Seconds(min(left, max(share, self._patience.get(url, 0.0)))))
+                answer = call(url, timeout)
             except NotSent as error:
                 failure = error
-                self._patience.pop(url, None)
+                self._min_timeouts.pop(url, None)
             except NoReply as error:
                 if not repeatable:
                     self.ask_last(url)
                     raise
                 failure = error
-                waited_in_vain[url] = self._clock.now() - began
+                unanswered_waits[url] = self._clock.now() - began
             else:
-                took = self._clock.now() - began
-                self._patience = dict.fromkeys(urls, min(2 * took, max(_MOST_LEARNT, self._patience.get(url, 0.0))))
-                self._close_streams_left_behind()
+                duration_s = self._clock.now() - began
+                limit_s = max(_MAX_TIMEOUT_FROM_SLOW_ANSWER, self._min_timeout(url))
+                self._min_timeouts = dict.fromkeys(urls, min(2 * duration_s, limit_s))
+                self._close_streams_to_other_servers()
                 return answer
             self.ask_last(url)
-        self._patience |= {url: max(2 * waited, self._patience.get(url, 0.0)) for url, waited in waited_in_vain.items()}
-        self._lost = True
+        self._min_timeouts |= {url: max(2 * waited, self._min_timeout(url)) for url, waited in unanswered_waits.items()}
+        self._needs_discovery = True
         raise failure or NotSent("no server is configured")
+
+    def _min_timeout(self, url: str) -> float:
+        return self._min_timeouts.get(url, 0.0)
+
+    def _discover_if_needed(self, budget: Seconds) -> None:
+        """Looks the servers up if none is known, or if none answered in the last round. Raises NotSent if none is known."""
+        if not self._needs_discovery or self._find is None:
+            return
+        try:
+            urls = tuple(self._find(budget))
+            self._configured_urls = urls
+            self._urls = urls
+        except NotSent:
+            if not self._urls:
+                raise
+        self._needs_discovery = False

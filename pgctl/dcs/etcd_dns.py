@@ -27,8 +27,8 @@ def endpoint_finder(section: str, options: Mapping[str, object], clock: Clock) -
 
     def find(budget: Seconds) -> tuple[str, ...]:
         deadline = clock.now() + budget
-        urls, for_peers = look_up(domain, suffix, budget=Seconds(budget / 2), clock=clock)
-        return _client_urls(http, urls, Seconds(deadline - clock.now())) if for_peers else urls
+        urls, are_peer_urls = look_up(domain, suffix, budget=Seconds(budget / 2), clock=clock)
+        return _client_urls(http, urls, Seconds(deadline - clock.now())) if are_peer_urls else urls
 
     return find
 
@@ -36,14 +36,15 @@ def endpoint_finder(section: str, options: Mapping[str, object], clock: Clock) -
 def _client_urls(http: Http, peers: Sequence[str], budget: Seconds) -> tuple[str, ...]:
     """Asks the members on their peer ports, until one returns the client addresses of all."""
     failure = ""
-    for number, peer in enumerate(peers):
+    for asked_count, peer in enumerate(peers):
         try:
-            reply = http.request("GET", f"{peer}/members", timeout=Seconds(budget / (len(peers) - number)))
+            reply = http.request("GET", f"{peer}/members", timeout=Seconds(budget / (len(peers) - asked_count)))
             records = json_values.rows(reply.json())
         except (NotSent, NoReply, ValueError) as error:
             failure = str(error)
             continue
-        if urls := tuple(url.rstrip("/") for record in records for url in json_values.texts(record.get("clientURLs"))):
+        urls = tuple(url.rstrip("/") for record in records for url in json_values.texts(record.get("clientURLs")))
+        if urls:
             return urls
         failure = f"status {reply.status} for {peer}/members"
     raise NotSent("no member of etcd gave its address for clients", detail=failure)
@@ -57,11 +58,11 @@ def look_up(domain: str, suffix: str, *, budget: Seconds, clock: Clock) -> tuple
     """
     deadline = clock.now() + budget
     failure = ""
-    for number, service in enumerate(SERVICES):
+    for asked_count, service in enumerate(SERVICES):
         name = f"_{service}-{suffix}._tcp.{domain}" if suffix else f"_{service}._tcp.{domain}"
-        left = deadline - clock.now()
+        remaining_s = deadline - clock.now()
         try:
-            answer = dns.resolver.resolve(name, "SRV", lifetime=max(0.1, left / (len(SERVICES) - number)))
+            answer = dns.resolver.resolve(name, "SRV", lifetime=max(0.1, remaining_s / (len(SERVICES) - asked_count)))
         except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
             failure = "it has no such record"
         except dns.exception.DNSException as error:

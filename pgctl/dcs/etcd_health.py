@@ -1,8 +1,8 @@
-"""Finds out which members of etcd work, for both of its APIs.
+"""Finds out which members of etcd are healthy, for both of its APIs.
 
-A member's `/metrics` need no login. They say which member answers, whether it has a leader, and to which others it is
-connected. So a member that this host cannot reach, as behind a proxy, is judged by what the others see of it. They notice
-a lost host within five seconds.
+A member's `/metrics` need no login. They say which member is answering, whether it has a leader, and to which other members
+it is connected. So a member that this host cannot reach, as behind a proxy, is judged by the other members' connections to
+it. Those members notice a lost host within five seconds.
 """
 
 import re
@@ -19,8 +19,10 @@ from pgctl.primitives.net import Http
 from pgctl.primitives.units import Seconds
 
 PRODUCT = "etcd"
-_OWN_ID = r'\netcd_server_id\{server_id="(\w+)"\} 1'
-_PEER = r'\netcd_network_active_peers\{[^}]*Remote="(\w+)"[^}]*\} (\d)'
+_SERVER_ID_METRIC = r'\netcd_server_id\{server_id="(\w+)"\} 1'
+"""Matches `etcd_server_id{server_id="8e9e05c5"} 1`, and captures the id."""
+_ACTIVE_PEER_METRIC = r'\netcd_network_active_peers\{[^}]*Remote="(\w+)"[^}]*\} (\d)'
+"""Matches `etcd_network_active_peers{Local="8e9e05c5",Remote="91bc3c39"} 1`, and captures the peer's id and the value."""
 
 
 class ListedMember(NamedTuple):
@@ -33,7 +35,7 @@ class ListedMember(NamedTuple):
 
 
 class MemberMetrics(NamedTuple):
-    """What a member's metrics say. `peers` has whether it is connected, for each member that it has ever reached."""
+    """What a member's metrics say. `peers` maps each member that it has ever reached to whether it is connected now."""
 
     id: str
     has_leader: bool
@@ -42,7 +44,7 @@ class MemberMetrics(NamedTuple):
 
 
 def listed_member(member_id: str, row: Mapping[str, object]) -> ListedMember:
-    """Reads a row of the list of members, whose other fields are the same in both APIs."""
+    """Parses a row of etcd's list of members. The caller passes the id, the only field that differs between the APIs."""
     client_urls = tuple(url.rstrip("/") for url in json_values.texts(row.get("clientURLs")))
     return ListedMember(
         member_id, json_values.text(row.get("name")) or member_id, client_urls, json_values.texts(row.get("peerURLs"))
@@ -52,16 +54,21 @@ def listed_member(member_id: str, row: Mapping[str, object]) -> ListedMember:
 def poll(
     members: Sequence[ListedMember], known_urls: Collection[str], access: EtcdOptions, http: Http, timeout: Seconds
 ) -> DcsServers:
-    """Asks all members at once, at the addresses that the client uses, and unless those are proxies at their own."""
+    """Fetches the metrics of all members at once, and returns the voting members with their health.
+
+    It asks `known_urls`, which the client uses. Unless those are proxies, it also asks the address that each member
+    advertises.
+    """
     if not members:
         return DcsServers(PRODUCT, unknown="etcd does not list its members for this login")
-    advertised = () if access.uses_proxies else (url for member in members for url in member.client_urls[:1])
-    urls = {*known_urls, *advertised}
-    answers = threads.as_completed(partial(_ask, http, timeout), urls, "etcd member", most=len(urls) + 1)
-    return judge(members, [view for view in answers if view is not None], known_urls)
+    urls = set(known_urls)
+    if not access.uses_proxies:
+        urls.update(member.client_urls[0] for member in members if member.client_urls)
+    answers = threads.as_completed(partial(_fetch_metrics, http, timeout), urls, "etcd member", most=len(urls) + 1)
+    return judge(members, [metrics for metrics in answers if metrics is not None], known_urls)
 
 
-def _ask(http: Http, timeout: Seconds, url: str) -> MemberMetrics | None:
+def _fetch_metrics(http: Http, timeout: Seconds, url: str) -> MemberMetrics | None:
     try:
         return read_metrics(http.request("GET", f"{url}/metrics", timeout=timeout).text)
     except (NotSent, NoReply):
@@ -69,34 +76,45 @@ def _ask(http: Http, timeout: Seconds, url: str) -> MemberMetrics | None:
 
 
 def read_metrics(text: str) -> MemberMetrics | None:
-    """Returns None for a text that does not say whose metrics it has."""
-    own_id = re.search(_OWN_ID, text)
-    if own_id is None:
+    """Parses the answer to `/metrics`. Returns None if the text does not say which member it is from."""
+    id_match = re.search(_SERVER_ID_METRIC, text)
+    if id_match is None:
         return None
-    peers = {peer: connections != "0" for peer, connections in re.findall(_PEER, text)}
-    return MemberMetrics(own_id[1], "\netcd_server_has_leader 1" in text, "\netcd_server_is_learner 1" in text, peers)
+    return MemberMetrics(
+        id=id_match[1],
+        has_leader="\netcd_server_has_leader 1" in text,
+        is_learner="\netcd_server_is_learner 1" in text,
+        peers={peer: connections != "0" for peer, connections in re.findall(_ACTIVE_PEER_METRIC, text)},
+    )
 
 
-def judge(members: Sequence[ListedMember], views: Collection[MemberMetrics], known_urls: Collection[str]) -> DcsServers:
-    """Returns the members that vote, with their health. Views of any other etcd are ignored. Pure."""
-    by_id = {view.id: view for view in views if any(view.id == member.id for member in members)}
+def judge(
+    members: Sequence[ListedMember], all_metrics: Collection[MemberMetrics], known_urls: Collection[str]
+) -> DcsServers:
+    """Returns the voting members with their health. Metrics from any other etcd cluster are ignored. Pure."""
+    metrics_by_id = {metrics.id: metrics for metrics in all_metrics if any(metrics.id == member.id for member in members)}
     servers = []
     for member in sorted(members, key=lambda member: member.name):
-        if member.id in by_id and by_id[member.id].is_learner:  # the v2 API lists it like any other
+        if member.id in metrics_by_id and metrics_by_id[member.id].is_learner:  # the v2 API lists it like any other
             continue
         urls = (*member.client_urls, *member.peer_urls)
-        hosts = tuple(place[0] for place in map(addresses.host_port, urls) if place)
-        health, why = _health(member, by_id, is_expected_to_answer=any(url in known_urls for url in member.client_urls))
-        servers.append(DcsServer(member.name, next(iter(urls), ""), health, why, hosts))
+        hosts = tuple(host for host, _ in filter(None, map(addresses.host_port, urls)))
+        health, why = _judge_member(
+            member, metrics_by_id, is_expected_to_answer=any(url in known_urls for url in member.client_urls)
+        )
+        servers.append(DcsServer(member.name, address=urls[0] if urls else "", health=health, why=why, hosts=hosts))
     return DcsServers(PRODUCT, tuple(servers))
 
 
-def _health(member: ListedMember, views: Mapping[str, MemberMetrics], *, is_expected_to_answer: bool) -> tuple[Health, str]:
-    if member.id in views:
-        return (Health.UP, "") if views[member.id].has_leader else (Health.DOWN, "it has no leader")
-    witnesses = [view for view in views.values() if view.has_leader and view.peers]
+def _judge_member(
+    member: ListedMember, metrics_by_id: Mapping[str, MemberMetrics], *, is_expected_to_answer: bool
+) -> tuple[Health, str]:
+    """Returns a member's health and the reason: by its own metrics or, if it gave none, by those of the other members."""
+    if member.id in metrics_by_id:
+        return (Health.UP, "") if metrics_by_id[member.id].has_leader else (Health.DOWN, "it has no leader")
+    witnesses = [metrics for metrics in metrics_by_id.values() if metrics.has_leader and metrics.peers]
     if not witnesses:
         return Health.UNCHECKED, "no member of etcd shows its /metrics to this host"
-    if not any(view.peers.get(member.id) for view in witnesses):
+    if not any(metrics.peers.get(member.id) for metrics in witnesses):
         return Health.DOWN, "the other members have no connection to it"
     return (Health.IN_DOUBT, "it does not answer this host") if is_expected_to_answer else (Health.UP, "")

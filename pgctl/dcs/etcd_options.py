@@ -32,43 +32,52 @@ class EtcdOptions:
 
 
 def read_options(section: str, options: Mapping[str, object], *, is_agent: bool = False) -> EtcdOptions:
-    """The section of that name as configured. Raises ConfigError.
+    """Parses the options of the section that is named `section`. Raises ConfigError.
 
-    An `is_agent` outlives members of etcd. A command does not, so it learns more of them only if it knows but one.
+    An agent runs for so long that members of etcd may be replaced, so it learns the other members. A command does that
+    only if a single endpoint is configured.
     """
-    by_dns = srv_domain(options)[0] != ""
-    configured = next(
-        (options[name] for name in ("proxy", "hosts", "host", "url") if options.get(name) and not by_dns), None
-    )
+    domain, _ = srv_domain(options)
+    uses_dns = domain != ""
+    configured = None if uses_dns else _first_set(options, "proxy", "hosts", "host", "url")
     scheme = str(options.get("protocol") or "http")
     port = str(options.get("port") or _PORT)
     try:
-        parts = [urlsplit(each if "://" in each else f"{scheme}://{each}") for each in json_values.listed(configured)]
-        urls = tuple(f"{url.scheme}://{addresses.join(_host(url), url.port or int(port))}" for url in parts)
+        endpoints = [urlsplit(host if "://" in host else f"{scheme}://{host}") for host in json_values.listed(configured)]
+        urls = tuple(f"{url.scheme}://{addresses.join(_host(url), url.port or int(port))}" for url in endpoints)
     except ValueError as error:
         raise ConfigError(f"{section}: {error}", hint="Write endpoints as host:port or http://host:port.") from error
-    if not urls and not by_dns:
+    if not urls and not uses_dns:
         raise ConfigError(
             f"{section}.hosts is missing", hint=f"List etcd's client addresses: {section}: {{hosts: [a:2379]}}."
         )
     uses_proxies = bool(options.get("proxy") or options.get("use_proxies"))
-    learns = bool(urls) and (is_agent or len(urls) == 1) and not uses_proxies
+    uses_tls = uses_dns or any(url.startswith("https:") for url in urls)
+    needs_other_members = is_agent or len(urls) == 1
     cacert, cert, key = (str(options.get(name) or "") for name in ("cacert", "cert", "key"))
+    first_endpoint = endpoints[0] if endpoints else urlsplit("")
     return EtcdOptions(
-        urls,
-        learns,
-        str(options.get("username") or unquote(parts[0].username or "" if parts else "")),
-        str(options.get("password") or unquote(parts[0].password or "" if parts else "")),
-        Tls(cacert, cert, key) if by_dns or any(url.startswith("https:") for url in urls) else None,
-        is_agent,
-        uses_proxies,
+        urls=urls,
+        learn_members=bool(urls) and needs_other_members and not uses_proxies,
+        username=str(options.get("username") or unquote(first_endpoint.username or "")),
+        password=str(options.get("password") or unquote(first_endpoint.password or "")),
+        tls=Tls(cacert, cert, key) if uses_tls else None,
+        prefer_local=is_agent,
+        uses_proxies=uses_proxies,
     )
 
 
 def srv_domain(options: Mapping[str, object]) -> tuple[str, str]:
-    """The domain and service suffix of etcd's SRV records. An empty domain means that DNS is not used."""
-    domain = next((options[name] for name in ("srv", "discovery_srv", "srv_domain") if options.get(name)), "")
-    return ("", "") if options.get("proxy") else (str(domain), str(options.get("srv_suffix") or ""))
+    """Returns the domain and service suffix of etcd's SRV records. An empty domain means that DNS is not used."""
+    if options.get("proxy"):
+        return "", ""
+    domain = _first_set(options, "srv", "discovery_srv", "srv_domain")
+    return str(domain or ""), str(options.get("srv_suffix") or "")
+
+
+def _first_set(options: Mapping[str, object], *names: str) -> object:
+    """Returns the value of the first of these options that is set, or None."""
+    return next((options[name] for name in names if options.get(name)), None)
 
 
 def _host(url: SplitResult) -> str:

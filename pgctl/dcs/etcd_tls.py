@@ -12,18 +12,19 @@ _PROBE_WITHIN = 1.0
 
 
 @contextmanager
-def explain_missing_tls(section: str, url: str, timeout: Seconds, clock: Clock, *, is_known: bool) -> Iterator[None]:
-    """Names the cause if a request in the block fails for that reason. The error keeps its kind, and `timeout` holds.
+def explain_missing_tls(section: str, url: str, timeout: Seconds, clock: Clock, *, has_answered: bool) -> Iterator[None]:
+    """Gives a failed request in the block a clear message, if it sent plain HTTP to an etcd that expects TLS.
 
-    If etcd `is_known` to have answered before, no time is spent on that.
+    The error keeps its class, and the probe for TLS stays within `timeout`. No probe is made if etcd has answered before.
     """
     end = clock.now() + timeout
     try:
         yield
     except (NotSent, NoReply) as error:
-        is_down = isinstance(error.__cause__, OSError if isinstance(error, NotSent) else TimeoutError)
-        is_suspect = url.startswith("http:") and not is_known and not is_down
-        if not is_suspect or not net.speaks_tls(url, Seconds(min(_PROBE_WITHIN, end - clock.now()))):
+        cause_of_outage = OSError if isinstance(error, NotSent) else TimeoutError
+        is_unreachable = isinstance(error.__cause__, cause_of_outage)
+        may_expect_tls = url.startswith("http:") and not has_answered and not is_unreachable
+        if not may_expect_tls or not net.speaks_tls(url, Seconds(min(_PROBE_WITHIN, end - clock.now()))):
             raise
         hint = (
             f"Set {section}.protocol to https, with cacert, cert and key. "

@@ -26,7 +26,7 @@ _EXTRAS: Mapping[str, str] = {"consul": "consul", "dns": "srv", "etcd": "etcd", 
 
 
 def start_warning(section: StoreSection) -> str | None:
-    """A limit of this DCS that an agent logs at start; usually None."""
+    """Returns the limitation of this kind of DCS that an agent logs when it starts, or None."""
     return "the embedded DCS serves members on this host only, and is gone with it" if section.kind == "sqlite" else None
 
 
@@ -40,12 +40,14 @@ def open_store(section: StoreSection, clock: Clock) -> Store:
         raise ConfigError(
             f'DCS "{section.kind}" is not supported by this version', hint=f"Use one of those that are: {supported}."
         )
-    module, _, name = _STORES[section.kind].rpartition(".")
-    store: Callable[..., Store] = getattr(_import(section.kind, module), name)
-    if section.kind in ("etcd", "etcd3") and _import(section.kind, "etcd_options").srv_domain(section.options)[0]:
-        dns = _import(section.kind, "etcd_dns")
-        return store(section, clock, dns.endpoint_finder(section.kind, section.options, clock))
-    return store(section, clock)
+    module, _, class_name = _STORES[section.kind].rpartition(".")
+    store_class: Callable[..., Store] = getattr(_import(section.kind, module), class_name)
+    if section.kind in ("etcd", "etcd3"):
+        srv_domain, _ = _import(section.kind, "etcd_options").srv_domain(section.options)
+        if srv_domain:
+            etcd_dns = _import(section.kind, "etcd_dns")
+            return store_class(section, clock, etcd_dns.endpoint_finder(section.kind, section.options, clock))
+    return store_class(section, clock)
 
 
 def _import(kind: str, name: str) -> Any:

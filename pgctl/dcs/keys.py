@@ -29,7 +29,7 @@ MEMBERS = "members/"
 
 
 def base_path(namespace: str, scope: str) -> str:
-    """`/service/prod`: slashes collapsed, none at the end."""
+    """Returns the path of a cluster's keys, such as `/service/prod`, without repeated or trailing slashes."""
     return re.sub(r"/+", "/", f"/{namespace or 'service'}/{scope}").rstrip("/")
 
 
@@ -38,6 +38,6 @@ def member(name: str) -> str:
 
 
 def member_name(key: str) -> str | None:
-    """The member of a key `members/<name>`; None for other and for deeper keys."""
+    """Returns the name in a key `members/<name>`, or None for any other key, such as `members/a/b`."""
     name = key.removeprefix(MEMBERS)
     return name if key.startswith(MEMBERS) and name and "/" not in name else None

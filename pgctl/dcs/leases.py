@@ -1,4 +1,4 @@
-"""The holder's side of a lease: which thread may use it, which keys are on it, and until when it can be relied on.
+"""Keeps track of this process's lease: which thread may use it, which keys are on it, and until when it can be relied on.
 
 These rules hold for every DCS:
 
@@ -8,8 +8,9 @@ These rules hold for every DCS:
 - The leader lock ends with the lease that carries the leader key. A member key may be written on a new lease before the end
   of the old one is noticed. The next renewal then reports that end, and does not count for the old lease.
 
-Every DCS that grants leases of a fixed length uses `GrantedLease`. For another ttl it gets a new lease and writes each of
-our keys again on it. The old lease is released when all keys have certainly moved. Until then a key on either is ours.
+Every DCS that grants leases of a fixed length uses `GrantedLease`. Each lease that the DCS hands out is a *grant*. When the
+ttl changes, the process gets a new grant and writes each of its keys again on it. The old grant is released when all keys
+have certainly moved. Until then a key on either is ours.
 """
 
 import contextlib
@@ -37,18 +38,18 @@ class LeaseMutex:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._turn = threading.Lock()
+        self._mutex = threading.Lock()
 
     @contextlib.contextmanager
     def exclusive_use(self, budget: Seconds) -> Iterator[Instant]:
-        """Waits for the turn; yields the instant at which the budget ends. Raises StoreUnreachable."""
+        """Waits until no other thread uses the lease, and yields the end of the budget. Raises StoreUnreachable."""
         end = Instant(self._clock.now() + budget)
-        if not self._turn.acquire(timeout=max(0.0, budget)):
+        if not self._mutex.acquire(timeout=max(0.0, budget)):
             raise StoreUnreachable("the lease is busy", detail="another request on it did not end in time")
         try:
             yield end
         finally:
-            self._turn.release()
+            self._mutex.release()
 
 
 class Grant(NamedTuple, Generic[Id]):
@@ -68,9 +69,9 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
         """Held to read or change the grants; notified of each change."""
         self._grants: tuple[Grant[Id], ...] = ()
         """The last is in use. Keys are being moved away from the others."""
-        self._leads = False
-        """Whether the leader key may be on them."""
-        self._lead_lost = False
+        self._may_hold_lock = False
+        """Whether the leader key may be on one of the grants."""
+        self._has_unreported_loss = False
         """Whether the leader key ended with its lease, and no renewal has reported that yet."""
         self.rewrite: Callable[[Grant[Id], Instant], Mapping[str, Revision]] = lambda grant, end: {}
         """Set by the `Store`: writes all our keys again on that lease, and returns their new revisions."""
@@ -90,27 +91,27 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
     def _give_up(self, lease: Id, end: Instant) -> None:
         """Ends a lease that is no longer needed. Raises nothing: after a failure the lease expires."""
 
-    def _alive(self) -> tuple[Grant[Id], ...]:
-        """The grants that have not ended, as far as is known."""
+    def _live_grants(self) -> tuple[Grant[Id], ...]:
+        """Returns the grants that have not ended, as far as is known."""
         return self._grants
 
     def ids(self) -> frozenset[Id]:
-        """Leases of this process: a key on one of them is ours."""
-        return frozenset(grant.id for grant in self._alive())
+        """Returns the ids of this process's live grants. A key on one of them is ours."""
+        return frozenset(grant.id for grant in self._live_grants())
 
     def attach(
         self, write: Callable[[Grant[Id], Instant], WriteResult], *, ttl: Seconds, is_leader_key: bool, budget: Seconds
     ) -> WriteResult:
         """Calls `write`, which puts a key on the lease that it is given. An Applied result gets that lease's deadline.
 
-        With `is_leader_key` the key is the leader key, and the lease is extended to `ttl` from now. Otherwise `ttl` applies only to
-        a new lease. If the DCS no longer knows the lease, it is replaced once.
+        For the leader key, the lease is first extended to `ttl` from now. For any other key, `ttl` applies only to a new
+        lease. If the DCS no longer knows the lease, it is replaced once.
         """
         with self.exclusive_use(budget) as end:
             for _ in range(2):
-                grant = self._lease(ttl, end, extend=is_leader_key)
+                grant = self._usable_grant(ttl, end, extend=is_leader_key)
                 if is_leader_key:
-                    self._leads = True  # set first: the key may be written although the answer is lost
+                    self._may_hold_lock = True  # set first: the key may be written although the answer is lost
                 try:
                     answer = write(grant, end)
                 except LeaseGone:
@@ -118,83 +119,90 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
                 else:
                     if is_leader_key:
                         with self._changed:
-                            self._leads, self._lead_lost = isinstance(answer, Applied), False
+                            self._may_hold_lock = isinstance(answer, Applied)
+                            self._has_unreported_loss = False
                     return answer._replace(deadline=grant.deadline) if isinstance(answer, Applied) else answer
-        raise _new_lease_lost()
+        raise _new_lease_lost_error()
 
     def note_lock_released(self) -> None:
         """Notes that the leader key is released, whether or not the DCS deletes it."""
         with self._changed:
-            self._leads = False
+            self._may_hold_lock = False
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
-        """Extends the lease with its keys. Waits for the turn only when `ttl` has changed."""
-        grants = self._alive()
-        if self._lead_ended():  # after `_alive`: the loss is recorded before a new grant is in use
+        """Extends the lease with its keys. It waits for exclusive use of the lease only if keys must move."""
+        grants = self._live_grants()
+        if self._consume_lock_loss():  # after `_live_grants`: the loss is recorded before a new grant is in use
             return LEASE_ENDED
         if len(grants) == 1 and grants[0].ttl == ttl:
-            return self._prolong(grants[0], ttl, Instant(self._clock.now() + budget))
+            return self._renew_grant(grants[0], ttl, Instant(self._clock.now() + budget))
         if not grants:
             return LEASE_ENDED
         with self.exclusive_use(budget) as end:
             answer = self._extend(ttl, end)
-        return LEASE_ENDED if self._lead_ended() else answer
+        return LEASE_ENDED if self._consume_lock_loss() else answer
 
-    def _lead_ended(self) -> bool:
-        """Whether the leader key was lost with its lease. Returns True once for each loss."""
+    def _consume_lock_loss(self) -> bool:
+        """Returns whether the leader key was lost with its lease, and clears that note: each loss is reported once."""
         with self._changed:
-            lost, self._lead_lost = self._lead_lost, False
-            self._leads = self._leads and not lost
-            return lost
+            was_lost = self._has_unreported_loss
+            self._has_unreported_loss = False
+            self._may_hold_lock = self._may_hold_lock and not was_lost
+            return was_lost
 
-    def _lease(self, ttl: Seconds, end: Instant, *, extend: bool) -> Grant[Id]:
-        """Returns the current lease, or a new one if it has ended. `extend` first extends it to `ttl` from now."""
-        if (not extend or isinstance(self._extend(ttl, end), Applied)) and (grants := self._alive()):
+    def _usable_grant(self, ttl: Seconds, end: Instant, *, extend: bool) -> Grant[Id]:
+        """Returns the current grant, or a new one if it has ended. `extend` first extends it to `ttl` from now."""
+        has_ended = extend and not isinstance(self._extend(ttl, end), Applied)
+        if not has_ended and (grants := self._live_grants()):
             return grants[-1]
-        return self._begin(ttl, end)
+        return self._add_grant(ttl, end)
 
-    def _begin(self, ttl: Seconds, end: Instant) -> Grant[Id]:
+    def _add_grant(self, ttl: Seconds, end: Instant) -> Grant[Id]:
         """Gets a new grant, which becomes the one in use."""
-        if not self._alive():  # its keys have ended with it
-            self._lead_lost = self._leads
+        if not self._live_grants():  # all keys have ended with the earlier grants
+            self._has_unreported_loss = self._may_hold_lock
         grant = self._grant(ttl, end)
         with self._changed:
             self._grants = (*self._grants, grant)
         return grant
 
     def _extend(self, ttl: Seconds, end: Instant) -> WriteResult:
-        grants = self._alive()
+        """Extends the lease to `ttl` from now. It moves the keys if the ttl is new, or an earlier move was interrupted."""
+        grants = self._live_grants()
         if not grants:
             return LEASE_ENDED
         if grants[-1].ttl != ttl:
-            return self._move_all(self._begin(ttl, end), end)
-        answer = self._prolong(grants[-1], ttl, end)
-        grants = self._alive()
-        return self._move_all(grants[-1], end) if isinstance(answer, Applied) and len(grants) > 1 else answer
+            return self._move_keys(self._add_grant(ttl, end), end)
+        answer = self._renew_grant(grants[-1], ttl, end)
+        grants = self._live_grants()
+        is_move_unfinished = len(grants) > 1
+        if isinstance(answer, Applied) and is_move_unfinished:
+            return self._move_keys(grants[-1], end)
+        return answer
 
-    def _prolong(self, grant: Grant[Id], ttl: Seconds, end: Instant) -> WriteResult:
+    def _renew_grant(self, grant: Grant[Id], ttl: Seconds, end: Instant) -> WriteResult:
         """Renews one grant. If another thread renewed it meanwhile, the later deadline counts."""
-        sent = self._clock.now()
-        lasting = self._renew(grant, ttl, end)
-        if lasting is None:
+        sent_at = self._clock.now()
+        valid_s = self._renew(grant, ttl, end)
+        if valid_s is None:
             self._forget(grant.id)
             return LEASE_ENDED
-        deadline = Instant(sent + lasting)
+        deadline = Instant(sent_at + valid_s)
         with self._changed:
-            newest = next((known for known in self._grants if known.id == grant.id), None)
-            if newest is None:
+            current = next((known for known in self._grants if known.id == grant.id), None)
+            if current is None:
                 return LEASE_ENDED
-            if self._in_time(newest):
-                prolonged = newest._replace(deadline=max(newest.deadline, deadline))
-                self._grants = tuple(prolonged if known is newest else known for known in self._grants)
+            if self._is_renewal_in_time(current):
+                renewed = current._replace(deadline=max(current.deadline, deadline))
+                self._grants = tuple(renewed if known is current else known for known in self._grants)
                 self._changed.notify_all()
                 return Applied(Revision(0), deadline)
         self._forget(grant.id)
         self._give_up(grant.id, end)
         return LEASE_ENDED
 
-    def _in_time(self, grant: Grant[Id]) -> bool:
-        """Whether a renewal that was answered just now still counts."""
+    def _is_renewal_in_time(self, grant: Grant[Id]) -> bool:
+        """Returns whether a renewal that was answered just now still counts."""
         return True
 
     def _forget(self, lease: Id) -> None:
@@ -203,21 +211,23 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
             self._grants = tuple(known for known in self._grants if known.id != lease)
             self._changed.notify_all()
 
-    def _move_all(self, new: Grant[Id], end: Instant) -> WriteResult:
-        """Moves all our keys to `new` and releases the other grants. Returns Rejected if no key was left to move."""
+    def _move_keys(self, new_grant: Grant[Id], end: Instant) -> WriteResult:
+        """Moves all our keys to `new_grant` and releases the other grants. Returns Rejected if no key was left to move."""
         try:
-            moved = self.rewrite(new, end)
+            moved_revisions = self.rewrite(new_grant, end)
         except LeaseGone as error:
-            self._forget(new.id)  # the old ones are still there, with the keys that have not moved
-            raise _new_lease_lost() from error
-        self._lead_lost = self._lead_lost or self._leads and keys.LEADER not in moved
-        for lease in [grant.id for grant in self._grants if not moved or grant.id != new.id]:
+            self._forget(new_grant.id)  # the old ones are still there, with the keys that have not moved
+            raise _new_lease_lost_error() from error
+        is_lock_missing = self._may_hold_lock and keys.LEADER not in moved_revisions
+        self._has_unreported_loss = self._has_unreported_loss or is_lock_missing
+        grants_without_keys = [grant.id for grant in self._grants if not moved_revisions or grant.id != new_grant.id]
+        for lease in grants_without_keys:
             self._forget(lease)
             self._give_up(lease, end)
-        return Applied(max(moved.values()), new.deadline) if moved else LEASE_ENDED
+        return Applied(max(moved_revisions.values()), new_grant.deadline) if moved_revisions else LEASE_ENDED
 
 
-def _new_lease_lost() -> StoreUnreachable:
+def _new_lease_lost_error() -> StoreUnreachable:
     return StoreUnreachable("the DCS lost a lease that it had just granted")
 
 
@@ -228,25 +238,29 @@ class LeasedStore(Store, Generic[Id]):
         super().__init__(clock)
         self._base = f"{base}/"
         self._lease = lease
-        lease.rewrite = self._rewrite
+        lease.rewrite = self._rewrite_keys
 
     def renew(self, *, ttl: Seconds, budget: Seconds) -> WriteResult:
         return self._lease.renew(ttl, budget)
 
     def hold(self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = NO_GUARD, budget: Seconds) -> WriteResult:
-        def take(grant: Grant[Id], end: Instant) -> WriteResult:
-            answer = self._change(grant, keys.LEADER, name, {keys.LEADER: ABSENT, **guard}, end)
-            if isinstance(answer, Applied) or (found := self._items(end).get(keys.LEADER)) is None:
+        def acquire(grant: Grant[Id], end: Instant) -> WriteResult:
+            answer = self._write_key(grant, keys.LEADER, name, {keys.LEADER: ABSENT, **guard}, end)
+            if isinstance(answer, Applied):
                 return answer
-            return Applied(found.revision) if found.mine and found.value == name else held_by(found.value)
+            leader = self._read_items(end).get(keys.LEADER)
+            if leader is None:
+                return answer
+            is_already_ours = leader.mine and leader.value == name
+            return Applied(leader.revision) if is_already_ours else held_by(leader.value)
 
-        return self._lease.attach(take, ttl=ttl, is_leader_key=True, budget=budget)
+        return self._lease.attach(acquire, ttl=ttl, is_leader_key=True, budget=budget)
 
     def _write(
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
     ) -> WriteResult:
         def write(grant: Grant[Id] | None, end: Instant) -> WriteResult:
-            return self._change(grant, key, value, {} if expect is None else {key: expect}, end)
+            return self._write_key(grant, key, value, {} if expect is None else {key: expect}, end)
 
         if ttl is not None:
             return self._lease.attach(write, ttl=ttl, is_leader_key=key == keys.LEADER, budget=budget)
@@ -255,24 +269,27 @@ class LeasedStore(Store, Generic[Id]):
         return write(None, self._end_of_budget(budget))
 
     @abstractmethod
-    def _change(
+    def _write_key(
         self, grant: Grant[Id] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
-        """Writes the key, on `grant` if given, provided that each key of `expected` is at its revision. None deletes it.
+        """Writes the key, or deletes it if `value` is None, provided that each key of `expected` is at its revision.
 
-        Raises LeaseGone.
+        With a `grant` the key is put on that lease. Raises LeaseGone.
         """
 
-    def _rewrite(self, grant: Grant[Id], end: Instant) -> Mapping[str, Revision]:
-        """See `GrantedLease.rewrite`. Raises StoreUnreachable if a key has just changed; the next renewal tries again."""
-        written = {}
-        for key, item in self._items(end).items():
+    def _rewrite_keys(self, grant: Grant[Id], end: Instant) -> Mapping[str, Revision]:
+        """Writes all our keys again on `grant`, and returns their new revisions.
+
+        Raises StoreUnreachable if a key has just changed; the next renewal tries again.
+        """
+        new_revisions = {}
+        for key, item in self._read_items(end).items():
             if item.mine:
-                answer = self._change(grant, key, item.value, {key: item.revision}, end)
+                answer = self._write_key(grant, key, item.value, {key: item.revision}, end)
                 if isinstance(answer, Rejected):
                     raise StoreUnreachable("a key could not be put on another lease", detail=answer.reason)
-                written[key] = answer.revision
-        return written
+                new_revisions[key] = answer.revision
+        return new_revisions
 
-    def _items(self, end: Instant) -> Mapping[str, Item]:
+    def _read_items(self, end: Instant) -> Mapping[str, Item]:
         return self.snapshot(budget=Seconds(end - self._clock.now())).items

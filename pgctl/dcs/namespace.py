@@ -48,12 +48,12 @@ _RECOGNIZERS: Mapping[str, Callable[[str], bool]] = {
 
 
 def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:
-    """Groups items by cluster, with keys relative to the cluster's path. Those of no cluster are left out."""
+    """Groups items by cluster, with keys relative to the cluster's path. Items of no cluster are left out."""
     clusters: dict[str, dict[str, Item]] = {}
-    for path in sorted(items, key=lambda path: not path.endswith(keys.INITIALIZE)):  # that one is the cheapest to check
+    initialize_first = sorted(items, key=lambda path: not path.endswith(keys.INITIALIZE))  # the cheapest key to check
+    for path in initialize_first:
         for scope, key in _splits_of_path(path):
-            recognizes = _is_member if keys.member_name(key) else _RECOGNIZERS.get(key)
-            if scope not in clusters and recognizes is not None and recognizes(items[path].value):
+            if scope not in clusters and _is_written_by_cluster(key, items[path].value):
                 clusters[scope] = {}
     for path, item in items.items():
         for scope, key in _splits_of_path(path):
@@ -63,6 +63,11 @@ def split(items: Mapping[str, Item]) -> dict[str, dict[str, Item]]:
     return clusters
 
 
+def _is_written_by_cluster(key: str, value: str) -> bool:
+    recognizes = _is_member if keys.member_name(key) else _RECOGNIZERS.get(key)
+    return recognizes is not None and recognizes(value)
+
+
 def _splits_of_path(path: str) -> Iterator[tuple[str, str]]:
     """Yields each way to read a path as a cluster's name and a key, the longest name first."""
     for slash in reversed(list(re.finditer("/", path))):
@@ -70,5 +75,5 @@ def _splits_of_path(path: str) -> Iterator[tuple[str, str]]:
 
 
 def is_citus_group(scope: str) -> bool:
-    """Whether the name has the form that Patroni gives to the path of a group of Citus."""
+    """Returns whether the name has the form that Patroni gives to the path of a Citus group, such as `shop/1`."""
     return re.fullmatch(r".+/\d+", scope) is not None

@@ -1,7 +1,7 @@
 """Finds out which servers of a DCS share their hosts with the members of a cluster.
 
-Two programs share a host if they have a name or an address in common. What all members have in common tells none of them
-apart: a cluster on one machine does not claim to survive the loss of that machine.
+A host's *aliases* are its names and IP addresses. Two programs share a host if they have an alias in common. An alias that
+all members have is ignored, because a cluster on one machine does not claim to survive the loss of that machine.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -16,25 +16,33 @@ from pgctl.model.values import addresses
 from pgctl.primitives import resolver
 
 _RESOLVE_WITHIN = 0.5
-_OF_EVERY_HOST = frozenset({"localhost", "127.0.0.1", "::1", "0.0.0.0", "::"})
+_ALIASES_OF_EVERY_HOST = frozenset({"localhost", "127.0.0.1", "::1", "0.0.0.0", "::"})
 _THIS_HOST = "this host"
 """Stands for all addresses of the caller's host, whose own name may resolve to a loopback address."""
 
 
 def locator(dcs: DcsServers) -> Callable[[Cluster], DcsServers]:
-    """Returns a function that gives the servers, each with a cluster's members on its host. Both may ask DNS."""
-    return partial(_locate, dcs, [_identify(server.hosts) for server in dcs.servers])
+    """Returns a function that takes a cluster, and returns `dcs` with the members on each server's host filled in.
+
+    The servers' names are resolved once, here, and the members' names in each call of the function. Both may ask DNS.
+    """
+    return partial(_with_colocated_members, dcs, [_aliases(server.hosts) for server in dcs.servers])
 
 
-def _locate(dcs: DcsServers, marks_of_servers: Sequence[frozenset[str]], cluster: Cluster) -> DcsServers:
+def _with_colocated_members(dcs: DcsServers, aliases_of_servers: Sequence[frozenset[str]], cluster: Cluster) -> DcsServers:
     if not dcs.servers:
         return dcs
-    known = {str(member.name): _identify(_hosts(member)) for member in membership.with_silent(cluster)}
-    with_address = [marks for marks in known.values() if marks]
-    of_all = frozenset.intersection(*with_address) if with_address else frozenset()
+    aliases_by_member = {str(member.name): _aliases(_hosts(member)) for member in membership.with_silent(cluster)}
+    known_aliases = [aliases for aliases in aliases_by_member.values() if aliases]
+    common_aliases = frozenset.intersection(*known_aliases) if known_aliases else frozenset()
     located = []
-    for server, marks in zip(dcs.servers, marks_of_servers, strict=True):
-        members = tuple(name for name in sorted(known) if name == server.name or (known[name] & marks) - of_all)
+    for server, aliases in zip(dcs.servers, aliases_of_servers, strict=True):
+        distinctive_aliases = aliases - common_aliases
+        members = tuple(
+            name
+            for name in sorted(aliases_by_member)
+            if name == server.name or aliases_by_member[name] & distinctive_aliases
+        )
         located.append(server._replace(members=members))
     return dcs._replace(servers=tuple(located))
 
@@ -47,9 +55,13 @@ def addresses_of(host: str) -> frozenset[str]:
 
 
 def _hosts(member: Member) -> list[str]:
-    return [place[0] for url in (member.conn_url, member.api_url) if (place := addresses.host_port(url or ""))]
+    endpoints = [addresses.host_port(url or "") for url in (member.conn_url, member.api_url)]
+    return [host for host, _ in filter(None, endpoints)]
 
 
-def _identify(hosts: Iterable[str]) -> frozenset[str]:
-    marks = frozenset(mark for host in set(hosts) - _OF_EVERY_HOST for mark in addresses_of(host)) - _OF_EVERY_HOST
-    return marks | {_THIS_HOST} if any(map(resolver.is_this_host, marks)) else marks
+def _aliases(hosts: Iterable[str]) -> frozenset[str]:
+    """Returns the names and addresses of these hosts, without those that every host has, such as `localhost`."""
+    aliases: frozenset[str] = frozenset()
+    for host in set(hosts) - _ALIASES_OF_EVERY_HOST:
+        aliases |= addresses_of(host) - _ALIASES_OF_EVERY_HOST
+    return aliases | {_THIS_HOST} if any(map(resolver.is_this_host, aliases)) else aliases

@@ -1,4 +1,8 @@
-"""The document in which an agent passes a reading of the DCS on to the holder of an access file. Pure."""
+"""Writes and reads the document in which an agent relays a reading of the DCS to a client. Pure.
+
+Such a client has an *access file* (`pgctl access new`): it may call the agents' REST API, but cannot log in to the DCS. The
+document therefore leaves out all secrets.
+"""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -13,17 +17,17 @@ from pgctl.model.settings import secret_settings
 from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.model.values import json_codec, json_values
 
-_AS_STORED = frozenset({
+_PUBLIC_KEYS = frozenset({
     keys.LEADER, keys.INITIALIZE, keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILOVER, keys.SYNC, keys.FAILSAFE,
     keys.PROMOTION, keys.UPGRADE, keys.DRAINS,
 })  # fmt: skip
 """The keys without secrets. A new key is not passed on until it is listed."""
-_POLLED_EVERY = 30.0
-"""Seconds between the polls of an agent that does not say when it made its last one."""
+_DEFAULT_ETCD_AGE_S = 30.0
+"""The age that is assumed if an agent does not say when it last polled etcd. It is the interval of those polls."""
 
 
 class RelayedReading(NamedTuple):
-    """`alarms` and `etcd_members` are as the agent last saw them."""
+    """A snapshot of one cluster's keys, with the state of the DCS's servers as the agent last saw it."""
 
     scope: str
     snapshot: Snapshot
@@ -32,7 +36,7 @@ class RelayedReading(NamedTuple):
     etcd_age: float = 0.0
     """The agent has polled `etcd_members` so many seconds ago."""
     has_drains: bool = True
-    """An earlier release leaves out the key `drains`."""
+    """Whether the agent relays the key `drains`. An earlier release leaves it out."""
     dcs: DcsServers = NOT_REPLICATED
     """The servers of a DCS that `pgctl setup` does not run. They are as old as `etcd_age` says."""
 
@@ -61,38 +65,40 @@ def read(text: str) -> RelayedReading | None:
     """Reverses `write`, or returns None for any other text. The snapshot itself has no revision."""
     document = json_values.fields(json_values.load(text))
     scope = json_values.text(document.get("scope"))
-    stored = json_values.mapping(document.get("keys"))
-    if not scope or stored is None:
+    stored_keys = json_values.mapping(document.get("keys"))
+    if not scope or stored_keys is None:
         return None
     items = {}
-    for key, fields in stored.items():
+    for key, fields in stored_keys.items():
         match fields:
             case {"value": str(value), "revision": int(revision)}:
                 items[key] = Item(value, Revision(revision))
             case _:
                 return None
     return RelayedReading(
-        scope,
-        Snapshot(items, Revision(0)),
-        tuple(json_codec.read_stored(Alarm, row) for row in json_values.rows(document.get("alarms"))),
-        tuple(json_codec.read_stored(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))),
-        json_values.seconds(document.get("etcd_age_s", _POLLED_EVERY)) or 0.0,
-        json_values.flag(document.get("has_drains")),
-        _read_dcs(json_values.fields(document.get("dcs"))),
+        scope=scope,
+        snapshot=Snapshot(items, Revision(0)),
+        alarms=tuple(json_codec.read_stored(Alarm, row) for row in json_values.rows(document.get("alarms"))),
+        etcd_members=tuple(
+            json_codec.read_stored(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))
+        ),
+        etcd_age=json_values.seconds(document.get("etcd_age_s", _DEFAULT_ETCD_AGE_S)) or 0.0,
+        has_drains=json_values.flag(document.get("has_drains")),
+        dcs=_read_dcs_servers(json_values.fields(document.get("dcs"))),
     )
 
 
-def _read_dcs(fields: Mapping[str, object]) -> DcsServers:
+def _read_dcs_servers(fields: Mapping[str, object]) -> DcsServers:
     if not fields:
         return DcsServers(unknown="the agent does not pass on the servers of the DCS")
     servers = (
         DcsServer(
-            str(row.get("name")),
-            str(row.get("address")),
-            next((health for health in Health if health == row.get("health")), Health.UNCHECKED),
-            str(row.get("why")),
-            json_values.texts(row.get("hosts")),
-            json_values.texts(row.get("members")),
+            name=str(row.get("name")),
+            address=str(row.get("address")),
+            health=next((health for health in Health if health == row.get("health")), Health.UNCHECKED),
+            why=str(row.get("why")),
+            hosts=json_values.texts(row.get("hosts")),
+            members=json_values.texts(row.get("members")),
         )
         for row in json_values.rows(fields.get("servers"))
     )
@@ -100,31 +106,34 @@ def _read_dcs(fields: Mapping[str, object]) -> DcsServers:
 
 
 def _public_value(key: str, value: str) -> str | None:
-    """Returns what may be shown of a key, or None if nothing."""
+    """Returns the key's value without its secrets, or None if the key is not relayed at all."""
     if key == keys.CONFIG:
         config = cluster_documents.read_config(value)
         if config is None:
             return "unreadable"
         return cluster_documents.write_config(secret_settings.for_access_files(config))
     if key == keys.BACKUP:
-        repositories = (each._replace(configuration="", proposed="") for each in backups.read(value))
+        repositories = (repository._replace(configuration="", proposed="") for repository in backups.read(value))
         return json_values.dump(backups.to_mapping(backups.BackupState(*repositories)))
     if key == keys.EVENTS:
         return _public_events(value)
     if name := keys.member_name(key):
         return _public_member(name, value)
-    return value if key in _AS_STORED else None
+    return value if key in _PUBLIC_KEYS else None
 
 
 def _public_events(text: str) -> str:
-    """Leaves out the hash of the settings, against which guesses at a hidden password could be checked."""
+    """Returns the event history without its hash of the settings, which would let a client test guesses at a password."""
     document = json_values.fields(json_values.load(text))
     seen = json_values.fields(document.get("seen"))
     return json_values.dump({**document, "seen": {**seen, "config": ""}}) if seen else text
 
 
 def _public_member(name: str, text: str) -> str:
-    """Hides the secrets that wait for a restart, which Patroni and earlier releases write into their keys."""
+    """Returns a member's document with the secret values of its `pending_restart_reason` hidden.
+
+    Patroni and earlier releases write those values in plain text. Parsing the document hides them.
+    """
     field = "pending_restart_reason"
     reasons = member_document.to_mapping(member_document.read_member(name, text)).get(field)
     return json_values.dump({**json_values.fields(json_values.load(text)), field: reasons}) if reasons else text

@@ -4,8 +4,8 @@ A write returns `Applied`, or `Rejected` if its comparison failed and nothing wa
 was certainly not applied, and `OutcomeUnknown` if it may have been. Callers must not treat an unknown outcome as success or
 as failure. Reads raise only `StoreUnreachable`.
 
-Every method takes a budget in seconds and ends within it. A `Store` is thread-safe. Keys are relative to the cluster's path
-(`leader`, `members/a`).
+Every method takes a `budget` in seconds and returns within it. Throughout this package, `end` is the instant at which that
+budget is spent. A `Store` is thread-safe. Keys are relative to the cluster's path (`leader`, `members/a`).
 
 A lease belongs to one `Store` object, and so to one process. It carries all keys written with a `ttl`, and the leader key
 that `hold` acquires. They vanish together when it ends. Its deadline counts from before the request was sent, on this host's
@@ -26,11 +26,12 @@ from pgctl.primitives.units import Instant, Seconds
 
 
 class Item(NamedTuple):
-    """One key's value. `mine`: it is on the lease of the `Store` object that read it."""
+    """One key's value, and the revision of its last write."""
 
     value: str
     revision: Revision
     mine: bool = False
+    """Whether the key is on the lease of the `Store` object that read it."""
 
 
 class Snapshot(NamedTuple):
@@ -63,57 +64,60 @@ Listener = Callable[[frozenset[str]], None]
 """Called with the names of the changed keys, or with the empty set if any key may have changed."""
 
 ABSENT = Revision(0)
-"""Expect the key not to exist."""
+"""As the expected revision of a write, this requires that the key does not exist."""
 
 IMPOSSIBLE_REVISION = Revision(2**62)
-"""No key is at this revision."""
+"""No key is ever at this revision, so a write that expects it changes nothing."""
 
 NO_GUARD: Mapping[str, Revision] = MappingProxyType({})
+"""A guard maps keys to the revisions that they must still have for `Store.hold` to succeed. This one requires nothing."""
 
 COMPARISON_FAILED = Rejected("what was read has changed since")
 """A key is not at the revision that was expected."""
 
 
-_LEAST_PATIENCE = 0.5
-_MOST_PATIENCE = 1.5
+_MIN_HEALTH_TIMEOUT_S = 0.5
+_MAX_HEALTH_TIMEOUT_S = 1.5
 
 
 def held_by(name: str) -> Rejected:
-    """Why the leader key could not be acquired."""
+    """Returns the rejection for a leader lock that the member `name` holds."""
     return Rejected(f"leader is held by {name}")
 
 
 def health_check_timeout(end: Instant, clock: Clock) -> Seconds:
-    """Returns how long a server may take to show its health, which is what a lost host costs.
+    """Returns how long to wait for a DCS server's health report. A lost host delays the caller by that time.
 
-    Raises StoreUnreachable if so little time is left that a sound server might seem lost.
+    Raises StoreUnreachable if so little time is left that a healthy server might seem lost.
     """
-    left = end - clock.now()
-    if left < _LEAST_PATIENCE:
+    remaining_s = end - clock.now()
+    if remaining_s < _MIN_HEALTH_TIMEOUT_S:
         raise StoreUnreachable("no time was left to ask the servers of the DCS")
-    return Seconds(min(left, _MOST_PATIENCE))
+    return Seconds(min(remaining_s, _MAX_HEALTH_TIMEOUT_S))
 
 
 class ChangeReporter:
-    """Reports the keys that differ between readings, for a DCS whose watches do not name them.
+    """Tells a watch's listener which keys differ between readings, for a DCS whose watches do not name them.
 
-    `last` is the last snapshot. If its revision is `since`, comparing starts there. Otherwise anything may have
-    changed.
+    `last` is the last snapshot, and `since` the revision at which the watch begins. If the snapshot is of that revision, the
+    first reading is compared with it. Otherwise the first report says that any key may have changed.
     """
 
     def __init__(self, last: Snapshot | None, since: Revision, changed: Listener) -> None:
-        self._changed = changed
-        self._before: Mapping[str, Revision] | None = None
+        self._listener = changed
+        self._last_revisions: Mapping[str, Revision] | None = None
         if last is not None and last.revision == since:
-            self._before = {key: item.revision for key, item in last.items.items()}
+            self._last_revisions = {key: item.revision for key, item in last.items.items()}
 
-    def report(self, now: Mapping[str, Revision]) -> None:
-        """Compares the current revisions with the last."""
-        before, self._before = self._before, now
-        if before is None:
-            self._changed(frozenset())
-        elif before != now:
-            self._changed(frozenset(key for key, _ in before.items() ^ now.items()))
+    def report(self, revisions: Mapping[str, Revision]) -> None:
+        """Calls the listener with the keys whose revisions differ from those of the previous call, if there are any."""
+        previous = self._last_revisions
+        self._last_revisions = revisions
+        if previous is None:
+            self._listener(frozenset())
+        elif previous != revisions:
+            differences = previous.items() ^ revisions.items()
+            self._listener(frozenset(key for key, _ in differences))
 
 
 class Store(ABC):
@@ -135,7 +139,7 @@ class Store(ABC):
 
     @abstractmethod
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        """All keys and values; the reading is linearizable: it sees every write acknowledged before it began."""
+        """Reads all keys and values. The reading is linearizable: it sees every write acknowledged before it began."""
 
     def put(
         self,
@@ -190,34 +194,37 @@ class Store(ABC):
 
     @property
     def may_have_alarms(self) -> bool:
-        """Whether an earlier answer is a reason to ask for `alarms`."""
+        """Whether an earlier answer of the DCS suggests that it has raised an alarm, so that `alarms` should be called."""
         return False
 
     def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
-        """Why the DCS refuses all writes although it can be read, if it says so. Raises StoreUnreachable."""
+        """Returns the reasons that the DCS gives for refusing all writes while it can be read. Raises StoreUnreachable."""
         return ()
 
     def servers(self, *, budget: Seconds) -> DcsServers:
-        """The servers that count for the quorum, and their health as far as this login may ask. Raises StoreUnreachable."""
+        """Returns the DCS's voting servers, with their health as far as this login may read it. Raises StoreUnreachable."""
         return NOT_REPLICATED
 
     def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
-        """Why a lost leader's lock would outlast its `ttl` by mistake, if it would. Raises StoreUnreachable."""
+        """Returns the misconfiguration that would make a lost leader's lock outlast its `ttl`, or None if there is none.
+
+        `has_members_login` says that this process has the same credentials as the members. Raises StoreUnreachable.
+        """
         return None
 
     def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
-        """Until when the lease of the leader key in the last snapshot lasts at least, if the DCS can say that.
+        """Returns the earliest time at which the leader's lease can expire, or None if the DCS cannot say.
 
-        Raises StoreUnreachable.
+        The leader is that of the last snapshot. Raises StoreUnreachable.
         """
         return None
 
     def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
-        """`primary` and `replica` → the host and port that the platform keeps pointed at that role, if it does."""
+        """Returns the host and port of the Kubernetes Service for each role (`primary`, `replica`) that has one."""
         return {}
 
     def removed_members(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
-        """Those of these members that the platform has removed on purpose."""
+        """Returns those of `names` whose pods Kubernetes has removed on purpose, by scaling down."""
         return frozenset()
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
@@ -235,7 +242,7 @@ class Store(ABC):
     def _write(
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
     ) -> WriteResult:
-        """As `put`; None removes the key."""
+        """Writes the key as `put` describes, or deletes it if `value` is None."""
 
     def _end_of_budget(self, budget: Seconds) -> Instant:
         return Instant(self._clock.now() + budget)

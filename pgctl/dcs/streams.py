@@ -23,62 +23,68 @@ OPEN_WITHIN = Seconds(5.0)
 
 
 class OpenedStream(NamedTuple):
-    """A stream of the changes after `at`, and its server."""
+    """A stream of the changes after the revision `since`, and the URL of its server."""
 
     url: str
     stream: Stream
-    at: Revision
+    since: Revision
 
 
 class Streams:
     """The streams of one DCS; `store` is its name in messages. `close` ends them permanently, from any thread."""
 
     def __init__(self, store: str, clock: Clock) -> None:
-        self._store = store
+        self._dcs_name = store
         self._clock = clock
-        self._open: set[Stream] = set()
+        self._open_streams: set[Stream] = set()
         self.closed = threading.Event()
 
     def follow(
         self,
-        at: Revision,
-        begin: Callable[[Revision, Seconds], OpenedStream],
-        note: Callable[[bytes, Revision], Revision],
+        revision: Revision,
+        open_stream: Callable[[Revision, Seconds], OpenedStream],
+        handle_line: Callable[[bytes, Revision], Revision],
         *,
         budget: Seconds,
         ask_last: Callable[[str], None] = lambda url: None,
-        longest: int | None = None,
+        max_lines: int | None = None,
     ) -> None:
-        """Calls `note` with each line and the revision reached so far. It returns the new revision, or 0 if that is lost.
+        """Reads the changes after `revision` from one stream after another, until the budget ends or `close` is called.
 
-        `begin` opens a stream of the changes after a revision. `ask_last` is called with the server of a broken stream.
-        `longest` limits the lines of one stream. Raises StoreUnreachable if streams keep breaking.
+        - `open_stream` opens a stream of the changes after a revision.
+        - `handle_line` gets each line and the revision reached so far. It returns the new revision, or 0 if changes were
+          missed, which ends that stream.
+        - `ask_last` is called with the server of a broken stream.
+        - `max_lines` limits the lines of one stream.
+
+        Raises StoreUnreachable if streams keep breaking.
         """
         end = self._clock.now() + budget
-        broken = ""
+        last_error = ""
         for _ in retry.attempts(budget, self._clock):
             url = ""
             try:
-                while not self.closed.is_set() and (left := end - self._clock.now()) > 0:
-                    url, stream, at = begin(at, OPEN_WITHIN)
-                    self._open.add(stream)
+                while not self.closed.is_set() and (remaining_s := end - self._clock.now()) > 0:
+                    url, stream, revision = open_stream(revision, OPEN_WITHIN)
+                    self._open_streams.add(stream)
                     try:
                         if self.closed.is_set():  # `close` may have missed this stream
                             return
-                        for line in islice(stream.lines(Seconds(min(left, _MAX_STREAM_AGE))), longest):
-                            if not (at := note(line, at)):
+                        for line in islice(stream.lines(Seconds(min(remaining_s, _MAX_STREAM_AGE))), max_lines):
+                            revision = handle_line(line, revision)
+                            if not revision:
                                 break
                     finally:
-                        self._open.discard(stream)
+                        self._open_streams.discard(stream)
                         stream.close()
                 return
             except (NotSent, NoReply, Refusal) as error:
                 ask_last(url)
-                broken = str(error)
+                last_error = str(error)
         if not self.closed.is_set():
-            raise StoreUnreachable(f"{self._store} cannot be watched", detail=broken)
+            raise StoreUnreachable(f"{self._dcs_name} cannot be watched", detail=last_error)
 
     def close(self) -> None:
         self.closed.set()
-        for stream in tuple(self._open):
+        for stream in tuple(self._open_streams):
             stream.close()

@@ -72,7 +72,7 @@ class EtcdMembers:
                 json_values.texts(row.get("clientURLs")),
                 row.get("isLearner") is True,
             )
-            for row in messages.rows(reply.get("members"))
+            for row in json_values.rows(reply.get("members"))
         )
 
     def add_learner(self, peer_url: str, within: Seconds) -> None:
@@ -115,7 +115,7 @@ class EtcdMembers:
     def keys(self) -> int:
         """How many keys there are."""
         everything = {"key": "AA==", "range_end": "AA==", "count_only": True}
-        return messages.number(self._call("/kv/range", everything, repeatable=True).get("count"))
+        return json_values.number(self._call("/kv/range", everything, repeatable=True).get("count"))
 
     def poll(self, budget: Seconds) -> tuple[EtcdStatus, ...]:
         """Asks all voting members for their status at once. The connections are kept for the next poll."""
@@ -202,11 +202,11 @@ def _read_status(answer: CallResult) -> EtcdStatus:
     if reply is None or reply.status != 200:
         return EtcdStatus(name, url, answer.problem or (f"status {reply.status}" if reply else "no answer"))
     status = answer.document
-    leader = messages.number(status.get("leader"))
-    own = messages.mapping(status.get("header")).get("member_id")
+    leader = json_values.number(status.get("leader"))
+    own = json_values.fields(status.get("header")).get("member_id")
     version = str(status.get("version") or "")
-    size = messages.number(status.get("dbSize"))
-    return EtcdStatus(name, url, "" if leader else "it has no leader", version, size, leader == messages.number(own))
+    size = json_values.number(status.get("dbSize"))
+    return EtcdStatus(name, url, "" if leader else "it has no leader", version, size, leader == json_values.number(own))
 
 
 def fault_tolerance(members: tuple[EtcdMember, ...]) -> str:

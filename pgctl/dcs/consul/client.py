@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 _ANSWER_MARGIN = Seconds(2.0)
 """Time for a blocking query's answer, beyond its wait and the sixteenth that Consul may add."""
-_AUTHORIZE = "/v1/internal/acl/authorize"
+_AUTHORIZE_PATH = "/v1/internal/acl/authorize"
 
 
 class ConsulClient:
@@ -59,9 +59,11 @@ class ConsulClient:
 
     def log_in_with(self, access: ConsulOptions) -> None:
         """Uses this token and these certificates from the next request on. Raises ConfigError for unusable TLS files."""
-        last, self._http = self._http, Http(access.tls, clock=self._clock)
-        self._access, self._watch_http = access, Http(access.tls, clock=self._clock)
-        last.close()
+        old_http = self._http
+        self._http = Http(access.tls, clock=self._clock)
+        self._watch_http = Http(access.tls, clock=self._clock)
+        self._access = access
+        old_http.close()
 
     def read_prefix(self, prefix: str, *, end: Instant) -> tuple[Listing, bool]:
         """Reads all keys that start with `prefix`, consistently. Also returns whether Consul says that it has omitted some.
@@ -74,24 +76,29 @@ class ConsulClient:
             return base.Consul.KV(agent).get(prefix, recurse=True, consistency="consistent"), agent.is_filtered
 
         listing, is_filtered = self._ask(read, end)
-        if not listing[1]:
+        _, entries = listing
+        if not entries:
             self.exists(prefix, end=end)
         return listing, is_filtered
 
     def exists(self, key: str, *, end: Instant) -> bool:
-        """Whether the key exists, by a consistent read."""
-        return bool(self._read(key, end)[1])
+        """Returns whether the key exists, by a consistent read."""
+        _, entry = self._read(key, end)
+        return bool(entry)
 
     def wait_for_change(self, prefix: str, since: Revision, budget: Seconds) -> Listing:
         """Reads the keys with the configured consistency, once one changes after `since` or when `budget` ends."""
-        wait = f"{max(1, int(budget * 16 / 17 * 1000))}ms"
+        wait_s = budget * 16 / 17  # Consul adds up to a sixteenth to the wait
+        wait = f"{max(1, int(wait_s * 1000))}ms"
         end = Instant(self._clock.now() + budget + _ANSWER_MARGIN)
-        how = self._access.consistency
-        return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=how)
+        consistency = self._access.consistency
+        return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=consistency)
 
     def transact(self, operations: Sequence[Operation], *, end: Instant) -> Revision | tuple[str, ...]:
         """Returns the new revision of the last written key, or the reasons for a rollback. Raises LeaseGone."""
-        answer: Revision | tuple[str, ...] = self._ask(lambda agent: _transaction(agent, operations), end, repeatable=False)
+        answer: Revision | tuple[str, ...] = self._ask(
+            lambda agent: _run_transaction(agent, operations), end, repeatable=False
+        )
         if isinstance(answer, tuple) and any(reason.startswith("invalid session") for reason in answer):
             raise LeaseGone("Consul", answer[0])
         if isinstance(answer, tuple) and (denial := messages.denial("; ".join(dict.fromkeys(answer)))):
@@ -109,9 +116,12 @@ class ConsulClient:
         return str(self._put("/v1/session/create", body, end, base.CB.json(is_id=True)))
 
     def may_write(self, resource: str, name: str, *, end: Instant) -> bool | None:
-        """Asks whether the token has that right, as Consul's own web page does. Returns None if Consul does not say."""
+        """Returns whether the token may write the resource (`key`, `node`, `session`, `service`) of that name.
+
+        It asks as Consul's own web UI does. Returns None if Consul does not say.
+        """
         question = json.dumps([{"Resource": resource, "Segment": name, "Access": "write"}])
-        text = self._ask(lambda agent: agent.post(lambda answer: answer.body, _AUTHORIZE, data=question), end)
+        text = self._ask(lambda agent: agent.post(lambda answer: answer.body, _AUTHORIZE_PATH, data=question), end)
         return next((row.get("Allow") is True for row in json_values.rows(json_values.load(str(text)))), None)
 
     def read_json(self, path: str, *, end: Instant) -> object:
@@ -126,17 +136,18 @@ class ConsulClient:
 
     def read_holder(self, key: str, *, end: Instant) -> Mapping[str, object]:
         """Returns the session that holds the key. It is empty if there is none, or if the token may not read it."""
-        session = json_values.text(json_values.fields(self._read(key, end)[1]).get("Session"))
+        _, entry = self._read(key, end)
+        session = json_values.text(json_values.fields(entry).get("Session"))
         if session is None:
             return {}
         return json_values.fields(self._ask(lambda agent: base.Consul.Session(agent).info(session)[1], end))
 
     def renew_session(self, session: str, *, end: Instant) -> None:
-        """Raises LeaseGone."""
+        """Restarts the session's timer. Raises LeaseGone if the session has ended."""
         self._ask(lambda agent: messages.check_renewed(base.Consul.Session(agent).renew(session), session), end)
 
     def prove_leader(self, session: str, *, end: Instant) -> None:
-        """Returns once Consul's leader has answered a read, for which a majority must confirm it."""
+        """Makes a consistent read, which Consul's leader answers only after a quorum has confirmed that it is the leader."""
         self._ask(lambda agent: base.Consul.Session(agent).info(session, consistency="consistent"), end)
 
     def destroy_session(self, session: str, *, end: Instant) -> None:
@@ -147,7 +158,7 @@ class ConsulClient:
         self._ask(lambda agent: base.Consul.Agent.Service(agent).register(**service), end)
 
     def has_service(self, service: str, *, end: Instant) -> bool:
-        """Whether the agent has the service of that id."""
+        """Returns whether the agent has the service of that id."""
         return bool(self._ask(lambda agent: service in base.Consul.Agent(agent).services(), end))
 
     def deregister(self, service: str, *, end: Instant) -> None:
@@ -160,9 +171,9 @@ class ConsulClient:
         self._watch_http.abort()
         self._http.close()
 
-    def _read(self, key: str, end: Instant, http: Http | None = None, **how: object) -> Listing:
-        how = {"consistency": "consistent", **how}
-        listing: Listing = self._ask(lambda agent: base.Consul.KV(agent).get(key, **how), end, http=http)
+    def _read(self, key: str, end: Instant, http: Http | None = None, **parameters: object) -> Listing:
+        parameters = {"consistency": "consistent", **parameters}
+        listing: Listing = self._ask(lambda agent: base.Consul.KV(agent).get(key, **parameters), end, http=http)
         return listing
 
     def _put(self, path: str, body: Mapping[str, object], end: Instant, callback: Any = base.CB.bool()) -> Any:
@@ -187,7 +198,7 @@ class ConsulClient:
         return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
 
 
-def _transaction(agent: "_Agent", operations: Sequence[Operation]) -> Revision | tuple[str, ...]:
+def _run_transaction(agent: "_Agent", operations: Sequence[Operation]) -> Revision | tuple[str, ...]:
     """Runs a transaction. A rollback (status 409) returns its reasons, and is not an error."""
     try:
         return messages.written_revision(base.Consul.Txn(agent).put(list(operations)))
@@ -222,12 +233,15 @@ class _Agent:
         params: Iterable[tuple[str, object]] | None = None,
         data: str = "",
     ) -> T:
-        pairs = [*(params or ()), *([("dc", self._access.dc)] if self._access.dc else [])]
+        pairs = list(params or ())
+        if self._access.dc:
+            pairs.append(("dc", self._access.dc))
         url = self._url + quote(path, safe="/") + (f"?{urlencode(pairs)}" if pairs else "")
         headers = {"x-consul-token": self._access.token} if self._access.token else {}
         body = data.encode() if data else None
         response = self._pool.request(method, url, body=body, headers=headers, timeout=self._timeout)
-        self.status, self.text = response.status, response.body.decode("utf-8", "replace")
+        self.status = response.status
+        self.text = response.body.decode("utf-8", "replace")
         self.is_filtered = response.headers.get("x-consul-results-filtered-by-acls") == "true"
         if self.status >= 300 and self.status < 400:
             raise ValueError("a redirect")

@@ -1,4 +1,9 @@
-"""The lease of one process in Consul: one or two sessions. `store` proves how long they protect their keys."""
+"""The lease of one process in Consul: one or two sessions. `store` proves how long they protect their keys.
+
+A *free* session is on the catalog node `NODE`, and ends only if it is not renewed. A *tied* session is on the node of the
+local Consul agent, and may end with that agent at any moment. So it protects the leader key by a *lock delay*: a time after
+the session's end in which Consul lets nobody lock its keys.
+"""
 
 import contextlib
 import logging
@@ -17,10 +22,12 @@ NODE = "pgctl-sessions"
 
 _LOG = logging.getLogger(__name__)
 _DESTROY_WITHIN = Seconds(1.0)
-_WAITS = 2
+_TTL_MULTIPLIER = 2
 """Consul ends a session that is not renewed after this many times its ttl."""
-_NO_DELAY, _LONGEST_DELAY = Seconds(0.001), Seconds(60.0)
-"""Bounds of a lock delay. Consul takes 0 for its default of 15 s, and cuts more than a minute to a minute."""
+_NO_DELAY = Seconds(0.001)
+"""Practically no lock delay. Consul takes 0 for its default of 15 s."""
+_LONGEST_DELAY = Seconds(60.0)
+"""Consul cuts a longer lock delay to this."""
 
 
 class Sessions(NamedTuple):
@@ -31,65 +38,70 @@ class Sessions(NamedTuple):
 
 
 class ConsulLease(GrantedLease[Sessions]):
-    """`checks` are health checks of the local Consul agent. If one fails, the sessions end."""
+    """A lease made of Consul sessions. `checks` are health checks of the local agent; if one fails, the sessions end."""
 
     def __init__(self, client: ConsulClient, clock: Clock, name: str, checks: tuple[str, ...]) -> None:
         super().__init__(clock)
         self._client = client
         self._name = name
         self._checks = checks
-        self._bounds = messages.TtlBounds(Seconds(0.0), Seconds(86400.0))
-        self._tied = bool(checks)
-        """Whether sessions end with the local Consul agent. Never reset, so `_lasting` holds for older sessions too."""
+        self._ttl_bounds = messages.TtlBounds(Seconds(0.0), Seconds(86400.0))
+        self._is_tied = bool(checks)
+        """Whether sessions end with the local Consul agent. Never reset, so `_protected_time` holds for older ones."""
 
     def session_ids(self) -> frozenset[str]:
-        """All sessions of this process."""
+        """Returns all sessions of this process."""
         return frozenset(session for sessions in self.ids() for session in sessions)
 
-    def _lasting(self, ttl: Seconds, *, tied: bool) -> Seconds:
-        """The time for which no other member can hold the leader key, whatever happens to its session."""
-        return Seconds(min(ttl, _LONGEST_DELAY if tied else _WAITS * self._bounds.longest))
+    def _protected_time(self, ttl: Seconds, *, tied: bool) -> Seconds:
+        """Returns for how long after a renewal no other member can hold the leader key, whatever happens to its session."""
+        return Seconds(min(ttl, _LONGEST_DELAY if tied else _TTL_MULTIPLIER * self._ttl_bounds.longest))
 
     def _session_ttl(self, ttl: Seconds, *, tied: bool) -> Seconds:
-        """The session's ttl. A tied session ends earlier: when a holder that cannot renew starts to stop its server."""
-        wanted = (ttl * 2 / 3 if tied else ttl) / _WAITS
-        return Seconds(min(max(wanted, self._bounds.shortest), self._bounds.longest))
+        """Returns the ttl to request for a session, so that Consul ends it `ttl` after its last renewal.
 
-    def _replaced_after(self, ttl: Seconds, *, tied: bool) -> str:
-        """The longest time until a lost leader's key is free."""
-        return show_duration(_WAITS * self._session_ttl(ttl, tied=tied) + (self._lasting(ttl, tied=True) if tied else 0.0))
+        A tied session ends after two thirds of that time, when a holder that cannot renew starts to stop its server.
+        """
+        session_ttl = (ttl * 2 / 3 if tied else ttl) / _TTL_MULTIPLIER
+        return Seconds(min(max(session_ttl, self._ttl_bounds.shortest), self._ttl_bounds.longest))
+
+    def _describe_failover_time(self, ttl: Seconds, *, tied: bool) -> str:
+        """Returns the longest time until a lost leader's key is free, as text for the log."""
+        session_lifetime = _TTL_MULTIPLIER * self._session_ttl(ttl, tied=tied)
+        lock_delay = self._protected_time(ttl, tied=True) if tied else 0.0
+        return show_duration(session_lifetime + lock_delay)
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[Sessions]:
         """Creates a free session if Consul allows it, or else a tied one. A denial is logged once, and is final."""
-        denied: Refusal | None = None
-        if not self._tied:
+        denial: Refusal | None = None
+        if not self._is_tied:
             try:
                 self._client.register_node(NODE, end=end)
             except Refusal as error:  # harmless if an agent with more rights has registered the node
-                denied = error
+                denial = error
             try:
-                return self._create(ttl, end, tied=False)
+                return self._create_sessions(ttl, end, tied=False)
             except Refusal as error:
                 if not messages.is_denial(error.detail):
                     raise
-                denied = denied or error
-        grant = self._create(ttl, end, tied=True)
-        if denied:
-            self._tied = True
+                denial = denial or error
+        grant = self._create_sessions(ttl, end, tied=True)
+        if denial:
+            self._is_tied = True
             _LOG.warning(
                 "Consul refused a session on the node %s (%s), so a lost leader is replaced after up to %s  hint: %s",
                 NODE,
-                denied.detail,
-                self._replaced_after(ttl, tied=True),
+                denial.detail,
+                self._describe_failover_time(ttl, tied=True),
                 f'Let the policy of consul.token write node "{NODE}" and session "{NODE}", and restart this agent.',
             )
         return grant
 
-    def _create(self, ttl: Seconds, end: Instant, *, tied: bool) -> Grant[Sessions]:
+    def _create_sessions(self, ttl: Seconds, end: Instant, *, tied: bool) -> Grant[Sessions]:
         """Creates the sessions. If Consul refuses the ttl, tries again within its bounds. Raises Refusal otherwise."""
-        lasting = self._lasting(ttl, tied=tied)
+        protected_s = self._protected_time(ttl, tied=tied)
         for _ in range(2):
-            sent = self._clock.now()
+            sent_at = self._clock.now()
             body = {
                 "name": self._name,
                 "checks": self._checks,
@@ -100,24 +112,26 @@ class ConsulLease(GrantedLease[Sessions]):
             try:
                 if not tied:
                     session = self._client.create_session({**body, "node": NODE}, end=end)
-                    return Grant(Sessions(session, session), ttl, Instant(sent + lasting))
-                leader = self._client.create_session({**body, "lockdelay": f"{lasting}s"}, end=end)
-                return Grant(Sessions(leader, self._client.create_session(body, end=end)), ttl, Instant(sent + lasting))
+                    return Grant(Sessions(session, session), ttl, Instant(sent_at + protected_s))
+                leader = self._client.create_session({**body, "lockdelay": f"{protected_s}s"}, end=end)
+                member = self._client.create_session(body, end=end)
+                return Grant(Sessions(leader, member), ttl, Instant(sent_at + protected_s))
             except Refusal as error:
-                self._learn(error, ttl, tied=tied)
+                self._learn_ttl_bounds(error, ttl, tied=tied)
         raise StoreUnreachable("Consul refused a session within the bounds it gave")
 
-    def _learn(self, refusal: Refusal, ttl: Seconds, *, tied: bool) -> None:
+    def _learn_ttl_bounds(self, refusal: Refusal, ttl: Seconds, *, tied: bool) -> None:
         """Takes the bounds of the ttl from the refusal, and logs them. Raises the refusal if it has none."""
         bounds = messages.read_ttl_bounds(refusal.detail) if refusal.outcome is RequestOutcome.TTL_REFUSED else None
         if bounds is None:
             raise refusal
-        wanted, self._bounds = self._session_ttl(ttl, tied=tied), bounds
+        refused_ttl = self._session_ttl(ttl, tied=tied)
+        self._ttl_bounds = bounds
         _LOG.warning(
             "Consul allows no session of %s: %s is used, so a lost leader is replaced after up to %s",
-            show_duration(wanted),
+            show_duration(refused_ttl),
             show_duration(self._session_ttl(ttl, tied=tied)),
-            self._replaced_after(ttl, tied=tied),
+            self._describe_failover_time(ttl, tied=tied),
         )
 
     def _renew(self, grant: Grant[Sessions], ttl: Seconds, end: Instant) -> Seconds | None:
@@ -129,10 +143,10 @@ class ConsulLease(GrantedLease[Sessions]):
         except LeaseGone:
             self._give_up(grant.id, end)
             return None
-        return self._lasting(ttl, tied=self._tied)
+        return self._protected_time(ttl, tied=self._is_tied)
 
-    def _in_time(self, grant: Grant[Sessions]) -> bool:
-        """After the deadline Consul may be ending the session, and still answers as if it were not."""
+    def _is_renewal_in_time(self, grant: Grant[Sessions]) -> bool:
+        """Accepts only an answer before the deadline. Later, Consul may confirm a session that it is already ending."""
         return self._clock.now() < grant.deadline
 
     def _give_up(self, lease: Sessions, end: Instant) -> None:

@@ -21,13 +21,13 @@ Operation = Mapping[str, object]
 Listing = tuple[object, object]
 """What python-consul returns for a read: Consul's index, and the entries or None."""
 
-_UNITS = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_SECONDS_PER_UNIT = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _FORWARDED = re.compile(r"^(?:rpc error making call: )+")
 """Each agent that forwards a request, such as a client agent to a server, puts this before the server's error."""
-_DENIED = ("permission denied", "missing node registration")
-_UNKNOWN_TOKEN = ("acl not found", "unknown token")
-_REFUSED = (*_DENIED, *_UNKNOWN_TOKEN, "rpc rate limit exceeded")
-_NOT_BEGUN = ("no cluster leader", "failed to get conn", "no known consul servers")
+_DENIED_TEXTS = ("permission denied", "missing node registration")
+_UNKNOWN_TOKEN_TEXTS = ("acl not found", "unknown token")
+_REFUSED_TEXTS = (*_DENIED_TEXTS, *_UNKNOWN_TOKEN_TEXTS, "rpc rate limit exceeded")
+_NOT_DONE_TEXTS = ("no cluster leader", "failed to get conn", "no known consul servers")
 """Errors that Consul returns before it proposes anything to its log. After any other status 500 it may have."""
 
 
@@ -39,12 +39,15 @@ class TtlBounds(NamedTuple):
 
 
 def revision_check(key: str, revision: Revision) -> Operation:
-    """An operation that checks that the key is at this revision; 0 means absent."""
+    """Returns an operation that checks that the key is at this revision; 0 means absent."""
     return _kv("check-index", key, Index=revision) if revision else _kv("check-not-exists", key)
 
 
 def put(key: str, value: str, flags: int) -> Operation:
-    """`flags` makes two writes of one value differ: Consul keeps a key's index if nothing changes."""
+    """Returns the operation that writes a key.
+
+    `flags` should differ for each write, because Consul keeps a key's index if a write changes nothing.
+    """
     return _kv("set", key, Value=_b64(value), Flags=flags)
 
 
@@ -65,7 +68,7 @@ def _b64(text: str) -> str:
 
 
 def read_snapshot(listing: Listing, prefix: str, sessions: Container[str]) -> Snapshot:
-    """The keys below `prefix`; those that one of `sessions` holds are ours.
+    """Returns the keys below `prefix`; those that one of `sessions` holds are ours.
 
     python-consul returns values as bytes, and empty ones as None. Invalid UTF-8 is replaced, so that another program's
     document cannot stop us.
@@ -76,7 +79,7 @@ def read_snapshot(listing: Listing, prefix: str, sessions: Container[str]) -> Sn
         if key := str(entry.get("Key", "")).removeprefix(prefix):  # the prefix itself can be a key too
             value = entry.get("Value")
             text = value.decode("utf-8", "replace") if isinstance(value, bytes) else ""
-            items[key] = Item(text, Revision(number(entry.get("ModifyIndex"))), str(entry.get("Session")) in sessions)
+            items[key] = Item(text, Revision(number(entry.get("ModifyIndex"))), mine=str(entry.get("Session")) in sessions)
     return Snapshot(items, Revision(number(index)))
 
 
@@ -87,7 +90,7 @@ def check_renewed(parsed: object, session: str) -> None:
 
 
 def written_revision(reply: object) -> Revision:
-    """The revision of the last key that a transaction wrote; 0 if it only deleted. Raises ValueError."""
+    """Returns the revision of the last key that a transaction wrote; 0 if it only deleted. Raises ValueError."""
     if "Results" not in fields(reply):
         raise ValueError("not a transaction")
     written = [fields(entry["KV"]) for entry in rows(fields(reply)["Results"]) if "KV" in entry]
@@ -95,45 +98,46 @@ def written_revision(reply: object) -> Revision:
 
 
 def failure_reasons(body: str) -> tuple[str, ...]:
-    """Why a transaction was rolled back, from the body of its status 409. Raises ValueError."""
+    """Returns why a transaction was rolled back, from the body of its status 409. Raises ValueError."""
     if not (errors := rows(fields(json.loads(body)).get("Errors"))):
         raise ValueError("no reason given")
-    return tuple(_original(str(error.get("What", ""))) for error in errors)
+    return tuple(_strip_forwarding(str(error.get("What", ""))) for error in errors)
 
 
-def _original(text: str) -> str:
-    """An error as the server worded it, however many agents forwarded it."""
+def _strip_forwarding(text: str) -> str:
+    """Returns an error as the server worded it, however many agents forwarded it."""
     return _FORWARDED.sub("", text.strip())
 
 
 def lock_failed(reasons: Iterable[str]) -> bool:
-    """Whether another session holds the key, or held it lately."""
+    """Returns whether a rollback's reasons say that another session holds the key, or that its lock delay is running."""
     return any(reason.startswith("failed to lock") for reason in reasons)
 
 
 def classify_error(status: int, text: str) -> RequestOutcome:
     """Classifies an error answer other than a rollback. The text takes precedence over the status."""
-    lowered = _original(text).lower()
+    lowered = _strip_forwarding(text).lower()
     if lowered.startswith("invalid session ttl"):
         return RequestOutcome.TTL_REFUSED
-    if lowered.startswith("invalid session") or lowered.startswith("session id") and "not found" in lowered:
+    is_session_missing = lowered.startswith("session id") and "not found" in lowered
+    if lowered.startswith("invalid session") or is_session_missing:
         return RequestOutcome.LEASE_GONE
-    if any(words in lowered for words in _NOT_BEGUN):
+    if any(words in lowered for words in _NOT_DONE_TEXTS):
         return RequestOutcome.NOT_DONE
-    if any(words in lowered for words in _REFUSED):
+    if any(words in lowered for words in _REFUSED_TEXTS):
         return RequestOutcome.REFUSED
     return client_errors.outcome_of_status(status)
 
 
 def refusal(status: int, text: str) -> NotSent | NoReply | Refusal:
-    """The exception for an error answer other than a rollback."""
-    text = _original(text) or f"status {status}"
+    """Returns the exception for an error answer other than a rollback."""
+    text = _strip_forwarding(text) or f"status {status}"
     return denial(text) or client_errors.error_for("Consul", text, classify_error(status, text))
 
 
 def denial(text: str) -> Refusal | None:
-    """The exception for an error that is about the token; None for any other."""
-    if any(words in text.lower() for words in _UNKNOWN_TOKEN):
+    """Returns the exception for an error that is about the token; None for any other."""
+    if any(words in text.lower() for words in _UNKNOWN_TOKEN_TEXTS):
         return client_errors.denial("Consul", text, "Check consul.token: it is mistyped, has expired or was revoked.")
     if "permission denied" in text.lower():
         return client_errors.denial("Consul", text, "Give consul.token a policy that allows it.")
@@ -141,20 +145,26 @@ def denial(text: str) -> Refusal | None:
 
 
 def is_denial(text: str) -> bool:
-    """Whether a session was refused because of its node."""
-    return any(words in text.lower() for words in _DENIED)
+    """Returns whether the refusal of a session says that the token may not use its node, or that the node is missing."""
+    return any(words in text.lower() for words in _DENIED_TEXTS)
 
 
 def read_ttl_bounds(text: str) -> TtlBounds | None:
     """Parses `Invalid Session TTL '3000000000', must be between [10s=24h0m0s]`; None for any other text."""
     parsed = re.search(r"between \[([^=\]]+)=([^\]]+)\]", text)
-    limits = (parse_duration(parsed[1]), parse_duration(parsed[2])) if parsed else (None, None)
-    return TtlBounds(*limits) if limits[0] and limits[1] else None  # type: ignore[arg-type]
+    if parsed is None:
+        return None
+    shortest = parse_duration(parsed[1])
+    longest = parse_duration(parsed[2])
+    return TtlBounds(shortest, longest) if shortest and longest else None
 
 
 def parse_duration(text: str) -> Seconds | None:
-    """Go's spelling, such as `1m30s` or `500ms`; None for anything else. Source: pkg.go.dev/time#ParseDuration."""
+    """Parses a duration in Go's spelling, such as `1m30s` or `500ms`. Returns None for any other text.
+
+    Source: pkg.go.dev/time#ParseDuration.
+    """
     amounts = re.findall(r"(\d+(?:\.\d*)?)(ns|us|µs|ms|s|m|h)", text)
     if not amounts or "".join(amount + unit for amount, unit in amounts) != text:
         return None
-    return Seconds(sum(float(amount) * _UNITS[unit] for amount, unit in amounts))
+    return Seconds(sum(float(amount) * _SECONDS_PER_UNIT[unit] for amount, unit in amounts))

@@ -30,11 +30,13 @@ def read_options(options: Mapping[str, object]) -> ConsulOptions:
     `url` overrides the other address options, `port` overrides a port in `host`, and `cacert` turns verification on.
     """
     url = str(options.get("url") or "")
-    place = url or str(options.get("host") or "127.0.0.1")
-    scheme, written_port = ("http", None) if url else (options.get("scheme") or "http", options.get("port"))
+    address = url or str(options.get("host") or "127.0.0.1")
+    scheme_option = None if url else options.get("scheme")
+    port_option = None if url else options.get("port")
+    scheme = scheme_option or "http"
     try:
-        parts = urlsplit(place if "://" in place else f"{scheme}://{place}")
-        port = int(str(written_port)) if written_port else parts.port or _PORT
+        parts = urlsplit(address if "://" in address else f"{scheme}://{address}")
+        port = int(str(port_option)) if port_option else parts.port or _PORT
         host = parts.hostname or ""
     except ValueError as error:
         raise ConfigError(f"consul: {error}", hint="Write the agent's address as consul: {host: a:8500}.") from error
@@ -46,10 +48,10 @@ def read_options(options: Mapping[str, object]) -> ConsulOptions:
     cacert, cert, key = (str(options.get(name) or "") for name in ("cacert", "cert", "key"))
     verify = bool(cacert) or parse_bool(options.get("verify", True)) is not False
     return ConsulOptions(
-        f"{parts.scheme}://{addresses.join(host, port)}",
-        str(options.get("token") or ""),
-        str(options.get("dc") or ""),
-        consistency,
-        Tls(cacert, cert, key, verify=verify) if parts.scheme == "https" else None,
-        json_values.listed(options.get("checks")),
+        url=f"{parts.scheme}://{addresses.join(host, port)}",
+        token=str(options.get("token") or ""),
+        dc=str(options.get("dc") or ""),
+        consistency=consistency,
+        tls=Tls(cacert, cert, key, verify=verify) if parts.scheme == "https" else None,
+        checks=json_values.listed(options.get("checks")),
     )

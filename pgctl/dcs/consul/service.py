@@ -22,10 +22,10 @@ from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds, parse_bool
 
 _LOG = logging.getLogger(__name__)
-_ROLES = {"primary": ("primary", "master"), "replica": ("replica",), "standby_leader": ("standby-leader",)}
+_TAGS_BY_ROLE = {"primary": ("primary", "master"), "replica": ("replica",), "standby_leader": ("standby-leader",)}
 """Role → the service's tags. The first tag is also the path of the check. Other roles are not registered."""
-_WITHIN = Seconds(1.0)
-_PAUSE = Seconds(10.0)
+_REQUEST_WITHIN = Seconds(1.0)
+_RETRY_PAUSE = Seconds(10.0)
 """Seconds before the next try."""
 _VERIFY_EVERY = Seconds(5.0)
 """Seconds between two checks that Consul still has the service."""
@@ -39,29 +39,31 @@ class ConsulService:
         self._client = client
         self._section = section
         self._clock = clock
-        self._registered = parse_bool(section.options.get("register_service")) if section.member else None
+        self._should_register = parse_bool(section.options.get("register_service")) if section.member else None
         """False removes an earlier registration. None means not configured: nothing is done."""
-        self._wanted: Mapping[str, object] | None = None
-        """The desired registration, or None."""
+        self._registration: Mapping[str, object] | None = None
+        """The registration that Consul should have, or None if it should have none."""
         self._is_decided = False
+        """Whether `_registration` has been set. Until then nothing is sent to Consul."""
         self._is_pending = False
+        """Whether `_registration` has yet to be sent to Consul."""
         self._retry_at = Instant(0.0)
         self._verify_at = Instant(0.0)
 
     def member_written(self, member: str, text: str, ttl: Seconds, *, end: Instant) -> None:
         """Updates the registration after a member key was written, if the key is this member's."""
-        if member != self._section.member or self._registered is None:
+        if member != self._section.member or self._should_register is None:
             return
         document = member_document.read_member(member, text)
-        if document.state == "stopped" or not self._registered:
-            self._want(None)
-        elif document.state == "running" and (wanted := registration(self._section, document, ttl)):
-            self._want(wanted)
+        if document.state == "stopped" or not self._should_register:
+            self._set_registration(None)
+        elif document.state == "running" and (desired := registration(self._section, document, ttl)):
+            self._set_registration(desired)
         self.catch_up(end=end)
 
-    def _want(self, wanted: Mapping[str, object] | None) -> None:
-        if wanted != self._wanted or not self._is_decided:
-            self._wanted = wanted
+    def _set_registration(self, desired: Mapping[str, object] | None) -> None:
+        if desired != self._registration or not self._is_decided:
+            self._registration = desired
             self._is_decided = True
             self._is_pending = True
 
@@ -71,7 +73,7 @@ class ConsulService:
         return service_name(self._section.scope) if parse_bool(self._section.options.get("register_service")) else None
 
     def register_again(self) -> None:
-        """Has the next reading register the service with the present token.
+        """Makes the next reading of the DCS register the service again, with the present token.
 
         The Consul agent updates the catalog with the token of the registration. If that is revoked, the catalog keeps the
         last result of the check for ever, and names a dead primary as passing.
@@ -88,28 +90,31 @@ class ConsulService:
         now = self._clock.now()
         if now < self._retry_at:
             return
-        soon = Instant(min(end, now + _WITHIN))
-        if not self._is_pending and not self._has_vanished(soon):
+        request_end = Instant(min(end, now + _REQUEST_WITHIN))
+        if not self._is_pending and not self._has_vanished(request_end):
             return
         self._is_pending = False  # before the request, so that a change meanwhile sets it again
-        wanted = self._wanted
+        desired = self._registration
         try:
-            if wanted is None:
-                self._client.deregister(service_id(self._section), end=soon)
+            if desired is None:
+                self._client.deregister(service_id(self._section), end=request_end)
             else:
-                self._client.register(wanted, end=soon)
-            self._is_pending |= wanted != self._wanted
+                self._client.register(desired, end=request_end)
+            self._is_pending |= desired != self._registration  # another thread has changed it meanwhile
         except (StoreUnreachable, OutcomeUnknown) as error:
             self._is_pending = True
-            self._retry_at = Instant(self._clock.now() + _PAUSE)
+            self._retry_at = Instant(self._clock.now() + _RETRY_PAUSE)
             _LOG.warning(
                 "could not register the service %s in Consul, it is tried again: %s", service_id(self._section), error
             )
 
     def _has_vanished(self, end: Instant) -> bool:
-        """Asks Consul now and then. It removes a service whose check has failed for long, and so may any program."""
+        """Returns whether Consul has lost the service. It asks at most every five seconds, and returns False in between.
+
+        Consul removes a service whose check has failed for long, and any other program may remove it too.
+        """
         now = self._clock.now()
-        if self._wanted is None or now < self._verify_at:
+        if self._registration is None or now < self._verify_at:
             return False
         self._verify_at = Instant(now + _VERIFY_EVERY)
         with suppress(StoreUnreachable):
@@ -120,13 +125,13 @@ class ConsulService:
 
 
 def service_id(section: StoreSection) -> str:
-    """The service's id in the agent."""
+    """Returns the service's id in the agent."""
     return f"{section.scope}/{section.member}"
 
 
 def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping[str, object] | None:
-    """The arguments of python-consul's `register`; None if the member's document lacks an address. Pure."""
-    tags = _ROLES.get(member.role)
+    """Returns the arguments of python-consul's `register`; None if the member's document lacks an address. Pure."""
+    tags = _TAGS_BY_ROLE.get(member.role)
     address = addresses.host_port(member.conn_url or "")
     if tags is None or address is None or not member.api_url:
         return None
@@ -152,8 +157,10 @@ def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping
 
 def service_name(scope: str) -> str:
     """Converts the cluster's name to a DNS label: `My_Prod.1` → `my-prod-1`. Pure."""
-    letters = (
-        "-" if char in "._ " else char if char == "-" or char.isascii() and char.isalnum() else f"u{ord(char):04d}"
-        for char in scope.lower()
-    )
-    return "".join(letters)[:_LONGEST_NAME]
+    return "".join(map(_dns_spelling, scope.lower()))[:_LONGEST_NAME]
+
+
+def _dns_spelling(char: str) -> str:
+    if char in "-._ ":
+        return "-"
+    return char if char.isascii() and char.isalnum() else f"u{ord(char):04d}"

@@ -87,7 +87,7 @@ class ConsulStore(LeasedStore[Sessions]):
         super().__init__(base, self._sessions, clock)
         self._checks = access.checks
         self._closed = threading.Event()
-        self._last: Snapshot | None = None
+        self._last_snapshot: Snapshot | None = None
 
     def log_in_with(self, section: StoreSection) -> bool:
         token = self._client.token
@@ -103,33 +103,32 @@ class ConsulStore(LeasedStore[Sessions]):
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         end = self._end_of_budget(budget)
         try:
-            current, is_filtered = self._client.read_prefix(self._base, end=end)
+            listing, is_filtered = self._client.read_prefix(self._base, end=end)
         except StoreUnreachable:
             self._service.note_outage()
             raise
         self._service.catch_up(end=end)
-        self._last = messages.read_snapshot(current, self._base, self._sessions.session_ids())._replace(
-            is_filtered=is_filtered
-        )
-        return self._last
+        snapshot = messages.read_snapshot(listing, self._base, self._sessions.session_ids())
+        self._last_snapshot = snapshot._replace(is_filtered=is_filtered)
+        return self._last_snapshot
 
-    def _change(
+    def _write_key(
         self, grant: Grant[Sessions] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
         path = self._base + key
-        compare = [messages.revision_check(self._base + name, revision) for name, revision in expected.items()]
+        checks = [messages.revision_check(self._base + name, revision) for name, revision in expected.items()]
         if grant is None or value is None:
             change = messages.delete(path) if value is None else messages.put(path, value, self._unique_flags())
-            answer = self._client.transact([*compare, change], end=end)
+            answer = self._client.transact([*checks, change], end=end)
         else:
-            if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):  # this read matters: see point 4
+            if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):  # see point 4 at the top
                 return store.COMPARISON_FAILED
             session = grant.id.leader if key == keys.LEADER else grant.id.member
             lock = messages.lock(path, value, session, self._unique_flags())
-            answer = self._client.transact([*compare, lock], end=end)
+            answer = self._client.transact([*checks, lock], end=end)
             if isinstance(answer, tuple) and messages.lock_failed(answer):  # held by another lease or program
-                answer = self._client.transact([*compare, messages.delete(path), lock], end=end)
-        if isinstance(answer, tuple):
+                answer = self._client.transact([*checks, messages.delete(path), lock], end=end)
+        if isinstance(answer, tuple):  # the reasons for a rollback
             if messages.lock_failed(answer):
                 return Rejected(f"{key} cannot be taken yet: Consul's lock delay has not passed")
             if not expected:
@@ -145,20 +144,20 @@ class ConsulStore(LeasedStore[Sessions]):
         A query waits at most fifteen seconds. A frozen agent keeps its connection open, so an unanswered query does not
         prove that nothing changed.
         """
-        reporter = store.ChangeReporter(self._last, since, changed)
+        reporter = store.ChangeReporter(self._last_snapshot, since, changed)
         end = self._end_of_budget(budget)
-        while not self._closed.is_set() and (left := end - self._clock.now()) > 0:
+        while not self._closed.is_set() and (remaining_s := end - self._clock.now()) > 0:
             try:
-                listing = self._client.wait_for_change(self._base, since, Seconds(min(left, _LONGEST_QUERY)))
+                listing = self._client.wait_for_change(self._base, since, Seconds(min(remaining_s, _LONGEST_QUERY)))
             except StoreUnreachable:
                 if self._closed.is_set():
                     return
                 self._service.note_outage()
                 raise
-            found = messages.read_snapshot(listing, self._base, ())
-            since = max(found.revision, Revision(1))  # the index may fall after a restore
+            snapshot = messages.read_snapshot(listing, self._base, ())
+            since = max(snapshot.revision, Revision(1))  # the index may fall after a restore
             if not self._closed.is_set():
-                reporter.report({key: item.revision for key, item in found.items.items()})
+                reporter.report({key: item.revision for key, item in snapshot.items.items()})
             if end - self._clock.now() < _SHORTEST_QUERY:
                 self._closed.wait(max(0.0, end - self._clock.now()))
 
@@ -166,7 +165,7 @@ class ConsulStore(LeasedStore[Sessions]):
         return health.poll(self._client, self._end_of_budget(budget))
 
     def failover_delay(self, *, has_members_login: bool, budget: Seconds) -> FailoverDelay | None:
-        if self._checks:  # they tie the sessions whatever the token may do
+        if self._checks:  # with health checks the lock delay is intended, whatever the token may do
             return None
         leader = self._base + keys.LEADER
         return rights.failover_delay(

@@ -6,7 +6,8 @@ is done here:
 - Its transport repeats a write whose answer was lost, so an applied write can look like a failed comparison. Its timeout is
   per socket operation, not per request. `_Client` sends through `net.Http` instead, and `Endpoints` chooses the server.
 - Its `watch` cannot be interrupted, and cannot tell a quiet cluster from a frozen server. `open_watch` opens a stream.
-- Its `machines` always uses that transport, and its `members` swallows every exception, even Ctrl-C. `_learn` asks instead.
+- Its `machines` always uses that transport, and its `members` swallows every exception, even Ctrl-C. `_learn_members`
+  asks instead.
 
 Source: etcd.io/docs/v2.3/api, errorcode.
 """
@@ -31,15 +32,15 @@ from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
 from pgctl.primitives.net import Http, Stream, basic
 from pgctl.primitives.units import Instant, Seconds
 
-_NO_V2 = "Start etcd with --enable-v2 (3.4 and 3.5 have it), or use the section etcd3."
-_LOGIN = "Check etcd.username and etcd.password, and what that user's roles allow."
-_TRIES = 4
+_NO_V2_HINT = "Start etcd with --enable-v2 (3.4 and 3.5 have it), or use the section etcd3."
+_LOGIN_HINT = "Check etcd.username and etcd.password, and what that user's roles allow."
+_COMPARE_ATTEMPTS = 4
 """Attempts at a comparison: a refresh may come between the read and the write."""
-_NOT_AS_EXPECTED = (100, 101, 102, 105)
+_COMPARISON_FAILED_CODES = (100, 101, 102, 105)
 """Error codes of a comparison that failed: nothing was changed. 102 is a directory."""
 _REFUSED_CODES = (104, 107, 108, 110, *range(200, 211))
 """Error codes after which nothing was changed. Others, such as 301 in an election, may follow an applied write."""
-_NOT_BEGUN = ("no leader", "not capable")
+_NOT_DONE_TEXTS = ("no leader", "not capable")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +74,10 @@ It returns the key afterwards, or None if the condition failed and nothing was c
 
 
 class Etcd2Client:
-    """Thread-safe. All methods raise StoreUnreachable; `write` and `delete` also raise OutcomeUnknown.
+    """Sends requests to etcd's v2 API. Thread-safe.
 
-    The parameter `index` is as for `ComparedWrite`.
+    All methods raise StoreUnreachable; `write` and `delete` also raise OutcomeUnknown. The parameter `index` of a write is
+    its condition, and the result is the key or None, both as `ComparedWrite` describes.
     """
 
     def __init__(self, access: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
@@ -85,53 +87,56 @@ class Etcd2Client:
         self._http = Http(access.tls, clock=clock)
         self._endpoints = Endpoints("etcd", access.urls, clock, find)
         self._learn_at = Instant(0)
-        self._cluster = ""
+        self._cluster_id = ""
         self.index = Revision(0)
         """The highest index seen."""
 
     def log_in_with(self, access: EtcdOptions) -> None:
         """Uses these credentials and certificates from the next request on. Raises ConfigError for unusable TLS files."""
-        last, self._http = self._http, Http(access.tls, clock=self._clock)
+        old_http = self._http
+        self._http = Http(access.tls, clock=self._clock)
         self._access = access
-        last.close()
+        old_http.close()
 
     def read_tree(self, directory: str, *, end: Instant) -> Etcd2Tree:
         """Reads all keys through etcd's log, so it sees every write acknowledged before it began."""
         answer = self._request(lambda client: client.read(directory, recursive=True, quorum=True), end, repeatable=True)
         if answer is None:
             return Etcd2Tree((), self.index)
-        leaves = tuple(_node(leaf) for leaf in answer.leaves if not leaf.dir)
+        leaves = tuple(_parse_node(leaf) for leaf in answer.leaves if not leaf.dir)
         return Etcd2Tree(leaves, Revision(answer.etcd_index))
 
     def read_node(self, key: str, *, end: Instant) -> Etcd2Node | None:
         """Reads one key through etcd's log."""
         answer = self._request(lambda client: client.read(key, quorum=True), end, repeatable=True)
-        return None if answer is None or answer.dir else _node(answer)
+        return None if answer is None or answer.dir else _parse_node(answer)
 
     def write(
         self, key: str, value: str, index: Revision | None, *, ttl: int | None = None, end: Instant
     ) -> Etcd2Node | None:
-        return self._change(lambda client: client.write(key, value, ttl=ttl, **_condition(index)), end)
+        return self._request_write(lambda client: client.write(key, value, ttl=ttl, **_condition_arguments(index)), end)
 
     def refresh(self, key: str, ttl: int, index: Revision | None, *, end: Instant) -> Etcd2Node | None:
         """Restarts a key's ttl without waking watches. It is idempotent, so it is retried."""
-        return self._change(lambda client: client.refresh(key, ttl, **_condition(index)), end, repeatable=True)
+        return self._request_write(
+            lambda client: client.refresh(key, ttl, **_condition_arguments(index)), end, repeatable=True
+        )
 
     def delete(self, key: str, index: Revision | None, *, end: Instant) -> Etcd2Node | None:
-        return self._change(lambda client: client.delete(key, **_condition(index)), end)
+        return self._request_write(lambda client: client.delete(key, **_condition_arguments(index)), end)
 
     def write_compared(
-        self, key: str, index: Revision | None, write: ComparedWrite, same: Callable[[Etcd2Node], bool], end: Instant
+        self, key: str, index: Revision | None, write: ComparedWrite, is_unchanged: Callable[[Etcd2Node], bool], end: Instant
     ) -> Etcd2Node | None:
-        """Returns `write(index)`. If the comparison fails but the key is still the `same`, retries with its current index.
+        """Returns `write(index)`. If the comparison fails although the key `is_unchanged`, retries with its current index.
 
         This is needed because v2 compares the index of the last change, which every refresh moves.
         """
-        for _ in range(_TRIES):
+        for _ in range(_COMPARE_ATTEMPTS):
             if answer := write(index):
                 return answer
             node = self.read_node(key, end=end)
-            if node is None or not same(node):
+            if node is None or not is_unchanged(node):
                 return None
             index = node.modified
         raise StoreUnreachable("etcd is too busy", detail=f"{key} was refreshed each time before it could be compared")
@@ -153,11 +158,12 @@ class Etcd2Client:
     def poll_members(self, end: Instant) -> DcsServers:
         """Returns the members that vote, with their health."""
 
-        def ask(url: str, timeout: Seconds) -> str:
+        def fetch_members(url: str, timeout: Seconds) -> str:
             return self._http.request("GET", f"{url}/v2/members", headers=self._headers(), timeout=timeout).text
 
-        listed = rows(fields(load(self._endpoints.until_answered(ask, end, repeatable=True))).get("members"))
-        members = [etcd_health.listed_member(str(row.get("id")), row) for row in listed]
+        text = self._endpoints.until_answered(fetch_members, end, repeatable=True)
+        member_rows = rows(fields(load(text)).get("members"))
+        members = [etcd_health.listed_member(str(row.get("id")), row) for row in member_rows]
         return etcd_health.poll(
             members, self._endpoints.urls, self._access, self._http, store.health_check_timeout(end, self._clock)
         )
@@ -172,9 +178,9 @@ class Etcd2Client:
     def _headers(self) -> Mapping[str, str]:
         return basic(self._access.username, self._access.password)
 
-    def _change(self, call: Callable[[Any], Any], end: Instant, *, repeatable: bool = False) -> Etcd2Node | None:
+    def _request_write(self, call: Callable[[Any], Any], end: Instant, *, repeatable: bool = False) -> Etcd2Node | None:
         answer = self._request(call, end, repeatable=repeatable)
-        return None if answer is None else _node(answer)
+        return None if answer is None else _parse_node(answer)
 
     def _request(self, call: Callable[[Any], Any], end: Instant, *, repeatable: bool) -> Any:
         """Runs `call` with retries. Returns python-etcd's result, or None if a comparison failed."""
@@ -182,7 +188,7 @@ class Etcd2Client:
         def attempt(url: str, timeout: Seconds) -> Any:
             client = _Client(self._http, url, self._headers(), timeout, self._check_cluster)
             try:
-                with etcd_tls.explain_missing_tls("etcd", url, timeout, self._clock, is_known=bool(self.index)):
+                with etcd_tls.explain_missing_tls("etcd", url, timeout, self._clock, has_answered=bool(self.index)):
                     answer = call(client)
             except etcd.EtcdException as error:
                 _raise_unless_comparison_failed(fields(error.payload), client.status)
@@ -190,18 +196,18 @@ class Etcd2Client:
             except (ValueError, KeyError, TypeError, AttributeError) as error:
                 raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"status {client.status}") from error
             self.index = max(self.index, Revision(client.index))
-            self._learn(url, timeout)
+            self._learn_members(url, timeout)
             return answer
 
         return self._endpoints.until_answered(attempt, end, repeatable=repeatable)
 
     def _check_cluster(self, url: str, cluster: str) -> None:
         """Checks that a learnt server belongs to the cluster that answered first. Raises NotSent."""
-        self._cluster = self._cluster or cluster
-        if url not in self._access.urls and cluster != self._cluster:
+        self._cluster_id = self._cluster_id or cluster
+        if url not in self._access.urls and cluster != self._cluster_id:
             raise NotSent(f"{url} is not known to be of the same etcd cluster")
 
-    def _learn(self, url: str, timeout: Seconds) -> None:
+    def _learn_members(self, url: str, timeout: Seconds) -> None:
         """Asks for the cluster's other servers now and then. A failure is ignored."""
         if not self._access.learn_members or self._clock.now() < self._learn_at:
             return
@@ -213,47 +219,50 @@ class Etcd2Client:
         except (NotSent, NoReply):
             return
         if answer.status == 200:
-            named = [each.strip().rstrip("/") for each in answer.body.decode("utf-8", "replace").split(",")]
-            self._endpoints.learn([each for each in named if each.startswith("http")])
+            urls = [address.strip().rstrip("/") for address in answer.body.decode("utf-8", "replace").split(",")]
+            self._endpoints.learn([address for address in urls if address.startswith("http")])
 
 
-def _condition(index: Revision | None) -> dict[str, object]:
-    """The condition as python-etcd's arguments."""
+def _condition_arguments(index: Revision | None) -> dict[str, object]:
+    """Returns the condition as python-etcd's arguments."""
     if index is None:
         return {}
     return {"prevIndex": index} if index else {"prevExist": False}
 
 
-def _node(result: Any) -> Etcd2Node:
+def _parse_node(result: Any) -> Etcd2Node:
     return Etcd2Node(
-        str(result.key),
-        str(result.value or ""),
-        Revision(int(result.createdIndex or 0)),
-        Revision(int(result.modifiedIndex or 0)),
-        result.ttl is not None,
+        key=str(result.key),
+        value=str(result.value or ""),
+        created=Revision(int(result.createdIndex or 0)),
+        modified=Revision(int(result.modifiedIndex or 0)),
+        expires=result.ttl is not None,
     )
 
 
-def _raise_unless_comparison_failed(said: Mapping[str, object], status: int) -> None:
+def _raise_unless_comparison_failed(payload: Mapping[str, object], status: int) -> None:
     """Raises NotSent, NoReply or StoreUnreachable for any error answer except a failed comparison.
 
     An unknown error may follow an applied write.
     """
-    code = number(said.get("errorCode"))
-    if code in _NOT_AS_EXPECTED:
+    code = number(payload.get("errorCode"))
+    if code in _COMPARISON_FAILED_CODES:
         return
-    text = " ".join(str(said[name]) for name in ("message", "cause") if said.get(name)).strip()[:200] or f"status {status}"
+    text = (
+        " ".join(str(payload[name]) for name in ("message", "cause") if payload.get(name)).strip()[:200]
+        or f"status {status}"
+    )
     if status == 401 or (status == 403 and not code):  # with a code, 403 is about the kind of node
-        raise client_errors.denial("etcd", text, _LOGIN)
+        raise client_errors.denial("etcd", text, _LOGIN_HINT)
     hint = ""
     outcome = client_errors.outcome_of_status(status)
-    if any(words in text.lower() for words in _NOT_BEGUN):
+    if any(words in text.lower() for words in _NOT_DONE_TEXTS):
         outcome = RequestOutcome.NOT_DONE
     elif code:
         outcome = RequestOutcome.REFUSED if code in _REFUSED_CODES else RequestOutcome.UNKNOWN
     elif status == 404:
         text = f"there is no v2 API ({text})"
-        hint = _NO_V2
+        hint = _NO_V2_HINT
     raise client_errors.error_for("etcd", text, outcome, hint)
 
 
@@ -266,7 +275,7 @@ class _Client(etcd.Client):  # type: ignore[misc]
         super().__init__(host="unused", port=1)
         self._pool = http
         self._url = url
-        self._own_headers = headers
+        self._auth_headers = headers
         self._timeout = timeout
         self._check_cluster = check_cluster
         self.status = 0
@@ -276,12 +285,13 @@ class _Client(etcd.Client):  # type: ignore[misc]
         """Returns a successful answer in the form of urllib3 1, or raises one of python-etcd's errors."""
         form = urlencode(dict(params or {}))
         target = self._url + quote(path, safe="/")
-        headers = dict(self._own_headers)
+        headers = dict(self._auth_headers)
         body = None
         if method in ("GET", "DELETE"):
             target += f"?{form}" if form else ""
         else:
-            headers["content-type"], body = "application/x-www-form-urlencoded", form.encode()
+            headers["content-type"] = "application/x-www-form-urlencoded"
+            body = form.encode()
         response = self._pool.request(method, target, body=body, headers=headers, timeout=self._timeout)
         self.status = response.status
         self.index = int(response.headers.get("x-etcd-index", "0"))

@@ -47,7 +47,10 @@ class LeasedKey:
     sent_after: Revision = Revision(0)
 
     def matches(self, node: Etcd2Node) -> bool:
-        return node.created == self.created if self.created else node.value == self.value and node.created > self.sent_after
+        """Returns whether `node`, as read from etcd, is the key that this process created."""
+        if self.created:
+            return node.created == self.created
+        return node.value == self.value and node.created > self.sent_after
 
 
 class Etcd2Lease(LeaseMutex):
@@ -68,7 +71,7 @@ class Etcd2Lease(LeaseMutex):
         super().__init__(clock)
         self._client = client
         self._leader_key = leader_key
-        self._state = threading.Lock()
+        self._state_lock = threading.Lock()
         self._keys: dict[str, LeasedKey] = {}
         self._deadline = Instant(0.0)
 
@@ -77,8 +80,8 @@ class Etcd2Lease(LeaseMutex):
         return self._deadline
 
     def owns(self, node: Etcd2Node) -> bool:
-        """Whether this key is on the lease. A key whose creation was never answered is recognized here."""
-        with self._state:
+        """Returns whether this key is on the lease. A key whose creation was never answered is recognized here."""
+        with self._state_lock:
             leased = self._keys.get(node.key)
             if leased is None or not leased.matches(node):
                 return False
@@ -86,9 +89,9 @@ class Etcd2Lease(LeaseMutex):
             return True
 
     def ttl_for_key(self, ttl: Seconds) -> int:
-        """The ttl in whole seconds with which a new key ends with the lease. Starts a lease if there is none."""
+        """Returns the ttl, in whole seconds, that makes a new key expire with the lease. Starts a lease if there is none."""
         now = self._clock.now()
-        with self._state:
+        with self._state_lock:
             if not self._keys or self._deadline <= now:
                 self._deadline = Instant(now + ttl)
                 self._keys.clear()
@@ -98,27 +101,29 @@ class Etcd2Lease(LeaseMutex):
         """Extends the existing keys to `ttl` from now, or starts a lease of that length."""
         sent = self._clock.now()
         if not self._keys or not isinstance(self._refresh(ttl, end), Applied):
-            with self._state:
+            with self._state_lock:
                 self._keys.clear()
                 self._deadline = Instant(sent + ttl)
 
     def write(self, key: str, value: str, ttl: int, index: Revision | None, end: Instant) -> Etcd2Node | None:
         """Writes a key on the lease, compared as in `Etcd2Client.write`. After an unknown outcome the key may be ours."""
-        after = self._client.index
+        sent_after = self._client.index
         try:
             written = self._client.write(key, value, index, ttl=ttl, end=end)
         except OutcomeUnknown:
-            with self._state:
-                self._keys.setdefault(key, LeasedKey(value, Revision(0), Revision(0), after))
+            with self._state_lock:
+                self._keys.setdefault(
+                    key, LeasedKey(value, created=Revision(0), modified=Revision(0), sent_after=sent_after)
+                )
             raise
         if written is not None:
-            with self._state:
+            with self._state_lock:
                 self._keys[key] = LeasedKey(value, written.created, written.modified)
         return written
 
     def forget(self, key: str) -> None:
         """Notes that this key was released."""
-        with self._state:
+        with self._state_lock:
             self._keys.pop(key, None)
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
@@ -130,47 +135,51 @@ class Etcd2Lease(LeaseMutex):
     def _refresh(self, ttl: Seconds, end: Instant) -> WriteResult:
         """Refreshes the leader key first: the lease ends with it, so it must not wait behind the others."""
         sent = self._clock.now()
-        with self._state:
-            keys = sorted(self._keys.items(), key=lambda item: item[0] != self._leader_key)
-        last = Revision(0)
-        for key, leased in keys:
+        with self._state_lock:
+            leader_key_first = sorted(self._keys.items(), key=lambda item: item[0] != self._leader_key)
+        last_index = Revision(0)
+        for key, leased in leader_key_first:
             refreshed = self._refresh_key(key, leased, math.ceil(ttl), end)
             if refreshed is not None:
-                last = max(last, refreshed.modified)
-            elif key == self._leader_key and leased.created:  # else it was never made
-                with self._state:
+                last_index = max(last_index, refreshed.modified)
+            elif key == self._leader_key and leased.created:  # without `created`, its unanswered write was never applied
+                with self._state_lock:
                     self._keys.clear()
                 return LEASE_ENDED
-        with self._state:
+        with self._state_lock:
             if not self._keys:
                 return LEASE_ENDED
             self._deadline = Instant(sent + ttl)
-        return Applied(last, self._deadline)
+        return Applied(last_index, self._deadline)
 
     def _refresh_key(self, key: str, leased: LeasedKey, ttl: int, end: Instant) -> Etcd2Node | None:
-        """Returns the key if it exists and is ours. Only its member writes a member key, so a recreated one counts."""
+        """Restarts a key's ttl and returns the key, or returns None if it is gone or no longer ours.
+
+        A member key is refreshed without a comparison: only its member writes it, so a recreated one is ours too.
+        """
 
         def refresh(index: Revision | None) -> Etcd2Node | None:
             return self._client.refresh(key, ttl, index, end=end) if index else None
 
-        if key == self._leader_key:  # only as it was last seen: see above
+        if key == self._leader_key:  # compared, so that a late refresh fails: see the class's docstring
             refreshed = self._client.write_compared(
                 key, leased.modified, refresh, lambda node: leased.matches(node) and node.value == leased.value, end
             )
         else:
             refreshed = self._client.refresh(key, ttl, None, end=end)
-        with self._state:
-            now = self._keys.get(key)
+        with self._state_lock:
+            current = self._keys.get(key)
             if refreshed is None:
-                if now == leased:
+                if current == leased:
                     del self._keys[key]
                 return None
-            if now is not None and now.modified <= refreshed.modified:
-                self._keys[key] = replace(now, created=refreshed.created, modified=refreshed.modified)
+            if current is not None and current.modified <= refreshed.modified:
+                self._keys[key] = replace(current, created=refreshed.created, modified=refreshed.modified)
         return refreshed
 
 
 _HISTORY_CLEARED = 401
+"""etcd's error code for a watch that begins before the oldest change that it remembers."""
 
 
 class Etcd2Store(Store):
@@ -191,7 +200,7 @@ class Etcd2Store(Store):
         return True
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
-        """etcd checks the right before the comparison, which fails."""
+        """Tries a deletion whose comparison must fail. etcd checks the permission first, so nothing changes."""
         self._client.delete(
             f"{self._base}/{keys.member(member)}", store.IMPOSSIBLE_REVISION, end=self._end_of_budget(budget)
         )
@@ -212,15 +221,17 @@ class Etcd2Store(Store):
             return self._remove(key, expect, self._end_of_budget(budget))
         if ttl is None:
             end = self._end_of_budget(budget)
-            return self._compared(key, expect, lambda at: self._client.write(path, value, at, end=end), end)
+            return self._write_compared(key, expect, lambda index: self._client.write(path, value, index, end=end), end)
         with self._lease.exclusive_use(budget) as end:
-            left = self._lease.ttl_for_key(ttl)
-            result = self._compared(key, expect, lambda at: self._lease.write(path, value, left, at, end), end)
+            key_ttl = self._lease.ttl_for_key(ttl)
+            result = self._write_compared(
+                key, expect, lambda index: self._lease.write(path, value, key_ttl, index, end), end
+            )
         return result._replace(deadline=self._lease.deadline) if isinstance(result, Applied) else result
 
     def _remove(self, key: str, expect: Revision | None, end: Instant) -> WriteResult:
         path = f"{self._base}/{key}"
-        result = self._compared(key, expect, lambda at: self._client.delete(path, at, end=end), end)
+        result = self._write_compared(key, expect, lambda index: self._client.delete(path, index, end=end), end)
         if expect is None and isinstance(result, Rejected):  # it was not there
             result = Applied(Revision(0))
         if isinstance(result, Applied):
@@ -234,12 +245,12 @@ class Etcd2Store(Store):
         path = f"{self._base}/{keys.LEADER}"
         with self._lease.exclusive_use(budget) as end:
             self._lease.extend(ttl, end)
-            if guard and self._client.read_node(path, end=end) is None and not self._guards_hold(guard, end):
+            if guard and self._client.read_node(path, end=end) is None and not self._are_guards_unchanged(guard, end):
                 return store.COMPARISON_FAILED
             created = self._lease.write(path, name, math.ceil(ttl), store.ABSENT, end)
             if created is None:
                 return self._hold_existing(path, name, ttl, end)
-            if guard and not self._keep_if_guarded(guard, created, end):
+            if guard and not self._recheck_guards(guard, created, end):
                 return store.COMPARISON_FAILED
             return Applied(created.revision, self._lease.deadline)
 
@@ -247,26 +258,26 @@ class Etcd2Store(Store):
         return self._lease.renew(ttl, budget)
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        """etcd answers once for each change, and not for a refresh.
+        """Sends one request for each change, because etcd ends a watch with its first event. A refresh is not an event.
 
-        It keeps the last thousand changes. If `since` is older, anything may have changed.
+        etcd keeps the last thousand changes. If `since` is older, anything may have changed.
         """
 
-        def begin(at: Revision, timeout: Seconds) -> OpenedStream:
-            url, stream = self._client.open_watch(self._base, at, timeout)
+        def open_stream(revision: Revision, timeout: Seconds) -> OpenedStream:
+            url, stream = self._client.open_watch(self._base, revision, timeout)
             header = stream.headers.get("x-etcd-index", "0")
             if not header.isdecimal():
                 stream.close()
                 raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"x-etcd-index: {header[:200]}")
             index = Revision(int(header))
-            if at and index < at:  # etcd was replaced, and its index restarted
+            if revision and index < revision:  # etcd was replaced, and its index restarted
                 stream.close()
-                return begin(Revision(0), timeout)
-            if not at:
+                return open_stream(Revision(0), timeout)
+            if not revision:
                 changed(frozenset())
-            return OpenedStream(url, stream, at or index)
+            return OpenedStream(url, stream, revision or index)
 
-        def note(line: bytes, at: Revision) -> Revision:
+        def handle_line(line: bytes, revision: Revision) -> Revision:
             try:
                 document = json.loads(line)
                 if document.get("errorCode") == _HISTORY_CLEARED:
@@ -277,9 +288,9 @@ class Etcd2Store(Store):
                 raise NoReply("etcd ended the watch", detail=line.decode("utf-8", "replace")[:200]) from error
             name = key.removeprefix(f"{self._base}/")
             changed(frozenset() if name == key else frozenset({name}))
-            return max(modified, at)
+            return max(modified, revision)
 
-        self._streams.follow(since, begin, note, budget=budget, ask_last=self._client.ask_last, longest=1)
+        self._streams.follow(since, open_stream, handle_line, budget=budget, ask_last=self._client.ask_last, max_lines=1)
 
     def servers(self, *, budget: Seconds) -> DcsServers:
         return self._client.poll_members(self._end_of_budget(budget))
@@ -288,13 +299,13 @@ class Etcd2Store(Store):
         self._streams.close()
         self._client.close()
 
-    def _compared(self, key: str, expect: Revision | None, write: ComparedWrite, end: Instant) -> WriteResult:
+    def _write_compared(self, key: str, expect: Revision | None, write: ComparedWrite, end: Instant) -> WriteResult:
         """Runs a write that compares `key` with `expect`."""
         result = self._client.write_compared(f"{self._base}/{key}", expect, write, lambda node: node.revision == expect, end)
         return Applied(result.revision) if result else store.COMPARISON_FAILED
 
     def _hold_existing(self, path: str, name: str, ttl: Seconds, end: Instant) -> WriteResult:
-        """The result for a leader key that exists: our own is refreshed, another's is rejected."""
+        """Finishes `hold` if the leader key already exists: extends the lease if the key is ours, and rejects otherwise."""
         node = self._client.read_node(path, end=end)
         if node is None:
             return Rejected("leader was held by another, and has just been released")
@@ -303,14 +314,17 @@ class Etcd2Store(Store):
         self._lease.extend(ttl, end)
         return Applied(node.revision, self._lease.deadline)
 
-    def _guards_hold(self, guard: Mapping[str, Revision], end: Instant) -> bool:
+    def _are_guards_unchanged(self, guard: Mapping[str, Revision], end: Instant) -> bool:
         revisions = {node.key: node.revision for node in self._client.read_tree(self._base, end=end).nodes}
         return all(revisions.get(f"{self._base}/{name}", store.ABSENT) == revision for name, revision in guard.items())
 
-    def _keep_if_guarded(self, guard: Mapping[str, Revision], created: Etcd2Node, end: Instant) -> bool:
-        """Checks the guards again now that the key is ours, and deletes it if they fail. Raises OutcomeUnknown."""
+    def _recheck_guards(self, guard: Mapping[str, Revision], created: Etcd2Node, end: Instant) -> bool:
+        """Returns whether the guards are unchanged now that the leader key is ours, and deletes the key if they are not.
+
+        Raises OutcomeUnknown.
+        """
         try:
-            if self._guards_hold(guard, end):
+            if self._are_guards_unchanged(guard, end):
                 return True
             self._client.delete(created.key, created.modified, end=end)
         except StoreUnreachable as error:

@@ -24,13 +24,13 @@ from pgctl.primitives.net import Http, Stream, json_body
 from pgctl.primitives.units import Instant, Seconds
 
 _LOG = logging.getLogger(__name__)
-_KNOCK_WITHIN = 1.0
-_BY_MAJORITY = ("/kv/range", "/kv/txn", "/lease/grant")
+_PROBE_WITHIN = 1.0
+_QUORUM_PATHS = ("/kv/range", "/kv/txn", "/lease/grant")
 """Calls that etcd answers only after a majority has confirmed its leader. No range here is `serializable`."""
 
 
 class Etcd3Client:
-    """Thread-safe."""
+    """Sends requests to whichever member of etcd answers. Thread-safe."""
 
     def __init__(self, access: EtcdOptions, clock: Clock, find: Finder | None = None) -> None:
         """Raises ConfigError for unusable TLS files."""
@@ -40,44 +40,47 @@ class Etcd3Client:
         self._endpoints = Endpoints("etcd", access.urls, clock, find)
         self._prefixes: dict[str, tuple[str, Instant]] = {}
         """Endpoint → its path prefix, and when to ask again for that and for its members."""
-        self._cluster = ""
+        self._cluster_id = ""
         """The cluster's id, once its members have been listed."""
-        self._without_http: set[str] = set()
+        self._grpc_only_urls: set[str] = set()
         """Advertised addresses that speak only gRPC, and have been logged."""
         self._token = ""
         self.may_have_alarms = False
         """Whether etcd has refused a request for lack of space."""
-        self._confirmed: dict[str, Instant] = {}
-        """Member → when the last request in `_BY_MAJORITY` that it answered was sent."""
+        self._quorum_confirmed_at: dict[str, Instant] = {}
+        """Member → when the last request in `_QUORUM_PATHS` that it answered was sent."""
 
     def log_in_with(self, access: EtcdOptions) -> None:
         """Uses these credentials, certificates and addresses from the next request on. Raises ConfigError for TLS files.
 
         Learnt members are kept unless the addresses change, because the configured member may have been replaced.
         """
-        last, self._http = self._http, Http(access.tls, clock=self._clock)
+        old_http = self._http
+        self._http = Http(access.tls, clock=self._clock)
         if (access.urls, access.learn_members) != (self._access.urls, self._access.learn_members):
             self._endpoints.set_configured(access.urls)
-            self._cluster, self._prefixes = "", {}
-        self._access, self._token = access, ""
-        last.close()
+            self._cluster_id = ""
+            self._prefixes = {}
+        self._access = access
+        self._token = ""
+        old_http.close()
 
     def call(self, path: str, body: Document, *, end: Instant, repeatable: bool) -> Document:
         """Returns the first answer of any endpoint, trying until `end`.
 
         Raises StoreUnreachable, such as Refusal, and OutcomeUnknown unless the call is `repeatable`.
         """
-        renewed = False
+        has_reset_token = False
 
         def attempt(url: str, timeout: Seconds) -> Document:
-            nonlocal renewed
+            nonlocal has_reset_token
             try:
                 return self._post(url, path, body, timeout)
             except Refusal as error:
                 self.may_have_alarms = self.may_have_alarms or messages.NO_SPACE in error.detail
-                if error.outcome is not RequestOutcome.TOKEN_REFUSED or renewed or not self._access.username:
+                if error.outcome is not RequestOutcome.TOKEN_REFUSED or has_reset_token or not self._access.username:
                     raise
-                renewed = True
+                has_reset_token = True
                 self._token = ""
                 raise NotSent("etcd no longer accepts the token", detail=error.detail, hint=error.hint) from error
 
@@ -88,16 +91,22 @@ class Etcd3Client:
 
     def poll_members(self, end: Instant) -> DcsServers:
         """Returns the members that vote, with their health. Raises StoreUnreachable."""
-        listed = rows(self.call("/cluster/member/list", {}, end=end, repeatable=True).get("members"))
-        voters = [etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in listed if not row.get("isLearner")]
+        member_rows = rows(self.call("/cluster/member/list", {}, end=end, repeatable=True).get("members"))
+        voters = [
+            etcd_health.listed_member(f"{number(row.get('ID')):x}", row) for row in member_rows if not row.get("isLearner")
+        ]
         return etcd_health.poll(
             voters, self._endpoints.urls, self._access, self._http, store.health_check_timeout(end, self._clock)
         )
 
     def quorum_confirmed_at(self, member: str | None = None) -> Instant:
-        """When the last request that needs a majority was sent, of those that this or any member answered; 0 if none."""
-        known = tuple(self._confirmed.values()) if member is None else (self._confirmed.get(member, Instant(0)),)
-        return max(known, default=Instant(0))
+        """Returns when the latest answered request that needs a quorum was sent, or 0 if there was none.
+
+        With `member`, only the requests that this member of etcd answered count.
+        """
+        if member is not None:
+            return self._quorum_confirmed_at.get(member, Instant(0))
+        return max(tuple(self._quorum_confirmed_at.values()), default=Instant(0))  # a copy, as other threads add members
 
     def stream(self, path: str, body: Document, *, budget: Seconds) -> tuple[str, Stream]:
         """Opens a stream, in one round over the endpoints. Returns the endpoint too. Raises StoreUnreachable."""
@@ -123,9 +132,9 @@ class Etcd3Client:
             "POST", target, body=json_body(body), headers=headers, timeout=Seconds(deadline - sent)
         )
         answer = messages.read_answer(response.status, response.body, path)
-        if path in _BY_MAJORITY:
+        if path in _QUORUM_PATHS:
             member = messages.member(answer)
-            self._confirmed[member] = max(sent, self.quorum_confirmed_at(member))
+            self._quorum_confirmed_at[member] = max(sent, self.quorum_confirmed_at(member))
         return answer
 
     def _open_stream(self, path: str, body: Document, url: str, timeout: Seconds) -> Stream:
@@ -141,12 +150,15 @@ class Etcd3Client:
         return stream
 
     def _address_and_headers(self, url: str, path: str, deadline: Instant) -> tuple[str, Mapping[str, str]]:
-        """Prepares a call. The call itself has not been sent yet, so every failure is NotSent."""
+        """Returns the URL and the headers for a call, after finding the API's prefix and logging in if needed.
+
+        The call itself has not been sent yet, so a missing reply is raised as NotSent.
+        """
         try:
-            prefix, until = self._prefixes.get(url, ("", Instant(0)))
-            if self._clock.now() >= until:
+            prefix, valid_until = self._prefixes.get(url, ("", Instant(0)))
+            if self._clock.now() >= valid_until:
                 timeout = Seconds((deadline - self._clock.now()) / 2)
-                with etcd_tls.explain_missing_tls("etcd3", url, timeout, self._clock, is_known=bool(self._prefixes)):
+                with etcd_tls.explain_missing_tls("etcd3", url, timeout, self._clock, has_answered=bool(self._prefixes)):
                     prefix = self._find_prefix(url, timeout)
             token = self._token or self._authenticate(url + prefix, Seconds(deadline - self._clock.now()))
         except NoReply as error:
@@ -154,6 +166,7 @@ class Etcd3Client:
         return url + prefix + path, {"authorization": token} if token else {}
 
     def _find_prefix(self, url: str, timeout: Seconds) -> str:
+        """Asks an endpoint for its version, and returns the path prefix of its API. Also learns the other members."""
         response = self._http.request("GET", f"{url}/version", timeout=timeout)
         try:
             prefix = messages.api_prefix(fields(response.json()))
@@ -167,14 +180,17 @@ class Etcd3Client:
         return prefix
 
     def _learn_members(self, url: str, base: str, timeout: Seconds) -> None:
-        """Asks the member at `url`, whose API begins at `base`. Raises NotSent, NoReply; Refusal for a wrong password."""
-        if url not in self._access.urls and self._cluster_at(base, timeout) != self._cluster:
-            raise NotSent(f"{url} is not known to be of the same etcd cluster")
-        cluster, members = self._list_members(base, timeout)
-        self._cluster = cluster or self._cluster
-        self._endpoints.learn([each for each in members if self._speaks_http(each, timeout)])
+        """Adds the members that the endpoint `url` lists to the endpoints. `base` is `url` with the API's prefix.
 
-    def _cluster_at(self, base: str, timeout: Seconds) -> str:
+        Raises NotSent, NoReply, and Refusal for a wrong password.
+        """
+        if url not in self._access.urls and self._fetch_cluster_id(base, timeout) != self._cluster_id:
+            raise NotSent(f"{url} is not known to be of the same etcd cluster")
+        cluster_id, member_urls = self._list_members(base, timeout)
+        self._cluster_id = cluster_id or self._cluster_id
+        self._endpoints.learn([member_url for member_url in member_urls if self._speaks_http(member_url, timeout)])
+
+    def _fetch_cluster_id(self, base: str, timeout: Seconds) -> str:
         """Asks for the cluster's id. In every version the answer to a watch has it, even if the watch is refused."""
         body = json_body({"create_request": {"key": messages.b64("/")}})
         stream = self._http.stream("POST", f"{base}/watch", body=body, timeout=timeout)
@@ -186,9 +202,12 @@ class Etcd3Client:
             stream.close()
 
     def _list_members(self, base: str, timeout: Seconds) -> tuple[str, tuple[str, ...]]:
-        """As `messages.read_members`; empty if etcd does not report them. Tokens expire separately at each member."""
-        for known in (self._token, ""):
-            token = known or self._authenticate(base, timeout)
+        """Returns the cluster's id and its members' client URLs. Both are empty if etcd does not report them.
+
+        A refused request is repeated with a new token, because tokens expire separately at each member.
+        """
+        for cached_token in (self._token, ""):
+            token = cached_token or self._authenticate(base, timeout)
             headers = {"authorization": token} if token else {}
             answer = self._http.request("POST", f"{base}/cluster/member/list", body=b"{}", headers=headers, timeout=timeout)
             try:
@@ -200,18 +219,21 @@ class Etcd3Client:
         return "", ()
 
     def _speaks_http(self, url: str, timeout: Seconds) -> bool:
-        """Whether this address may be used. A gRPC-only address drops the connection; a member that is down may return."""
+        """Returns whether this address may be used.
+
+        A gRPC-only address drops the connection; a member that is down may return.
+        """
         if url in self._endpoints.urls:
             return True
         try:
-            self._http.request("GET", f"{url}/version", timeout=Seconds(min(timeout, _KNOCK_WITHIN)))
+            self._http.request("GET", f"{url}/version", timeout=Seconds(min(timeout, _PROBE_WITHIN)))
         except NotSent:
             return True
         except NoReply as error:
-            if url not in self._without_http:
+            if url not in self._grpc_only_urls:
                 text = "etcd advertises %s, which does not speak HTTP: name all members in etcd3.hosts (%s)"
                 _LOG.warning(text, url, error)
-            self._without_http.add(url)
+            self._grpc_only_urls.add(url)
             return False
         return True
 

@@ -13,11 +13,11 @@ from pgctl.dcs import client_errors
 from pgctl.dcs.client_errors import Refusal, RequestOutcome
 from pgctl.dcs.store import Item, Snapshot
 from pgctl.model.stored.cluster import Alarm, Revision
-from pgctl.model.values import json_values
+from pgctl.model.values.json_values import fields, number, rows
 from pgctl.primitives.errors import NoReply, NotSent
 
 Document = Mapping[str, object]
-mapping, number, rows = json_values.fields, json_values.number, json_values.rows
+
 
 _REFUSED_CODES = frozenset({3, 5, 6, 7, 8, 9, 11, 12, 16})
 """gRPC codes that etcd returns before it proposes anything to its log. Others may come afterwards."""
@@ -29,13 +29,16 @@ _NOT_DONE_TEXTS = (
     "rpc not supported for learner",
 )
 ALARM = "/maintenance/alarm"
-"""Its answer has no header before etcd 3.5. `/maintenance/status` has the alarms too, but may need the root user."""
+"""The call that lists alarms. Its answer has no header before etcd 3.5.
+
+`/maintenance/status` has the alarms too, but may need the root user.
+"""
 NO_SPACE = "space exceeded"
 _TOKEN_TEXTS = ("user name is empty", "invalid auth token", "revision of auth store is old", "permission denied")
 _DENIAL_TEXTS = ("user name is empty", "authentication failed", "permission denied")
-_LOGIN = "Check etcd3.username and etcd3.password, and what that user's roles allow."
+_LOGIN_HINT = "Check etcd3.username and etcd3.password, and what that user's roles allow."
 
-_PLAIN = {
+_PLAIN_TEXT_ERRORS = {
     "CommonName of client": (
         RequestOutcome.REFUSED,
         "Use a client certificate without a common name (CN), and a password: etcd's JSON gateway takes no name from it.",
@@ -79,26 +82,27 @@ def unb64(value: object) -> str:
 
 
 def prefix_range(prefix: str) -> dict[str, object]:
-    """The range of all keys that start with `prefix`, whose last character is ASCII."""
-    return {"key": b64(prefix), "range_end": b64(prefix[:-1] + chr(ord(prefix[-1]) + 1))}
+    """Returns the range of all keys that start with `prefix`, whose last character must be ASCII."""
+    first_key_after = prefix[:-1] + chr(ord(prefix[-1]) + 1)
+    return {"key": b64(prefix), "range_end": b64(first_key_after)}
 
 
 def header_revision(reply: Document) -> Revision:
-    return Revision(number(mapping(reply.get("header")).get("revision")))
+    return Revision(number(fields(reply.get("header")).get("revision")))
 
 
 def cluster(reply: Document) -> str:
-    """The id of the cluster that answered."""
-    return str(mapping(reply.get("header")).get("cluster_id", ""))
+    """Returns the id of the cluster that answered."""
+    return str(fields(reply.get("header")).get("cluster_id", ""))
 
 
 def member(reply: Document) -> str:
-    """The id of the member that answered."""
-    return str(mapping(reply.get("header")).get("member_id", ""))
+    """Returns the id of the member that answered."""
+    return str(fields(reply.get("header")).get("member_id", ""))
 
 
 def read_snapshot(reply: Document, prefix: str, leases: Container[int]) -> Snapshot:
-    """The keys below `prefix` in the answer to a range request; those on one of `leases` are ours."""
+    """Returns the keys below `prefix` in the answer to a range request; those on one of `leases` are ours."""
     items = {}
     for row in rows(reply.get("kvs")):
         revision = Revision(number(row.get("mod_revision")))
@@ -108,13 +112,13 @@ def read_snapshot(reply: Document, prefix: str, leases: Container[int]) -> Snaps
 
 
 def lease_of(reply: Document, key: str) -> int:
-    """The lease of that key in the answer to a range request; 0 if the key is absent or has none."""
+    """Returns the lease of that key in the answer to a range request; 0 if the key is absent or has none."""
     encoded = b64(key)
     return next((number(row.get("lease")) for row in rows(reply.get("kvs")) if row.get("key") == encoded), 0)
 
 
 def revision_check(key: str, revision: Revision) -> dict[str, object]:
-    """A comparison that the key is at this revision; 0 means absent."""
+    """Returns a comparison that the key is at this revision; 0 means absent."""
     if revision:
         return {"key": b64(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(revision)}
     return {"key": b64(key), "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
@@ -126,8 +130,8 @@ def put_body(key: str, value: str, lease: int = 0) -> dict[str, object]:
 
 
 def read_watch_message(result: Document) -> WatchMessage:
-    """One `result` of a watch stream."""
-    changed = [mapping(event.get("kv")) for event in rows(result.get("events"))]
+    """Parses one `result` of a watch stream."""
+    changed = [fields(event.get("kv")) for event in rows(result.get("events"))]
     return WatchMessage(
         header_revision(result),
         tuple((unb64(row.get("key")), Revision(number(row.get("mod_revision")))) for row in changed),
@@ -144,30 +148,30 @@ def read_answer(status: int, body: bytes, path: str = "") -> Document:
     outcome is unknown. Otherwise `{}` would look like an expired lease, because an absent number is zero.
     """
     try:
-        document = mapping(json.loads(body.split(b"\n", 1)[0] if status == 200 else body))
+        document = fields(json.loads(body.split(b"\n", 1)[0] if status == 200 else body))
     except ValueError:
         raise _plain_error(status, body) from None
     error = document.get("error")
     if status == 200 and error is None:
-        result = mapping(document["result"]) if "result" in document else document
-        if not mapping(result.get("header")) and path != ALARM:
+        result = fields(document["result"]) if "result" in document else document
+        if not fields(result.get("header")) and path != ALARM:
             raise client_errors.error_for("etcd", f"status {status}, not an answer of etcd", RequestOutcome.UNKNOWN)
         return result
-    inner = mapping(error)
-    text = str(inner.get("message") or document.get("message") or error or f"status {status}")
-    code = number(inner.get("grpc_code") or inner.get("code") or document.get("code"))
+    stream_error = fields(error)
+    text = str(stream_error.get("message") or document.get("message") or error or f"status {status}")
+    code = number(stream_error.get("grpc_code") or stream_error.get("code") or document.get("code"))
     if any(words in text for words in _DENIAL_TEXTS):
-        raise client_errors.denial("etcd", text, _LOGIN, classify_error(code, text))
+        raise client_errors.denial("etcd", text, _LOGIN_HINT, classify_error(code, text))
     hint = "Compact and defragment etcd, then disarm its alarm." if NO_SPACE in text else ""
     raise client_errors.error_for("etcd", text, classify_error(code, text), hint)
 
 
 def _plain_error(status: int, body: bytes) -> NotSent | NoReply | Refusal:
-    """The error for an answer that is not JSON: etcd's own text, or a proxy's."""
-    words = body.decode("utf-8", "replace").strip()
-    for known, (meaning, hint) in _PLAIN.items():
-        if status >= 400 and words.startswith(known):
-            return client_errors.error_for("etcd", words, meaning, hint)
+    """Returns the error for an answer that is not JSON: etcd's own text, or a proxy's."""
+    text = body.decode("utf-8", "replace").strip()
+    for beginning, (outcome, hint) in _PLAIN_TEXT_ERRORS.items():
+        if status >= 400 and text.startswith(beginning):
+            return client_errors.error_for("etcd", text, outcome, hint)
     return client_errors.error_for("etcd", f"status {status}, not JSON", RequestOutcome.UNKNOWN)
 
 
@@ -183,20 +187,23 @@ def classify_error(code: int, text: str) -> RequestOutcome:
 
 
 def read_alarms(reply: Document) -> tuple[Alarm, ...]:
-    """Each kind once, however many members have raised it."""
+    """Returns each kind of alarm in the answer once, however many members have raised it."""
     raised = [row.get("alarm") for row in rows(reply.get("alarms"))]
     return tuple(alarm for name, alarm in _ALARMS.items() if name in raised)
 
 
 def read_members(reply: Document) -> tuple[str, tuple[str, ...]]:
     """Returns the cluster's id and its members' client addresses. Learners are omitted, because they answer nothing."""
-    lists = [row.get("clientURLs") for row in rows(reply.get("members")) if not row.get("isLearner")]
-    return cluster(reply), tuple(str(url).rstrip("/") for urls in lists if isinstance(urls, list) for url in urls)
+    url_lists = [row.get("clientURLs") for row in rows(reply.get("members")) if not row.get("isLearner")]
+    return cluster(reply), tuple(str(url).rstrip("/") for urls in url_lists if isinstance(urls, list) for url in urls)
 
 
 def api_prefix(version: Document) -> str | None:
-    """`/v3` or its older name; None if the cluster's version is too old or not decided yet."""
-    major, _, minor = str(version.get("etcdcluster", "")).partition(".")
-    if not major.isdigit() or (at := (int(major), number(minor.split(".")[0]))) < (3, 3):
+    """Returns `/v3` or its older name for an answer to `/version`; None if the version is too old or not decided yet."""
+    major, _, minor_and_patch = str(version.get("etcdcluster", "")).partition(".")
+    if not major.isdigit():
         return None
-    return "/v3beta" if at < (3, 4) else "/v3"
+    release = (int(major), number(minor_and_patch.split(".")[0]))
+    if release < (3, 3):
+        return None
+    return "/v3beta" if release < (3, 4) else "/v3"

@@ -27,9 +27,9 @@ from pgctl.primitives.errors import NoReply, PgctlError
 from pgctl.primitives.units import Instant, Seconds
 
 _REVOKE_WITHIN = Seconds(1.0)
-_RECENT = 1 / 12
+_LEADER_READ_AGE = 1 / 12
 """The fraction of the ttl for which the leader's renewal may rely on an earlier read, which saves a request."""
-_RECENT_FOLLOWER = 1 / 2
+_FOLLOWER_READ_AGE = 1 / 2
 """The same for a member that is not the leader."""
 
 
@@ -55,7 +55,7 @@ class Etcd3Lease(GrantedLease[int]):
         """`key` is any key that this user may read."""
         super().__init__(clock)
         self._client = client
-        self._readable = {"key": messages.b64(key), "count_only": True}
+        self._quorum_read = {"key": messages.b64(key), "count_only": True}
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[int]:
         sent = self._clock.now()
@@ -64,24 +64,26 @@ class Etcd3Lease(GrantedLease[int]):
 
     def _renew(self, grant: Grant[int], ttl: Seconds, end: Instant) -> Seconds | None:
         began = self._clock.now()
-        needed = oldest = began - ttl * (_RECENT if self._leads else _RECENT_FOLLOWER)
+        max_read_age_s = ttl * (_LEADER_READ_AGE if self._may_hold_lock else _FOLLOWER_READ_AGE)
+        oldest_usable = began - max_read_age_s
+        read_needed_after = oldest_usable
         while True:
-            if self._client.quorum_confirmed_at() < needed:
-                self._client.call("/kv/range", self._readable, end=end, repeatable=True)
+            if self._client.quorum_confirmed_at() < read_needed_after:
+                self._client.call("/kv/range", self._quorum_read, end=end, repeatable=True)
             try:
                 reply = self._client.call("/lease/keepalive", {"ID": str(grant.id)}, end=end, repeatable=True)
             except LeaseGone:
                 return None
-            confirmed = self._client.quorum_confirmed_at(messages.member(reply))
-            if confirmed >= oldest:
-                granted = min(ttl, number(reply.get("TTL")))
-                return Seconds(granted - max(0.0, began - confirmed)) if granted > 0 else None
-            needed = self._clock.now()  # a balancer gave the two requests to two members
+            confirmed_at = self._client.quorum_confirmed_at(messages.member(reply))
+            if confirmed_at >= oldest_usable:
+                granted_s = min(ttl, number(reply.get("TTL")))
+                return Seconds(granted_s - max(0.0, began - confirmed_at)) if granted_s > 0 else None
+            read_needed_after = self._clock.now()  # a load balancer sent the read and the renewal to different members
 
     def _give_up(self, lease: int, end: Instant) -> None:
         with contextlib.suppress(PgctlError):
-            soon = Instant(min(end, self._clock.now() + _REVOKE_WITHIN))
-            self._client.call("/lease/revoke", {"ID": str(lease)}, end=soon, repeatable=True)
+            revoke_end = Instant(min(end, self._clock.now() + _REVOKE_WITHIN))
+            self._client.call("/lease/revoke", {"ID": str(lease)}, end=revoke_end, repeatable=True)
 
 
 class Etcd3Store(LeasedStore[int]):
@@ -105,7 +107,7 @@ class Etcd3Store(LeasedStore[int]):
         return True
 
     def check_members_rights(self, member: str, *, budget: Seconds) -> None:
-        """etcd checks the right before the comparison, which fails."""
+        """Tries a deletion whose comparison must fail. etcd checks the permission first, so nothing changes."""
         self.delete(keys.member(member), expect=store.IMPOSSIBLE_REVISION, budget=budget)
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
@@ -116,7 +118,7 @@ class Etcd3Store(LeasedStore[int]):
         return messages.read_snapshot(reply, self._base, self._lease.ids())
 
     def leader_lease_until(self, *, budget: Seconds) -> Instant | None:
-        """etcd rounds the remaining time down, and a new leader of etcd only lengthens it."""
+        """Asks etcd for the lease's remaining time, which is a lower bound: etcd rounds down, and an election adds time."""
         if not (lease := self._leader_lease):
             return None
         sent = self._clock.now()
@@ -133,16 +135,16 @@ class Etcd3Store(LeasedStore[int]):
         return self._client.may_have_alarms
 
     def alarms(self, *, budget: Seconds) -> tuple[Alarm, ...]:
-        self._client.may_have_alarms = False  # a user who may not ask for them does so once for each refused write
+        self._client.may_have_alarms = False  # reset first: if this call is denied, it is not repeated until a write fails
         reply = self._client.call(messages.ALARM, {"action": "GET"}, end=self._end_of_budget(budget), repeatable=True)
-        found = messages.read_alarms(reply)
-        self._client.may_have_alarms = bool(found)
-        return found
+        alarms = messages.read_alarms(reply)
+        self._client.may_have_alarms = bool(alarms)
+        return alarms
 
     def servers(self, *, budget: Seconds) -> DcsServers:
         return self._client.poll_members(self._end_of_budget(budget))
 
-    def _change(
+    def _write_key(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
         path = self._base + key
@@ -155,24 +157,25 @@ class Etcd3Store(LeasedStore[int]):
         return Applied(messages.header_revision(reply)) if reply.get("succeeded") else store.COMPARISON_FAILED
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        def begin(at: Revision, timeout: Seconds) -> OpenedStream:
-            start = {"start_revision": str(at + 1)} if at else {}  # else it begins now
+        def open_stream(revision: Revision, timeout: Seconds) -> OpenedStream:
+            start = {"start_revision": str(revision + 1)} if revision else {}  # else it begins now
             body = {"create_request": {**messages.prefix_range(self._base), **start}}
-            return OpenedStream(*self._client.stream("/watch", body, budget=timeout), at)
+            return OpenedStream(*self._client.stream("/watch", body, budget=timeout), revision)
 
-        def note(line: bytes, at: Revision) -> Revision:
+        def handle_line(line: bytes, revision: Revision) -> Revision:
             message = messages.read_watch_message(messages.read_answer(200, line))
-            if message.compacted or message.created and message.revision < at:
-                return Revision(0)  # the missed changes were compacted, or etcd was replaced
+            was_etcd_replaced = message.created and message.revision < revision
+            if message.compacted or was_etcd_replaced:
+                return Revision(0)
             if message.ended:
                 raise NoReply("etcd ended the watch", detail=message.ended)
-            if message.created and not at:
+            if message.created and not revision:
                 changed(frozenset())
-            if fresh := {key: revision for key, revision in message.keys if revision > at}:
-                changed(frozenset(key.removeprefix(self._base) for key in fresh))
-            return max([at or message.revision, *fresh.values()])
+            if new_changes := {key: key_revision for key, key_revision in message.keys if key_revision > revision}:
+                changed(frozenset(key.removeprefix(self._base) for key in new_changes))
+            return max([revision or message.revision, *new_changes.values()])
 
-        self._streams.follow(since, begin, note, budget=budget, ask_last=self._client.ask_last)
+        self._streams.follow(since, open_stream, handle_line, budget=budget, ask_last=self._client.ask_last)
 
     def close(self) -> None:
         self._streams.close()

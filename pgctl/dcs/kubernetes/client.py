@@ -33,9 +33,9 @@ _LOG = logging.getLogger(__name__)
 
 Document = Mapping[str, object]
 
-_CREDENTIALS_AGE = 60.0
-_SERVERS_AGE = 9.5
-_PERSON = Seconds(300.0)
+_RELOAD_CREDENTIALS_EVERY = 60.0
+_FIND_SERVERS_EVERY = 9.5
+_INTERACTIVE_LOGIN_WITHIN = Seconds(300.0)
 """Time for a person to log in."""
 
 _HINTS = {
@@ -64,7 +64,7 @@ class Throttled(NotSent):
 
 
 class KubernetesClient:
-    """Thread-safe."""
+    """Sends requests to the API server, and logs in again when the credentials change or expire. Thread-safe."""
 
     def __init__(self, options: Section, clock: Clock, *, service_account: str = credentials.SERVICE_ACCOUNT) -> None:
         """Raises ConfigError, or StoreUnreachable if an interactive login fails. An agent logs in at its first request."""
@@ -75,13 +75,14 @@ class KubernetesClient:
         except ValueError as error:
             raise ConfigError("kubernetes.retriable_http_codes is not a list of numbers") from error
         self._bypass = json_values.flag(options.get("bypass_api_service"))
-        self._logging_in = threading.Lock()
+        self._login_lock = threading.Lock()
         self._credential: PluginCredential | None = None
-        self._given = self._load()
-        self._read_at = clock.now()
-        self._connect(self._given)
+        self._configured_access = self._load()
+        """The access as the files give it. `_access` is the one in use, which may add a plugin's credential."""
+        self._access_read_at = clock.now()
+        self._connect(self._configured_access)
         if self._access.plugin and self._access.plugin.interactive:
-            self._log_in(_PERSON)
+            self._log_in(_INTERACTIVE_LOGIN_WITHIN)
 
     @property
     def namespace(self) -> str:
@@ -92,7 +93,7 @@ class KubernetesClient:
 
         Raises StoreUnreachable, such as KubernetesRefusal, and OutcomeUnknown unless the call is `repeatable`.
         """
-        self._refresh(self._left(end))
+        self._refresh(self._remaining(end))
 
         def send(url: str, timeout: Seconds) -> Document:
             try:
@@ -103,26 +104,27 @@ class KubernetesClient:
                 self._clock.sleep(error.after)
                 raise
 
-        return self._logged_in(lambda: self._endpoints.until_answered(send, end, repeatable=repeatable), end)
+        return self._retry_after_login(lambda: self._endpoints.until_answered(send, end, repeatable=repeatable), end)
 
     def stream(self, path: str, end: Instant) -> Stream:
         """Opens a stream. Raises StoreUnreachable, such as KubernetesRefusal, or Throttled, for which the caller waits."""
-        self._refresh(self._left(end))
+        self._refresh(self._remaining(end))
 
         def ask() -> Stream:
             try:
-                return self._endpoints.open_stream(partial(self._start, path), budget=self._left(end))[1]
+                _, stream = self._endpoints.open_stream(partial(self._open_stream, path), budget=self._remaining(end))
+                return stream
             except Throttled:
                 raise
             except (NotSent, NoReply) as error:
                 raise StoreUnreachable("could not reach Kubernetes", detail=str(error)) from error
 
-        return self._logged_in(ask, end)
+        return self._retry_after_login(ask, end)
 
     def close(self) -> None:
         self._http.close()
 
-    def _logged_in(self, ask: Callable[[], T], end: Instant) -> T:
+    def _retry_after_login(self, ask: Callable[[], T], end: Instant) -> T:
         """Returns `ask()`. If the credentials are refused, gets new ones and calls it once more."""
         access = self._access
         try:
@@ -130,13 +132,13 @@ class KubernetesClient:
         except KubernetesRefusal as error:
             if error.code != 401:
                 raise
-            self._log_in_again(access, self._left(end))
+            self._log_in_again(access, self._remaining(end))
             return ask()
         except StoreUnreachable:
-            self._read_at = Instant(0)  # the CA may have changed: read it again before the next call
+            self._access_read_at = Instant(0)  # the CA may have changed: read it again before the next call
             raise
 
-    def _left(self, end: Instant) -> Seconds:
+    def _remaining(self, end: Instant) -> Seconds:
         return Seconds(max(0.0, end - self._clock.now()))
 
     def _send(self, method: str, path: str, body: object, url: str, timeout: Seconds) -> Document:
@@ -147,13 +149,13 @@ class KubernetesClient:
         response = self._http.request(method, url + path, body=data, headers=headers, timeout=timeout)
         return self._read_response(response)
 
-    def _start(self, path: str, url: str, timeout: Seconds) -> Stream:
+    def _open_stream(self, path: str, url: str, timeout: Seconds) -> Stream:
         stream = self._http.stream("GET", url + path, headers=self._access.headers, timeout=timeout)
         if stream.status == 200:
             return stream
         stream.close()
         if stream.status == 429:
-            raise Throttled("a watch was answered with status 429", _seconds(stream.headers.get("retry-after")))
+            raise Throttled("a watch was answered with status 429", _parse_retry_after(stream.headers.get("retry-after")))
         if stream.status in (401, 403, 410):
             raise KubernetesRefusal(stream.status, f"a watch was answered with status {stream.status}")
         raise NoReply(f"a watch was answered with status {stream.status}")
@@ -169,7 +171,7 @@ class KubernetesClient:
             return document
         text = str(document.get("message") or f"status {response.status}")
         if response.status == 429:
-            raise Throttled(text, _seconds(response.headers.get("retry-after")))
+            raise Throttled(text, _parse_retry_after(response.headers.get("retry-after")))
         refused = (
             client_errors.outcome_of_status(response.status) is RequestOutcome.REFUSED
             and response.status not in self._retriable_codes
@@ -180,12 +182,13 @@ class KubernetesClient:
 
     # --- credentials and servers --------------------------------------------------------------------------------------
 
-    def _read_access(self) -> None:
+    def _reload_access(self) -> None:
         """Reads again where the server is and how to log in. Raises ConfigError."""
-        self._read_at = self._clock.now()
+        self._access_read_at = self._clock.now()
         access = self._load()
-        if access != self._given:
-            self._given, self._credential = access, None
+        if access != self._configured_access:
+            self._configured_access = access
+            self._credential = None
             self._connect(access)
 
     def _connect(self, access: KubernetesAccess) -> None:
@@ -199,35 +202,36 @@ class KubernetesClient:
         """Runs the kubeconfig's plugin, if any, unless its last credential is still valid. Raises StoreUnreachable."""
         if self._access.plugin is None:
             return
-        with self._logging_in:
-            known = self._credential
-            if known is not None and (known.expires is None or self._clock.wall() < known.expires):
+        with self._login_lock:
+            cached = self._credential
+            if cached is not None and (cached.expires is None or self._clock.wall() < cached.expires):
                 return
             credential = exec_plugin.run(self._access.plugin, timeout)
-            access = credentials.logged_in(self._given, credential)
+            access = credentials.logged_in(self._configured_access, credential)
             if access.tls != self._access.tls:
                 self._connect(access)
-            self._access, self._credential = access, credential
+            self._access = access
+            self._credential = credential
 
-    def _log_in_again(self, refused: KubernetesAccess, left: Seconds) -> None:
+    def _log_in_again(self, refused_access: KubernetesAccess, timeout: Seconds) -> None:
         """Reloads the credentials and logs in, unless another thread has done so. Raises StoreUnreachable."""
-        with self._logging_in:
-            if self._access is refused:
+        with self._login_lock:
+            if self._access is refused_access:
                 self._credential = None
                 try:
-                    self._read_access()
+                    self._reload_access()
                 except ConfigError as error:
                     raise StoreUnreachable("could not log in to Kubernetes", detail=str(error), hint=error.hint) from error
-        self._log_in(left)
+        self._log_in(timeout)
 
     def _refresh(self, budget: Seconds) -> None:
         """Reads credentials again once a minute; with the bypass, looks up the servers every few seconds."""
         now = self._clock.now()
-        if now - self._read_at > _CREDENTIALS_AGE:
+        if now - self._access_read_at > _RELOAD_CREDENTIALS_EVERY:
             with suppress(ConfigError):  # a half-written file: keep the old credentials for another minute
-                self._read_access()
+                self._reload_access()
         self._log_in(budget)
-        if self._bypass and now - self._servers_found_at > _SERVERS_AGE:
+        if self._bypass and now - self._servers_found_at > _FIND_SERVERS_EVERY:
             self._servers_found_at = now
             self._find_servers(Seconds(budget / 3))
 
@@ -254,21 +258,21 @@ class KubernetesClient:
 
 
 def server_urls(endpoints: Document) -> list[str]:
-    """https addresses of an Endpoints document: the port named `https` of each subset."""
+    """Returns the URLs in an Endpoints document: each address of a subset, with the port that is named `https`."""
     urls = []
     for subset in rows(endpoints.get("subsets")):
         ports = [port["port"] for port in rows(subset.get("ports")) if port.get("name") == "https"]
-        hosts = [str(each["ip"]) for each in rows(subset.get("addresses"))]
+        hosts = [str(address["ip"]) for address in rows(subset.get("addresses"))]
         urls += [f"https://{addresses.join(host, str(port))}" for host in hosts for port in ports]
     return urls
 
 
 def _is_object(document: Document) -> bool:
-    """Whether this is an object or a list, which both have a version, or an API group."""
+    """Returns whether this is an object or a list, which both have a version, or an API group."""
     version = fields(document.get("metadata")).get("resourceVersion")
     return document.get("kind") == "APIGroup" or str(version).isdigit()
 
 
-def _seconds(text: str | None) -> Seconds:
-    """The seconds of a Retry-After; one second if it is missing or a date."""
+def _parse_retry_after(text: str | None) -> Seconds:
+    """Returns the seconds of a Retry-After; one second if it is missing or a date."""
     return Seconds(min(float(text), 60.0) if text and text.isdigit() else 1.0)

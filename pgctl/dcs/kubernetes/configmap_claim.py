@@ -1,6 +1,6 @@
-"""Shows a leader lock that is held on a Lease to members that look for it on a ConfigMap.
+"""Claims the leader's ConfigMap while the leader lock is on a Lease, so that members that use ConfigMaps respect the lock.
 
-So a cluster can move between the two, member by member. Proof that no two members are the leader meanwhile:
+A cluster can therefore move between the two, member by member. Proof that no two members are the leader meanwhile:
 
 - A member that uses ConfigMaps acquires the leader lock by writing its name on `<scope>-leader`. It does so only if no name
   is there, or the record was unchanged for its ttl.
@@ -25,7 +25,7 @@ from pgctl.primitives.units import Instant
 
 
 class ConfigMapClaim:
-    """The claim of one cluster's ConfigMap."""
+    """This process's claim on the ConfigMap `<scope>-leader` of one cluster."""
 
     def __init__(self, objects: KubernetesObjects) -> None:
         self._objects = objects
@@ -39,9 +39,10 @@ class ConfigMapClaim:
         """
 
         def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
-            if held := self._objects.key(LEADER_ON_CONFIGMAP):
-                return Rejected(f"leader is held by {held.value}, on a ConfigMap")
-            self._stamp, before = self._objects.stamps.token(), metadata.annotations if metadata else None
+            if holder := self._objects.key(LEADER_ON_CONFIGMAP):
+                return Rejected(f"leader is held by {holder.value}, on a ConfigMap")
+            self._stamp = self._objects.stamps.token()
+            before = metadata.annotations if metadata else None
             return ObjectChange(
                 layouts.acquisition_annotations(name, self._stamp, layouts.ENDLESS, self._objects.stamps.time(), before)
             )
@@ -53,15 +54,18 @@ class ConfigMapClaim:
         """Checks the claim after the Lease was taken. After Rejected the Lease must be released. Raises as `claim`."""
         return None if self._is_ours(self._objects.read(self._object, end)) else self.claim(name, end)
 
-    def correct(self, name: str, end: Instant) -> Rejected | None:
-        """Restores the leader's claim if a loser of the race overwrote it. Rejected if another holds the lock there."""
+    def restore(self, name: str, end: Instant) -> Rejected | None:
+        """Restores the leader's claim if a loser of the race overwrote it.
+
+        Returns Rejected if another member holds the leader lock on the ConfigMap.
+        """
         if self._is_ours(self._objects.observed.metadata(self._object)):
             return None
         with contextlib.suppress(PgctlError):
             return self.claim(name, end)
         return None
 
-    def leave(self, end: Instant) -> None:
+    def release(self, end: Instant) -> None:
         """Removes the claim after the Lease was released. If that fails, only users of the Lease can be the leader."""
 
         def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
@@ -73,4 +77,6 @@ class ConfigMapClaim:
             self._objects.write_checked(LEADER_ON_CONFIGMAP, plan, end)
 
     def _is_ours(self, metadata: ObjectMetadata | None) -> bool:
-        return metadata is not None and layouts.leaders_stamp(metadata.annotations) == self._stamp != ""
+        if metadata is None or not self._stamp:
+            return False
+        return layouts.leaders_stamp(metadata.annotations) == self._stamp

@@ -17,13 +17,13 @@ from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.net import Tls, basic
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
-_FOR_PLUGINS = "client.authentication.k8s.io/exec"
+_PLUGIN_EXTENSION = "client.authentication.k8s.io/exec"
 """The cluster extension that is passed to plugins."""
 
 
 @dataclass(frozen=True, slots=True)
 class KubernetesAccess:
-    """`headers` carry the credentials. With a `plugin` they come from its output."""
+    """Where the API server is and how to log in. `headers` carry the credentials, which a `plugin` may supply."""
 
     server: str
     namespace: str
@@ -35,14 +35,14 @@ class KubernetesAccess:
 def read_access(options: Section, *, service_account: str = SERVICE_ACCOUNT) -> KubernetesAccess:
     """Reads the current server address and credentials. Raises ConfigError."""
     host = str(options.get("service_host") or "")
-    token = os.path.join(service_account, "token")
-    if host and not options.get("context") and os.path.exists(token):
-        return _in_pod(options, host, token)
-    return _by_kubeconfig(options)
+    token_file = os.path.join(service_account, "token")
+    if host and not options.get("context") and os.path.exists(token_file):
+        return _read_service_account(options, host, token_file)
+    return _read_kubeconfig(options)
 
 
 def logged_in(access: KubernetesAccess, credential: PluginCredential) -> KubernetesAccess:
-    """The access with the plugin's credential."""
+    """Returns `access` with the token or the client certificate that a plugin has printed."""
     tls = access.tls
     if credential.certificate and tls:
         tls = replace(tls, cert_text=credential.certificate)
@@ -50,16 +50,16 @@ def logged_in(access: KubernetesAccess, credential: PluginCredential) -> Kuberne
     return replace(access, headers=headers, tls=tls)
 
 
-def _in_pod(options: Section, host: str, token: str) -> KubernetesAccess:
+def _read_service_account(options: Section, host: str, token_file: str) -> KubernetesAccess:
     return KubernetesAccess(
-        f"https://{addresses.join(host, str(options.get('service_port') or 443))}",
-        str(options.get("namespace") or "default"),
-        Tls(cacert=str(options.get("cacert") or os.path.join(os.path.dirname(token), "ca.crt"))),
-        {"authorization": f"Bearer {kubeconfig.text_of(token).strip()}"},
+        server=f"https://{addresses.join(host, str(options.get('service_port') or 443))}",
+        namespace=str(options.get("namespace") or "default"),
+        tls=Tls(cacert=str(options.get("cacert") or os.path.join(os.path.dirname(token_file), "ca.crt"))),
+        headers={"authorization": f"Bearer {kubeconfig.text_of(token_file).strip()}"},
     )
 
 
-def _by_kubeconfig(options: Section) -> KubernetesAccess:
+def _read_kubeconfig(options: Section) -> KubernetesAccess:
     paths = str(options.get("kubeconfig") or "~/.kube/config").split(":")
     files = [os.path.expanduser(path) for path in paths if path]
     context, cluster, user = kubeconfig.read(files, str(options.get("context") or ""))
@@ -68,18 +68,18 @@ def _by_kubeconfig(options: Section) -> KubernetesAccess:
         raise ConfigError(f"the cluster of the context in {cluster.path} has no server with http:// or https://")
     tls = _tls(cluster, user, str(options.get("cacert") or "")) if server.startswith("https:") else None
     headers = _headers(user)
-    own = headers or (tls and tls.cert_text)
-    if not own and user.fields.get("auth-provider"):
+    has_static_credentials = bool(headers) or (tls is not None and bool(tls.cert_text))
+    if not has_static_credentials and user.fields.get("auth-provider"):
         raise ConfigError(
             f"the user of the context in {user.path} has an auth-provider, which is not supported",
             hint="Give it a token, a client certificate, or the program (exec) that your cloud has for it.",
         )
     return KubernetesAccess(
-        server,
-        str(options.get("namespace") or context.fields.get("namespace") or "default"),
-        tls,
-        headers,
-        None if own else exec_plugin.read_plugin(user, _told_to_plugin(cluster)),
+        server=server,
+        namespace=str(options.get("namespace") or context.fields.get("namespace") or "default"),
+        tls=tls,
+        headers=headers,
+        plugin=None if has_static_credentials else exec_plugin.read_plugin(user, _cluster_info_for_plugin(cluster)),
     )
 
 
@@ -87,7 +87,8 @@ def _headers(user: Entry) -> Mapping[str, str]:
     token_file = user.file("tokenFile")
     fields = user.fields
     if token_file or fields.get("token"):
-        return {"authorization": f"Bearer {kubeconfig.text_of(token_file).strip() if token_file else fields['token']}"}
+        token = kubeconfig.text_of(token_file).strip() if token_file else fields["token"]
+        return {"authorization": f"Bearer {token}"}
     return basic(str(fields.get("username") or ""), str(fields.get("password") or ""))
 
 
@@ -107,18 +108,20 @@ def _pem(entry: Entry, name: str) -> str:
     value = entry.fields.get(f"{name}-data")
     file = entry.file(name)
     try:
-        return base64.b64decode(str(value)).decode() if value else kubeconfig.text_of(file) if file else ""
+        if value:
+            return base64.b64decode(str(value)).decode()
+        return kubeconfig.text_of(file) if file else ""
     except ValueError as error:
         raise ConfigError(f"{name}-data in {entry.path} is not base64") from error
 
 
-def _told_to_plugin(cluster: Entry) -> Mapping[str, object]:
-    """The cluster as it is passed to a plugin: with its CA inline, and with the plugin's extension."""
+def _cluster_info_for_plugin(cluster: Entry) -> Mapping[str, object]:
+    """Returns the cluster as it is passed to a plugin: with its CA inline, and with the plugin's extension."""
     names = ("server", "tls-server-name", "insecure-skip-tls-verify", "proxy-url")
-    told = {name: cluster.fields[name] for name in names if cluster.fields.get(name)}
-    if authorities := _pem(cluster, "certificate-authority"):
-        told["certificate-authority-data"] = base64.b64encode(authorities.encode()).decode()
+    info = {name: cluster.fields[name] for name in names if cluster.fields.get(name)}
+    if ca_pem := _pem(cluster, "certificate-authority"):
+        info["certificate-authority-data"] = base64.b64encode(ca_pem.encode()).decode()
     for extension in cluster.fields.get("extensions") or ():
-        if extension.get("name") == _FOR_PLUGINS:
-            told["config"] = extension.get("extension")
-    return told
+        if extension.get("name") == _PLUGIN_EXTENSION:
+            info["config"] = extension.get("extension")
+    return info

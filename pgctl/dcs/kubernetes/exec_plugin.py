@@ -23,8 +23,8 @@ from pgctl.primitives.units import Seconds, Wall
 
 _GROUP = "client.authentication.k8s.io/"
 _VERSIONS = (f"{_GROUP}v1", f"{_GROUP}v1beta1")
-_HARMLESS = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ")
-"""The variables of root that another user's plugin gets."""
+_HARMLESS_VARIABLES = ("PATH", "HOME", "USER", "LOGNAME", "LANG", "TZ")
+"""The environment variables that a plugin inherits when root runs it as another user."""
 _MODES = ("Never", "IfAvailable", "Always")
 
 
@@ -45,7 +45,10 @@ class ExecPlugin:
 
     @property
     def interactive(self) -> bool:
-        """Whether the plugin may ask questions at the terminal. Another user's program could type commands into root's."""
+        """Whether the plugin may ask questions at the terminal.
+
+        A plugin that root runs as another user may not, because it could type commands into root's terminal.
+        """
         return self.mode != "Never" and not privileges.dropped() and sys.stdin is not None and sys.stdin.isatty()
 
 
@@ -71,17 +74,22 @@ def read_plugin(user: Entry, cluster: Mapping[str, object]) -> ExecPlugin | None
             detail=f"command={command or 'none'} apiVersion={version or 'none'} interactiveMode={mode}",
             hint=f"apiVersion must be {' or '.join(_VERSIONS)}: a newer version of your cloud's tool writes it.",
         )
-    words = (kubeconfig.beside(user.path, command) if "/" in command else command, *map(str, section.get("args") or ()))
-    environment = {str(each.get("name")): str(each.get("value")) for each in section.get("env") or ()}
-    program = shutil.which(words[0], path=environment.get("PATH")) or (words[0] if "/" in words[0] else "")
-    privileges.act_for(*filter(None, (program, *filter(os.path.isfile, words[1:]))))
+    is_path = "/" in command
+    program = kubeconfig.resolve_path(user.path, command) if is_path else command
+    arguments = [str(argument) for argument in section.get("args") or ()]
+    environment = {str(variable.get("name")): str(variable.get("value")) for variable in section.get("env") or ()}
+    program_file = shutil.which(program, path=environment.get("PATH")) or (program if is_path else "")
+    files = [argument for argument in arguments if os.path.isfile(argument)]
+    if program_file:
+        files.insert(0, program_file)
+    privileges.act_for(*files)  # root must not run another user's program or script as root
     return ExecPlugin(
-        words,
-        version,
-        mode,
-        environment,
-        cluster if section.get("provideClusterInfo") else None,
-        str(section.get("installHint") or ""),
+        command=(program, *arguments),
+        version=version,
+        mode=mode,
+        environment=environment,
+        cluster=cluster if section.get("provideClusterInfo") else None,
+        install_hint=str(section.get("installHint") or ""),
     )
 
 
@@ -89,14 +97,14 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
     """Runs the plugin. Raises StoreUnreachable with its last line of errors."""
     interactive = plugin.interactive
     if plugin.mode == "Always" and not interactive:
-        raise _failed(plugin, "it asks a person, and there is no terminal")
+        raise _login_error(plugin, "it asks a person, and there is no terminal")
     spec = {"interactive": interactive, **({"cluster": plugin.cluster} if plugin.cluster else {})}
     info = json.dumps({"apiVersion": plugin.version, "kind": "ExecCredential", "spec": spec})
     inherited = {name: value for name, value in os.environ.items() if not variables.recognised(name)}
     if privileges.dropped():
-        inherited = {name: value for name, value in inherited.items() if name in _HARMLESS}
+        inherited = {name: value for name, value in inherited.items() if name in _HARMLESS_VARIABLES}
     try:
-        ended = subprocess.run(
+        process = subprocess.run(
             plugin.command,
             env={**inherited, **plugin.environment, "KUBERNETES_EXEC_INFO": info},
             stdin=None if interactive else subprocess.DEVNULL,
@@ -107,29 +115,36 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
             check=False,
         )
     except subprocess.TimeoutExpired as error:
-        raise _failed(plugin, f"it did not end within {timeout:.1f} s") from error
+        raise _login_error(plugin, f"it did not end within {timeout:.1f} s") from error
     except OSError as error:
         # An unreadable directory in PATH makes a missing program look like a forbidden one.
-        there = shutil.which(plugin.command[0])
-        raise _failed(plugin, str(error.strerror).lower() if there else "no such file", plugin.install_hint) from error
-    if ended.returncode:
-        said = (ended.stderr or b"").decode(errors="replace").strip().rpartition("\n")[2]
-        raise _failed(plugin, f"it exited with status {ended.returncode}{said and f' ({said})'}")
-    return _read(plugin, ended.stdout)
+        reason = str(error.strerror).lower() if shutil.which(plugin.command[0]) else "no such file"
+        raise _login_error(plugin, reason, plugin.install_hint) from error
+    if process.returncode:
+        last_error_line = (process.stderr or b"").decode(errors="replace").strip().rpartition("\n")[2]
+        explanation = f" ({last_error_line})" if last_error_line else ""
+        raise _login_error(plugin, f"it exited with status {process.returncode}{explanation}")
+    return _parse_credential(plugin, process.stdout)
 
 
-def _read(plugin: ExecPlugin, output: bytes) -> PluginCredential:
+def _parse_credential(plugin: ExecPlugin, output: bytes) -> PluginCredential:
     document: Any = json_values.load(output.decode(errors="replace"))
     status = document.get("status") if isinstance(document, dict) else None
     if not isinstance(status, dict) or document.get("apiVersion") != plugin.version:
-        raise _failed(plugin, f"it did not print an ExecCredential of {plugin.version}")
-    pair = [str(status.get(name) or "") for name in ("clientCertificateData", "clientKeyData")]
+        raise _login_error(plugin, f"it did not print an ExecCredential of {plugin.version}")
+    certificate = str(status.get("clientCertificateData") or "")
+    key = str(status.get("clientKeyData") or "")
     token = str(status.get("token") or "")
-    if any(pair) != all(pair) or not (token or all(pair)):
-        raise _failed(plugin, "it printed neither a token nor a certificate with its key")
+    is_pair_incomplete = bool(certificate) != bool(key)
+    if is_pair_incomplete or not (token or certificate):
+        raise _login_error(plugin, "it printed neither a token nor a certificate with its key")
     expires, _ = json_values.timestamp(status.get("expirationTimestamp"))
-    return PluginCredential(token, "\n".join(pair) if all(pair) else "", Wall(expires.timestamp()) if expires else None)
+    return PluginCredential(
+        token=token,
+        certificate=f"{certificate}\n{key}" if certificate else "",
+        expires=Wall(expires.timestamp()) if expires else None,
+    )
 
 
-def _failed(plugin: ExecPlugin, why: str, hint: str = "") -> StoreUnreachable:
+def _login_error(plugin: ExecPlugin, why: str, hint: str = "") -> StoreUnreachable:
     return StoreUnreachable(f"{plugin.name} could not log in to Kubernetes", detail=why, hint=hint)

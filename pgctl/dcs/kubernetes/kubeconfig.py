@@ -14,7 +14,7 @@ from pgctl.primitives.errors import ConfigError
 
 Section = Mapping[str, Any]
 
-_GROUPS = {"clusters": "cluster", "users": "user", "contexts": "context"}
+_KIND_BY_LIST = {"clusters": "cluster", "users": "user", "contexts": "context"}
 
 
 class Entry(NamedTuple):
@@ -24,9 +24,9 @@ class Entry(NamedTuple):
     path: str
 
     def file(self, name: str) -> str:
-        """The full path of a file that a field names; empty without one."""
+        """Returns the full path of a file that a field names; empty without one."""
         value = self.fields.get(name)
-        return beside(self.path, str(value)) if value else ""
+        return resolve_path(self.path, str(value)) if value else ""
 
 
 def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
@@ -34,48 +34,48 @@ def read(paths: Sequence[str], context: str) -> tuple[Entry, Entry, Entry]:
 
     Missing files are skipped. Raises ConfigError.
     """
-    existing = tuple(path for path in paths if os.path.exists(path))
-    if not existing:
+    existing_paths = tuple(path for path in paths if os.path.exists(path))
+    if not existing_paths:
         raise ConfigError(
             "could not locate the Kubernetes API server",
             detail=f"this is not a pod with a service account, and there is no {' nor '.join(paths)}",
             hint="In a pod, let its service account's token be mounted; elsewhere set KUBECONFIG.",
         )
-    privileges.act_for(*existing)
+    privileges.act_for(*existing_paths)
     entries = dict[tuple[str, str], Entry]()
-    for path in existing:
+    for path in existing_paths:
         document = _mapping(_yaml(path), path)
         context = context or str(document.get("current-context") or "")
-        for group, kind in _GROUPS.items():
+        for group, kind in _KIND_BY_LIST.items():
             for row in document.get(group) or ():
                 name = str(_mapping(row, path).get("name"))
                 entries.setdefault((kind, name), Entry(_mapping(row.get(kind) or {}, path), path))
 
-    def entry(kind: str, name: str) -> Entry:
+    def find_entry(kind: str, name: str) -> Entry:
         if (kind, name) in entries:
             return entries[kind, name]
-        missing = f'there is no {kind} "{name}" in {" or ".join(existing)}'
+        missing = f'there is no {kind} "{name}" in {" or ".join(existing_paths)}'
         raise ConfigError(
-            missing if name else f"{' or '.join(existing)} names no current {kind}",
+            missing if name else f"{' or '.join(existing_paths)} names no current {kind}",
             hint="Set kubernetes.context to one that is there.",
         )
 
-    found = entry("context", context)
-    user = found.fields.get("user")
+    context_entry = find_entry("context", context)
+    user = context_entry.fields.get("user")
     return (
-        found,
-        entry("cluster", str(found.fields.get("cluster"))),
-        entry("user", str(user)) if user else Entry({}, found.path),
+        context_entry,
+        find_entry("cluster", str(context_entry.fields.get("cluster"))),
+        find_entry("user", str(user)) if user else Entry({}, context_entry.path),
     )
 
 
-def beside(path: str, name: str) -> str:
+def resolve_path(path: str, name: str) -> str:
     """Resolves `name` relative to the directory of the file `path`."""
     return os.path.join(os.path.dirname(os.path.abspath(path)), name)
 
 
 def text_of(path: str) -> str:
-    """A file's text. Raises ConfigError."""
+    """Returns a file's text. Raises ConfigError."""
     privileges.act_for(path)
     try:
         with open(path, "rb") as file:

@@ -1,12 +1,13 @@
 """Maps keys to Kubernetes objects and annotations. Pure.
 
 As with Patroni, keys are annotations. The cluster's keys are on ConfigMaps or on Endpoints, and members' keys are on their
-pods. Patroni spreads `status`, `sync` and `failover` over several annotations; they are joined for reading. A key that
-Patroni does not know has its own object. The leader lock may be on a Lease instead, whose fields are treated as annotations.
+pods. The keys `status`, `sync` and `failover` are *spread*: Patroni gives each of their fields an annotation of its own, and
+they are joined for reading. A key that Patroni does not know has its own object. The leader lock may be on a Lease instead,
+whose fields are treated as annotations.
 
-Each write of pgctl leaves a unique stamp, `pgctl/<key>`. So every write changes the object's version, a recreated key
-differs from the old one, and an empty document differs from none. Writes without a stamp are read too, and are told apart by
-their text.
+Each write of pgctl leaves a *stamp*: a unique text in the annotation `pgctl/<key>`. So every write changes the object's
+version, a recreated key differs from the old one, and an empty document differs from none. Writes without a stamp are read
+too, and are told apart by their text.
 """
 
 import hashlib
@@ -28,26 +29,30 @@ _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
     keys.FAILOVER: ("leader", "member", "scheduled_at"),
 }
 """Keys whose fields are annotations of their own."""
-_BY = "by"
-_REQUESTER = "pgctl/failover.by"
-"""The requester of a switchover, after a digest of the request. Patroni and earlier releases leave the annotation when they
-replace the request, and the digest keeps it from applying to theirs.
+_BY_FIELD = "by"
+_REQUESTER_ANNOTATION = "pgctl/failover.by"
+"""Holds a digest of the switchover request, a space, and the name of the requester.
+
+Patroni and earlier releases leave this annotation when they replace the request. The digest then no longer matches, so their
+request is not attributed to the earlier requester.
 """
-_JSON = frozenset({"optime", "quorum", "slots", "retain_slots", "lost_slots"})
+_JSON_ANNOTATIONS = frozenset({"optime", "quorum", "slots", "retain_slots", "lost_slots"})
 """Annotations that hold JSON instead of a plain string."""
-_KEYS_ON: Mapping[str, tuple[str, ...]] = {
+_KEYS_BY_SUFFIX: Mapping[str, tuple[str, ...]] = {
     "leader": (keys.LEADER, keys.STATUS, keys.FAILSAFE),
     "config": (keys.CONFIG, keys.INITIALIZE, keys.HISTORY),
     "sync": (keys.SYNC,),
     "failover": (keys.FAILOVER,),
 }
 """Suffix of an object's name → the keys on it."""
-_OBJECT_OF = {key: suffix for suffix, on_object in _KEYS_ON.items() for key in on_object}
+_SUFFIX_BY_KEY = {key: suffix for suffix, object_keys in _KEYS_BY_SUFFIX.items() for key in object_keys}
+"""The same table in reverse. It has exactly the keys that Patroni knows, except those of members."""
 _PREFIX = "pgctl/"
 _KEY_ANNOTATION = f"{_PREFIX}key"
-_RECORD = ("ttl", "acquireTime", "renewTime", "transitions")
-"""The annotations that describe the leader's lease. The holder's name is beside them."""
-_FIELD_OF: Mapping[str, str] = {
+"""On the object of a key that Patroni does not know, this names the key. The annotation `value` holds its value."""
+_LEASE_RECORD = ("ttl", "acquireTime", "renewTime", "transitions")
+"""The annotations that describe the leader's lease. The annotation `leader` names its holder."""
+_LEASE_FIELDS: Mapping[str, str] = {
     keys.LEADER: "holderIdentity",
     "ttl": "leaseDurationSeconds",
     "acquireTime": "acquireTime",
@@ -55,7 +60,7 @@ _FIELD_OF: Mapping[str, str] = {
     "transitions": "leaseTransitions",
 }
 """Annotation → field of a Lease."""
-_WHOLE_NUMBERS = ("ttl", "transitions")
+_INTEGER_ANNOTATIONS = ("ttl", "transitions")
 _ON_CONFIGMAP = " on a ConfigMap"
 LEADER_ON_CONFIGMAP = f"{keys.LEADER}{_ON_CONFIGMAP}"
 """The leader key on the ConfigMap, while this cluster has the leader lock on a Lease."""
@@ -110,6 +115,7 @@ class Layout:
 
     scope: str
     endpoints: bool
+    """Whether the cluster's keys are on Endpoints instead of ConfigMaps."""
     labels: Texts
     scope_label: str
     leases: bool = False
@@ -135,63 +141,75 @@ class Layout:
         return {**self.labels, **({self.scope_label: self.scope} if self.scope else {})}
 
     def object_of(self, key: str) -> ObjectRef:
+        """Returns the object that carries the key."""
         if (member := keys.member_name(key)) is not None:
             return ObjectRef("pods", member)
         if self.leases and key == keys.LEADER:
             return ObjectRef("leases", self._base)
         key = public_name(key)
-        suffix = _OBJECT_OF.get(key) or re.sub("[^a-z0-9.]+", "-", key.lower())
-        return ObjectRef(self.resource, self._base if suffix == "leader" and self.endpoints else f"{self._base}-{suffix}")
+        suffix = _SUFFIX_BY_KEY.get(key) or re.sub("[^a-z0-9.]+", "-", key.lower())
+        if suffix == "leader" and self.endpoints:  # these Endpoints have the name of the Service for the primary
+            return ObjectRef(self.resource, self._base)
+        return ObjectRef(self.resource, f"{self._base}-{suffix}")
 
     @property
     def _base(self) -> str:
         return self.scope.replace("/", "-")
 
     def stored_keys(self, metadata: ObjectMetadata) -> Mapping[str, StoredKey]:
-        """The keys on an object, named relative to the cluster's path."""
-        if metadata.ref.resource == "pods":
-            text = metadata.annotations.get("status")
-            stored = (
-                {} if text is None else {keys.member(metadata.ref.name): _stored_key(metadata.annotations, "member", text)}
-            )
-        else:
-            stored = {
-                key: one for key in self.possible_keys(metadata) if (one := _read(metadata.annotations, key)) is not None
-            }
-            if self.leases and metadata.ref.resource != "leases" and (lead := stored.pop(keys.LEADER, None)) is not None:
-                stored |= {} if metadata.annotations.get("ttl") == str(ENDLESS) else {LEADER_ON_CONFIGMAP: lead}
+        """Returns the keys on an object, named relative to the cluster's path or, without a scope, to the namespace."""
+        stored_keys = _member_keys(metadata) if metadata.ref.resource == "pods" else self._cluster_keys(metadata)
         if self.scope:
-            return stored
-        return {f"{metadata.labels.get(self.scope_label, '')}/{key}": one for key, one in stored.items()}
+            return stored_keys
+        scope = metadata.labels.get(self.scope_label, "")
+        return {f"{scope}/{key}": stored for key, stored in stored_keys.items()}
+
+    def _cluster_keys(self, metadata: ObjectMetadata) -> dict[str, StoredKey]:
+        """Returns the keys on an object that is not a pod.
+
+        If this cluster uses a Lease, a leader key on the ConfigMap is returned as LEADER_ON_CONFIGMAP. With an endless ttl
+        it is only the claim of a member that uses the Lease (see `configmap_claim`), and is left out.
+        """
+        stored_keys = {}
+        for key in self.possible_keys(metadata):
+            if (stored := _read_key(metadata.annotations, key)) is not None:
+                stored_keys[key] = stored
+        if self.leases and metadata.ref.resource != "leases":
+            leader_key = stored_keys.pop(keys.LEADER, None)
+            is_claim = metadata.annotations.get("ttl") == str(ENDLESS)
+            if leader_key is not None and not is_claim:
+                stored_keys[LEADER_ON_CONFIGMAP] = leader_key
+        return stored_keys
 
     def possible_keys(self, metadata: ObjectMetadata) -> tuple[str, ...]:
-        """The keys that this object may carry."""
+        """Returns the keys that this object may carry."""
         scope = self._base or metadata.labels.get(self.scope_label, "").replace("/", "-")
         if metadata.ref.name == scope:
-            return _KEYS_ON["leader"]
-        known = _KEYS_ON.get(metadata.ref.name.removeprefix(f"{scope}-"))
-        other = metadata.annotations.get(_KEY_ANNOTATION)
-        return known or ((other,) if other else ())
+            return _KEYS_BY_SUFFIX["leader"]
+        if patroni_keys := _KEYS_BY_SUFFIX.get(metadata.ref.name.removeprefix(f"{scope}-")):
+            return patroni_keys
+        pgctl_key = metadata.annotations.get(_KEY_ANNOTATION)
+        return (pgctl_key,) if pgctl_key else ()
 
 
 def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | None]:
-    """The annotations that set `key` to `value`, or delete it if `value` is None. None removes an annotation.
+    """Returns the annotations that set `key` to `value`, or delete it if `value` is None. None removes an annotation.
 
     As with Patroni, the record of a released leader lock stays, and the next holder continues its count.
     """
     if keys.member_name(key) is not None:
         return {"status": value, f"{_PREFIX}member": None if value is None else stamp}
-    stamped: dict[str, str | None] = {f"{_PREFIX}{_annotation_name(key)}": None if value is None else stamp}
+    stamp_annotation: dict[str, str | None] = {f"{_PREFIX}{_annotation_name(key)}": None if value is None else stamp}
     if key not in _SPREAD_KEYS:
-        named: dict[str, str | None] = {} if key in _OBJECT_OF else {_KEY_ANNOTATION: key}
-        return {**stamped, **named, _annotation_name(key): value}
-    fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
-    document = _spread(value, _SPREAD_KEYS[key])
-    text = value if document is None else None  # any other text is stored whole
-    annotations = {**stamped, f"{_PREFIX}{key}.text": text, **fields, **(document or {})}
+        key_annotation: dict[str, str | None] = {} if key in _SUFFIX_BY_KEY else {_KEY_ANNOTATION: key}
+        return {**stamp_annotation, **key_annotation, _annotation_name(key): value}
+    cleared_fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
+    new_fields = _spread_document(value, _SPREAD_KEYS[key])
+    whole_text = value if new_fields is None else None  # any other text is stored whole
+    annotations = {**stamp_annotation, f"{_PREFIX}{key}.text": whole_text, **cleared_fields, **(new_fields or {})}
     if key == keys.FAILOVER:
-        by = json.loads(value).get(_BY) if value and document else None
-        annotations[_REQUESTER] = f"{_request_digest(annotations)}{by}" if by else None
+        requester = json.loads(value).get(_BY_FIELD) if value and new_fields else None
+        annotations[_REQUESTER_ANNOTATION] = f"{_request_digest(annotations)}{requester}" if requester else None
     return annotations
 
 
@@ -201,92 +219,112 @@ def _request_digest(annotations: Mapping[str, str | None]) -> str:
 
 
 def acquisition_annotations(name: str, stamp: str, ttl: int, now: str, before: Texts | None) -> dict[str, str | None]:
-    """The annotations by which `name` acquires the leader lock. `before` has the object's, or is None if it is new.
+    """Returns the annotations by which `name` acquires the leader lock.
 
-    As with Patroni, a new holder adds a transition and resets `acquireTime`. Times are for people, and are never compared
-    with a clock.
+    `before` has the object's present annotations, or is None if the object is new. As with Patroni, a new holder adds a
+    transition and resets `acquireTime`. Times are for people, and are never compared with a clock.
     """
-    found = before or {}
-    again = found.get(keys.LEADER) == name
-    text = found.get("transitions", "")
-    acquired = found.get("acquireTime", now) if again else now
-    transitions = (int(text) if text.isdigit() else 0) + (before is not None and not again)
+    annotations = before or {}
+    is_same_holder = annotations.get(keys.LEADER) == name
+    transitions_text = annotations.get("transitions", "")
+    transitions = int(transitions_text) if transitions_text.isdigit() else 0
+    if before is not None and not is_same_holder:
+        transitions += 1
     return {
         **annotations_for(keys.LEADER, name, stamp),
-        **dict(zip(_RECORD, (str(ttl), acquired, now, str(transitions)), strict=True)),
+        "ttl": str(ttl),
+        "acquireTime": annotations.get("acquireTime", now) if is_same_holder else now,
+        "renewTime": now,
+        "transitions": str(transitions),
     }
 
 
 def public_name(key: str) -> str:
-    """The key's name outside this package, where the leader key has one name wherever it is kept."""
+    """Returns the key's name outside this package, where the leader key has one name wherever it is kept."""
     return key.removesuffix(_ON_CONFIGMAP)
 
 
 def lease_annotations(spec: Mapping[str, object]) -> Texts:
     """Converts the fields of a Lease to annotations."""
-    return {name: str(spec[field]) for name, field in _FIELD_OF.items() if spec.get(field) is not None}
+    return {name: str(spec[field]) for name, field in _LEASE_FIELDS.items() if spec.get(field) is not None}
 
 
 def lease_parts(annotations: Mapping[str, str | None]) -> tuple[dict[str, str | None], dict[str, object]]:
     """Splits annotations into those that a Lease keeps as annotations, and its fields."""
     fields: dict[str, object] = {
-        _FIELD_OF[name]: int(text) if text is not None and name in _WHOLE_NUMBERS else text
+        _LEASE_FIELDS[name]: int(text) if text is not None and name in _INTEGER_ANNOTATIONS else text
         for name, text in annotations.items()
-        if name in _FIELD_OF
+        if name in _LEASE_FIELDS
     }
-    return {name: text for name, text in annotations.items() if name not in _FIELD_OF}, fields
+    return {name: text for name, text in annotations.items() if name not in _LEASE_FIELDS}, fields
 
 
 def leaders_stamp(annotations: Texts) -> str:
-    """The stamp of the last write of the leader key; empty if that was not pgctl's."""
+    """Returns the stamp of the last write of the leader key; empty if that was not pgctl's."""
     return annotations.get(f"{_PREFIX}{keys.LEADER}", "")
 
 
 def _annotation_name(key: str) -> str:
-    return key if key in _OBJECT_OF else "value"
+    return key if key in _SUFFIX_BY_KEY else "value"
 
 
 def _stored_key(annotations: Texts, name: str, value: str) -> StoredKey:
     stamp = annotations.get(f"{_PREFIX}{name}", "")
     if name != keys.LEADER:
-        return StoredKey(value, (value, stamp), stamp)
-    record = tuple(annotations.get(each, "") for each in _RECORD)
-    _, acquired, _, transitions = record
-    return StoredKey(value, (value, stamp, acquired, transitions), stamp, (value, *record))
+        return StoredKey(value, identity=(value, stamp), stamp=stamp)
+    record = tuple(annotations.get(annotation, "") for annotation in _LEASE_RECORD)
+    _, acquire_time, _, transitions = record
+    return StoredKey(value, identity=(value, stamp, acquire_time, transitions), stamp=stamp, lease_record=(value, *record))
 
 
-def _read(annotations: Texts, key: str) -> StoredKey | None:
+def _member_keys(pod: ObjectMetadata) -> dict[str, StoredKey]:
+    """Returns the member key that a pod has in its annotation `status`, or nothing."""
+    text = pod.annotations.get("status")
+    if text is None:
+        return {}
+    return {keys.member(pod.ref.name): _stored_key(pod.annotations, "member", text)}
+
+
+def _read_key(annotations: Texts, key: str) -> StoredKey | None:
     if key in _SPREAD_KEYS:
-        fields = {name: annotations[name] for name in _SPREAD_KEYS[key] if name in annotations}
-        text = annotations.get(f"{_PREFIX}{key}.text")
-        if fields or text is None:
-            document = {name: _field(name, value) for name, value in fields.items()}
-            if key == keys.FAILOVER and (by := annotations.get(_REQUESTER, "")).startswith(_request_digest(annotations)):
-                document[_BY] = by.partition(" ")[2]
-            text = json.dumps(document, separators=(",", ":"), ensure_ascii=False)
-        return _stored_key(annotations, key, text) if fields or f"{_PREFIX}{key}" in annotations else None
+        return _read_spread_key(annotations, key)
     value = annotations.get(_annotation_name(key))
     return None if value is None else _stored_key(annotations, _annotation_name(key), value)
 
 
-def _spread(value: str | None, names: tuple[str, ...]) -> dict[str, str | None] | None:
+def _read_spread_key(annotations: Texts, key: str) -> StoredKey | None:
+    """Joins the annotations of a spread key into a JSON document. The key exists if it has a field or a stamp."""
+    fields = {name: annotations[name] for name in _SPREAD_KEYS[key] if name in annotations}
+    if not fields and f"{_PREFIX}{key}" not in annotations:
+        return None
+    whole_text = annotations.get(f"{_PREFIX}{key}.text")
+    if not fields and whole_text is not None:
+        return _stored_key(annotations, key, whole_text)
+    document = {name: _parse_annotation(name, value) for name, value in fields.items()}
+    digest_and_requester = annotations.get(_REQUESTER_ANNOTATION, "")
+    if key == keys.FAILOVER and digest_and_requester.startswith(_request_digest(annotations)):
+        document[_BY_FIELD] = digest_and_requester.partition(" ")[2]
+    return _stored_key(annotations, key, json.dumps(document, separators=(",", ":"), ensure_ascii=False))
+
+
+def _spread_document(value: str | None, names: tuple[str, ...]) -> dict[str, str | None] | None:
     """Converts a document to annotations; None if there is no value, or it is not an object with only these fields."""
     try:
         document = json.loads(value) if value is not None else None
     except ValueError:
         return None
-    if not isinstance(document, dict) or not set(document) <= {*names, _BY}:
+    if not isinstance(document, dict) or not set(document) <= {*names, _BY_FIELD}:
         return None
-    return {name: _text(inner) for name, inner in document.items() if name != _BY}
+    return {name: _annotation_text(field_value) for name, field_value in document.items() if name != _BY_FIELD}
 
 
-def _text(value: object) -> str | None:
+def _annotation_text(value: object) -> str | None:
     return value if value is None or isinstance(value, str) else json.dumps(value, separators=(",", ":"))
 
 
-def _field(name: str, text: str) -> object:
+def _parse_annotation(name: str, text: str) -> object:
     """Parses an annotation. Invalid JSON stays a string, which the document's reader judges."""
     try:
-        return json.loads(text) if name in _JSON else text
+        return json.loads(text) if name in _JSON_ANNOTATIONS else text
     except ValueError:
         return text

@@ -8,7 +8,7 @@ As with Patroni, the leader key names the holder, the `ttl` and the `renewTime`.
 of its keys. A leader key with the current lease's token is ours, even if the answer to its write was lost. A renewal is
 written on the object's version that was seen to be ours, so it never takes the leader lock back from another member.
 
-Guards in `take`: the server compares only the leader's object. Other objects are read before the write and again after it,
+Guards in `acquire`: the server compares only the leader's object. Other objects are read before the write and again after,
 before any member acts on the leader lock. A key that has the same revision both times had it at the instant of the write, so
 the result equals that of a transaction. The cost is that a failed attempt may briefly show a leader. It then releases the
 leader lock. If it cannot, it reports an unknown outcome, and the guards are compared before the leader lock is used.
@@ -54,7 +54,10 @@ class HeldLock:
 
 
 class KubernetesLease(LeaseMutex):
-    """Kept by renewing the leader key. `claims` is given if the leader lock is on a Lease."""
+    """A lease that exists only in this process, and that the leader extends by renewing the leader key.
+
+    `claims` is given if the leader lock is on a Lease object.
+    """
 
     def __init__(
         self, kubernetes_objects: KubernetesObjects, clock: Clock, subsets: Subsets, claims: ConfigMapClaim | None
@@ -63,120 +66,129 @@ class KubernetesLease(LeaseMutex):
         self._objects = kubernetes_objects
         self._subsets = subsets
         self._claims = claims
-        self._state = threading.RLock()
+        self._state_lock = threading.RLock()
         self._grant: Grant[str] | None = None
-        self._held: HeldLock | None = None
+        self._held_lock: HeldLock | None = None
 
-    def granted(self) -> Grant[str] | None:
-        """The lease, unless it has ended. The leader lock ends with it."""
-        with self._state:
+    def current_grant(self) -> Grant[str] | None:
+        """Returns the lease, unless it has ended. The leader lock ends with it."""
+        with self._state_lock:
             if self._grant is not None and self._clock.now() >= self._grant.deadline:
-                self._grant = self._held = None
+                self._grant = None
+                self._held_lock = None
             return self._grant
 
-    def granted_or_new(self, ttl: Seconds) -> Grant[str]:
-        """The current lease, or a new one that starts now."""
-        with self._state:
-            self._grant = self.granted() or Grant(self._objects.stamps.token(), ttl, Instant(self._clock.now() + ttl))
+    def current_or_new_grant(self, ttl: Seconds) -> Grant[str]:
+        """Returns the current lease, or a new one that starts now."""
+        with self._state_lock:
+            self._grant = self.current_grant() or Grant(self._objects.stamps.token(), ttl, Instant(self._clock.now() + ttl))
             return self._grant
 
     def owns(self, stored: StoredKey) -> bool:
-        """Whether a key, as read, is on the lease."""
-        lease = self.granted()
-        held = self._held
-        leads = held is not None and held.name == stored.value
-        return lease is not None and stored.stamp == lease.id and (leads or not stored.lease_record)
+        """Returns whether a key, as read, is on the lease: it has the lease's stamp, and a leader key also has our name."""
+        lease = self.current_grant()
+        held = self._held_lock
+        if lease is None or stored.stamp != lease.id:
+            return False
+        is_leader_key = bool(stored.lease_record)
+        return not is_leader_key or (held is not None and held.name == stored.value)
 
-    def leader(self) -> str | None:
-        """The name under which this process holds the leader lock, as far as is known."""
-        return self._held.name if self.granted() and self._held else None
+    def leader_name(self) -> str | None:
+        """Returns the name under which this process holds the leader lock, as far as is known."""
+        return self._held_lock.name if self.current_grant() and self._held_lock else None
 
     def forget_lock(self) -> None:
         """Notes that the leader lock is released."""
-        self._held = None
+        self._held_lock = None
 
-    def take(
+    def acquire(
         self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
     ) -> WriteResult:
-        """As `store.Store.hold`. With `expect`, takes over a leader key of that revision that an earlier process left."""
+        """Acquires the leader lock as `store.Store.hold` describes.
+
+        With `expect`, it takes over a leader key of that revision that an earlier process left.
+        """
         with self.exclusive_use(budget) as end:
             self._objects.observed.ttl = ttl
             self._objects.read_cluster(end)
-            lease, subsets, sent = self.granted_or_new(ttl)._replace(ttl=ttl), self._subsets(end), self._clock.now()
+            lease = self.current_or_new_grant(ttl)._replace(ttl=ttl)
+            subsets = self._subsets(end)
+            sent_at = self._clock.now()
 
             def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
-                nonlocal sent
-                current = self._objects.key(keys.LEADER)
-                compared = self._held.guard if self._held else {}
+                nonlocal sent_at
+                leader_key = self._objects.key(keys.LEADER)
+                guard_to_recheck = self._held_lock.guard if self._held_lock else {}
                 if expect:
-                    if current is None or current.revision != expect:
+                    if leader_key is None or leader_key.revision != expect:
                         return store.COMPARISON_FAILED
-                elif current is None:
-                    if self._claims and (refused := self._claims.claim(name, end)):
-                        return refused
-                    if not self._unchanged(guard):
+                elif leader_key is None:
+                    if self._claims and (rejection := self._claims.claim(name, end)):
+                        return rejection
+                    if not self._are_guards_unchanged(guard):
                         return store.COMPARISON_FAILED
-                    compared = guard
-                elif not self.owns(current) or current.value != name:
-                    return store.held_by(current.value)
-                sent = self._clock.now()
-                if current and metadata and not expect:
-                    return self._renewal(ttl, subsets)
-                return self._taking(name, lease, metadata, subsets, compared)
+                    guard_to_recheck = guard
+                elif not self.owns(leader_key) or leader_key.value != name:
+                    return store.held_by(leader_key.value)
+                sent_at = self._clock.now()
+                if leader_key and metadata and not expect:  # the leader lock is ours already
+                    return self._renewal_change(ttl, subsets)
+                return self._prepare_acquisition(name, lease, metadata, subsets, guard_to_recheck)
 
             outcome = self._objects.write_checked(keys.LEADER, plan, end)
             if isinstance(outcome, Rejected):
-                self._forget_refused()
+                self._forget_lock_if_refused()
                 return outcome
-            if not self._may_lead(end):
+            if not self._confirm_acquisition(end):
                 return store.COMPARISON_FAILED
-            self._extend(lease.id, ttl, sent)
-            return Applied(self._objects.layout.stored_keys(outcome)[keys.LEADER].revision, Instant(sent + ttl))
+            self._extend(lease.id, ttl, sent_at)
+            return Applied(self._objects.layout.stored_keys(outcome)[keys.LEADER].revision, Instant(sent_at + ttl))
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
         """Renews the leader lock. A process that does not hold it has nothing to send."""
-        sent = self._clock.now()
-        end = Instant(sent + budget)
-        lease = self.granted()
+        sent_at = self._clock.now()
+        end = Instant(sent_at + budget)
+        lease = self.current_grant()
         if lease is None:
             return LEASE_ENDED
         self._objects.observed.ttl = ttl
-        if (held := self._held) is not None:
+        if (held := self._held_lock) is not None:
             subsets = self._subsets(end)
 
             def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
                 if not self._is_ours():
                     return LEASE_ENDED
                 if metadata is None:  # another program removed it: see `observed`
-                    return self._taking(held.name, lease._replace(ttl=ttl), None, subsets, held.guard)
-                return self._renewal(ttl, subsets)
+                    return self._prepare_acquisition(held.name, lease._replace(ttl=ttl), None, subsets, held.guard)
+                return self._renewal_change(ttl, subsets)
 
             if isinstance(self._objects.write_checked(keys.LEADER, plan, end, repeatable=True), Rejected):
-                self._forget_refused()
-                with self._state:
-                    if self._grant is not None and self._grant.id == lease.id and self._held is None:
+                self._forget_lock_if_refused()
+                with self._state_lock:
+                    if self._grant is not None and self._grant.id == lease.id and self._held_lock is None:
                         self._grant = None
                 return LEASE_ENDED
-        self._extend(lease.id, ttl, sent)
-        return Applied(Revision(0), Instant(sent + ttl))
+        self._extend(lease.id, ttl, sent_at)
+        return Applied(Revision(0), Instant(sent_at + ttl))
 
     def _is_ours(self) -> bool:
-        """Whether the DCS showed the leader lock as ours when it was last read."""
+        """Returns whether the DCS showed the leader lock as ours when it was last read."""
         stored = self._objects.key(keys.LEADER)
         return stored is not None and self.owns(stored)
 
-    def _forget_refused(self) -> None:
+    def _forget_lock_if_refused(self) -> None:
         """After a refused write, forgets the leader lock unless the DCS shows it as ours or still may.
 
         An unanswered write may arrive late. The server compares versions, so it can take effect only while the object has
         the version on which it was sent.
         """
-        held = self._held
+        held = self._held_lock
         metadata = self._objects.observed.metadata(self._objects.layout.object_of(keys.LEADER))
-        if held is not None and not self._is_ours() and held.version != (metadata.version if metadata else 0):
+        current_version = metadata.version if metadata else 0
+        if held is not None and not self._is_ours() and held.version != current_version:
             self.forget_lock()
 
-    def _taking(
+    def _prepare_acquisition(
         self,
         name: str,
         lease: Grant[str],
@@ -185,42 +197,49 @@ class KubernetesLease(LeaseMutex):
         guard: Mapping[str, Revision] | None,
     ) -> ObjectChange:
         """Returns the write that acquires the leader lock. It is recorded first, because it may never be answered."""
-        self._held = HeldLock(name, metadata.version if metadata else 0, guard)
+        self._held_lock = HeldLock(name, metadata.version if metadata else 0, guard)
         before = metadata.annotations if metadata else None
         now = self._objects.stamps.time()
         seconds = math.ceil(lease.ttl)
         return ObjectChange(layouts.acquisition_annotations(name, lease.id, seconds, now, before), subsets=subsets)
 
-    def _renewal(self, ttl: Seconds, subsets: list[object] | None) -> ObjectChange:
+    def _renewal_change(self, ttl: Seconds, subsets: list[object] | None) -> ObjectChange:
         return ObjectChange({"ttl": str(math.ceil(ttl)), "renewTime": self._objects.stamps.time()}, subsets=subsets)
 
-    def _extend(self, token: str, ttl: Seconds, sent: Instant) -> None:
-        with self._state:
+    def _extend(self, token: str, ttl: Seconds, sent_at: Instant) -> None:
+        with self._state_lock:
             if self._grant is None or self._grant.id == token:
-                self._grant = Grant(token, ttl, Instant(sent + ttl))
+                self._grant = Grant(token, ttl, Instant(sent_at + ttl))
 
-    def _unchanged(self, guard: Mapping[str, Revision]) -> bool:
-        found = {key: self._objects.key(key) for key in guard}
-        return all((stored.revision if stored else store.ABSENT) == guard[key] for key, stored in found.items())
+    def _are_guards_unchanged(self, guard: Mapping[str, Revision]) -> bool:
+        stored_keys = {key: self._objects.key(key) for key in guard}
+        revisions = {key: stored.revision if stored else store.ABSENT for key, stored in stored_keys.items()}
+        return revisions == dict(guard)
 
-    def _may_lead(self, end: Instant) -> bool:
-        """Checks guards and claim after acquiring the leader lock, and releases it if they fail. Raises OutcomeUnknown."""
-        held = self._held
+    def _confirm_acquisition(self, end: Instant) -> bool:
+        """Returns whether the guards and the ConfigMap's claim still hold, now that the leader lock is acquired.
+
+        If they do not, it releases the leader lock. Raises OutcomeUnknown.
+        """
+        held = self._held_lock
         if held is None or held.guard is None:
             return True
 
-        def give_back(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
+        def is_claim_confirmed(name: str) -> bool:
+            return self._claims is None or self._claims.confirm(name, end) is None
+
+        def plan_release(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
             return objects.removal(self._objects.layout, keys.LEADER) if self._is_ours() else LEASE_ENDED
 
         try:
             if held.guard:
                 self._objects.read_cluster(end)
-            if self._unchanged(held.guard) and not (self._claims and self._claims.confirm(held.name, end)):
+            if self._are_guards_unchanged(held.guard) and is_claim_confirmed(held.name):
                 if self._is_ours():  # else its write may yet arrive, and the guards change before it
-                    self._held = replace(held, guard=None)
+                    self._held_lock = replace(held, guard=None)
                 return True
-            self._objects.write_checked(keys.LEADER, give_back, end)
+            self._objects.write_checked(keys.LEADER, plan_release, end)
         except StoreUnreachable as error:
             raise OutcomeUnknown("it is not known whether leader is held", detail=str(error)) from error
-        self._forget_refused()
+        self._forget_lock_if_refused()
         return False

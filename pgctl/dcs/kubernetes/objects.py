@@ -28,7 +28,7 @@ _ATTEMPTS = 20
 """Conflicts with other writers before the DCS is reported as too busy."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_stores = itertools.count()
+_store_numbers = itertools.count()
 
 
 class ObjectChange(NamedTuple):
@@ -51,11 +51,11 @@ class KubernetesObjects:
         self.stamps = WriteStamps(member, clock)
 
     def key(self, key: str) -> StoredKey | None:
-        """The key as last seen; None if it is absent or an expired leader lock."""
+        """Returns the key as last seen; None if it is absent or an expired leader lock."""
         return self.observed.key(key, self._clock.now())
 
     def read(self, ref: ObjectRef, end: Instant) -> ObjectMetadata | None:
-        """The object as it is now; None when it does not exist. Raises StoreUnreachable."""
+        """Returns the object as it is now; None when it does not exist. Raises StoreUnreachable."""
         try:
             document = self._client.call("GET", self._path(ref), end)
         except KubernetesRefusal as error:
@@ -63,7 +63,7 @@ class KubernetesObjects:
                 raise
             self.observed.note_removed(ref, self.observed.newest_version(ref.resource))
             return None
-        return self._note(document, ref.resource)
+        return self._record_answer(document, ref.resource)
 
     def read_cluster(self, end: Instant) -> None:
         """Reads all objects of the cluster except its pods. Raises StoreUnreachable."""
@@ -76,7 +76,7 @@ class KubernetesObjects:
         document = self._client.call("GET", list_path(self._client.namespace, resource, self.layout), end)
         version = number(fields(document.get("metadata")).get("resourceVersion"))
         if version < newest:  # a list sees all earlier writes, so the server's storage was replaced
-            self.observed.begin_again()
+            self.observed.clear()
         listed = (metadata_of(item, resource) for item in rows(document.get("items")))
         self.observed.note_list(resource, listed, version, self._clock.now())
         return version
@@ -85,9 +85,11 @@ class KubernetesObjects:
         self, ref: ObjectRef, change: ObjectChange, end: Instant, *, version: int | None = None, repeatable: bool = False
     ) -> ObjectMetadata:
         """Changes an object that exists. Raises KubernetesRefusal (404, 409), StoreUnreachable, OutcomeUnknown."""
-        seen = {} if version is None else {"resourceVersion": str(version)}
-        body = self._document(ref, change, seen)
-        return self._note(self._client.call("PATCH", self._path(ref), end, body=body, repeatable=repeatable), ref.resource)
+        precondition = {} if version is None else {"resourceVersion": str(version)}
+        body = self._request_body(ref, change, precondition)
+        return self._record_answer(
+            self._client.call("PATCH", self._path(ref), end, body=body, repeatable=repeatable), ref.resource
+        )
 
     def create(self, ref: ObjectRef, change: ObjectChange, end: Instant) -> ObjectMetadata:
         """Makes an object. Raises KubernetesRefusal (409: it exists), StoreUnreachable, OutcomeUnknown."""
@@ -96,8 +98,8 @@ class KubernetesObjects:
                 f'there is no pod "{ref.name}" in namespace {self._client.namespace}',
                 hint="Give the member the name of its pod: on Kubernetes they must be the same.",
             )
-        said = {name: value for name, value in change.annotations.items() if value is not None}
-        body = self._document(ref, change._replace(annotations=said), {"name": ref.name})
+        annotations = {name: value for name, value in change.annotations.items() if value is not None}
+        body = self._request_body(ref, change._replace(annotations=annotations), {"name": ref.name})
         try:
             document = self._client.call("POST", self._path(ref._replace(name="")), end, body=body, repeatable=False)
         except KubernetesRefusal as error:
@@ -108,10 +110,10 @@ class KubernetesObjects:
                     hint="Make the namespace, or name another in kubernetes.namespace.",
                 ) from error
             raise
-        return self._note(document, ref.resource)
+        return self._record_answer(document, ref.resource)
 
-    def _document(self, ref: ObjectRef, change: ObjectChange, metadata: Mapping[str, str]) -> Mapping[str, object]:
-        annotations, fields = _parted(ref, change.annotations)
+    def _request_body(self, ref: ObjectRef, change: ObjectChange, metadata: Mapping[str, str]) -> Mapping[str, object]:
+        annotations, fields = _split_off_spec(ref, change.annotations)
         labels = {**({} if ref.resource == "pods" else self.layout.own_labels), **(change.labels or {})}
         subsets = {} if change.subsets is None else {"subsets": change.subsets}
         return {"metadata": {**metadata, "annotations": annotations, "labels": labels}, **fields, **subsets}
@@ -127,18 +129,19 @@ class KubernetesObjects:
         """Writes the change that `plan` returns for the key's object, or returns its rejection.
 
         The first attempt uses the object as last observed. If that is stale, the server refuses, and it is read again.
-        Raises StoreUnreachable, OutcomeUnknown.
+        `plan` gets None if the object does not exist. Raises StoreUnreachable, OutcomeUnknown.
         """
         ref = self.layout.object_of(key)
         current = self.observed.metadata(ref)
-        fresh = False
+        is_fresh = False
         for _ in range(_ATTEMPTS):
-            change = plan(current) if fresh or current is not None else Rejected("")
-            if isinstance(change, Rejected):
-                if fresh:
-                    return change
+            is_known = is_fresh or current is not None
+            change = plan(current) if is_known else None
+            if isinstance(change, Rejected) and is_fresh:
+                return change
+            if not isinstance(change, ObjectChange):  # only a fresh reading proves a rejection, or the object's absence
                 current = self.read(ref, end)
-                fresh = True
+                is_fresh = True
                 continue
             try:
                 if current is None:
@@ -147,14 +150,16 @@ class KubernetesObjects:
             except KubernetesRefusal as error:
                 if error.code not in (404, 409):
                     raise
-                before, current, fresh = current, self.read(ref, end), True
-                if current is not None and current == before:
+                outdated = current
+                current = self.read(ref, end)
+                is_fresh = True
+                if current is not None and current == outdated:
                     raise StoreUnreachable(
                         "the Kubernetes API server is out of date", detail=f"it gave an old version of {ref.name}"
                     ) from error
         raise StoreUnreachable("Kubernetes is too busy", detail=f"other clients wrote {ref.name} first each time")
 
-    def _note(self, document: Document, resource: str) -> ObjectMetadata:
+    def _record_answer(self, document: Document, resource: str) -> ObjectMetadata:
         metadata = metadata_of(document, resource)
         self.observed.note(metadata, self._clock.now())
         return metadata
@@ -164,9 +169,9 @@ class KubernetesObjects:
 
 
 def removal(layout: Layout, key: str) -> ObjectChange:
-    """The change that deletes a key. For the leader key it also empties the Endpoints."""
-    served = layout.endpoints and key == keys.LEADER
-    return ObjectChange(layouts.annotations_for(key, None, ""), subsets=[] if served else None)
+    """Returns the change that deletes a key. For the leader key it also empties the Endpoints."""
+    is_service_endpoints = layout.endpoints and key == keys.LEADER
+    return ObjectChange(layouts.annotations_for(key, None, ""), subsets=[] if is_service_endpoints else None)
 
 
 class WriteStamps:
@@ -177,7 +182,7 @@ class WriteStamps:
 
     def __init__(self, name: str, clock: Clock) -> None:
         self._clock = clock
-        self._name = f"{name or 'ctl'}.{os.getpid()}.{next(_stores)}"
+        self._name = f"{name or 'ctl'}.{os.getpid()}.{next(_store_numbers)}"
         self._lock = threading.Lock()
         self._last = 0
 
@@ -185,7 +190,7 @@ class WriteStamps:
         return f"{self._name}.{self._next()}"
 
     def time(self) -> str:
-        """A time in ISO 8601 and UTC. Each is later than the last, even if the clock stops or goes back."""
+        """Returns a time in ISO 8601 and UTC. Each is later than the last, even if the clock stops or goes back."""
         return (_EPOCH + timedelta(microseconds=self._next())).isoformat(timespec="microseconds")
 
     def _next(self) -> int:
@@ -195,37 +200,40 @@ class WriteStamps:
 
 
 def list_path(namespace: str, resource: str, layout: Layout) -> str:
-    """The path of all of the cluster's objects of a resource."""
+    """Returns the path of all of the cluster's objects of a resource."""
     return f"{_path_of(namespace, ObjectRef(resource, ''))}?labelSelector={quote(layout.selector)}"
 
 
 def _path_of(namespace: str, ref: ObjectRef) -> str:
-    """The API path of an object, or of its collection if it has no name."""
+    """Returns the API path of an object, or of its collection if it has no name."""
     api = "/apis/coordination.k8s.io/v1" if ref.resource == "leases" else "/api/v1"
-    below = f"/{quote(ref.name, safe='')}" if ref.name else ""
-    return f"{api}/namespaces/{namespace}/{ref.resource}{below}"
+    name_part = f"/{quote(ref.name, safe='')}" if ref.name else ""
+    return f"{api}/namespaces/{namespace}/{ref.resource}{name_part}"
 
 
-def _parted(ref: ObjectRef, annotations: Mapping[str, str | None]) -> tuple[dict[str, str | None], dict[str, object]]:
+def _split_off_spec(
+    ref: ObjectRef, annotations: Mapping[str, str | None]
+) -> tuple[dict[str, str | None], dict[str, object]]:
     """Splits a change into real annotations and, for a Lease, its `spec`."""
     if ref.resource != "leases":
         return dict(annotations), {}
-    rest, fields = layouts.lease_parts(annotations)
-    return rest, {"spec": fields}
+    plain_annotations, fields = layouts.lease_parts(annotations)
+    return plain_annotations, {"spec": fields}
 
 
 def metadata_of(document: Document, resource: str) -> ObjectMetadata:
-    """Extracts an object's metadata. A pod's whole document is kept too."""
+    """Extracts an object's metadata. The fields of a Lease become annotations, and a pod's whole document is kept too."""
     metadata = fields(document.get("metadata"))
+    annotations = _texts(metadata.get("annotations"))
+    if resource == "leases":
+        annotations = {**annotations, **layouts.lease_annotations(fields(document.get("spec")))}
     return ObjectMetadata(
-        ObjectRef(resource, str(metadata.get("name"))),
-        number(metadata.get("resourceVersion")),
-        {**_texts(metadata.get("annotations")), **layouts.lease_annotations(fields(document.get("spec")))}
-        if resource == "leases"
-        else _texts(metadata.get("annotations")),
-        _texts(metadata.get("labels")),
-        str(metadata.get("uid") or ""),
-        document if resource == "pods" else {},
+        ref=ObjectRef(resource, str(metadata.get("name"))),
+        version=number(metadata.get("resourceVersion")),
+        annotations=annotations,
+        labels=_texts(metadata.get("labels")),
+        uid=str(metadata.get("uid") or ""),
+        pod=document if resource == "pods" else {},
     )
 
 

@@ -1,9 +1,10 @@
 """Records which objects this process has seen in Kubernetes, and the age of the leader lock. No I/O.
 
-Another process's leader lock expires when its record has been seen unchanged for its whole ttl. That is measured on this
-host's boot-time clock, from when the answer arrived. The times in the record are never used.
+Another process's leader lock expires when its *record* (holder, ttl, times and transitions) has been seen unchanged for its
+whole ttl. That is measured on this host's boot-time clock, from when the answer arrived. The times in the record are never
+compared with a clock.
 
-Proof, with `lease`, that two processes never hold the leader lock at once. A holder relies on its lease until s + ttl, where
+Proof that two processes never hold the leader lock at once. A holder relies on its lease until s + ttl (see `lease`), where
 s is before it sent the last confirmed write. Another process sees that write after s, and waits for ttl from then. Its own
 write then compares the object's version with the one it has seen. A renewal that it missed, behind a slow server or a broken
 watch, has changed the version, so the write is refused. Stale information therefore costs time but not safety. Clocks must
@@ -29,64 +30,73 @@ from pgctl.primitives.units import Instant, Seconds
 
 
 class ObservedObject(NamedTuple):
-    """An object as last seen, with its keys. `renewed` is when its current record of the leader lock was first seen.
-
-    An object that is `gone` keeps only the leader key.
-    """
+    """An object as last seen, with its keys."""
 
     metadata: ObjectMetadata
     keys: Mapping[str, StoredKey]
-    renewed: Instant
-    gone: bool = False
+    renewed_at: Instant
+    """When the current record of the leader lock was first seen."""
+    is_deleted: bool = False
+    """A deleted object is remembered only for its leader key, which has yet to expire."""
 
     @property
-    def lead(self) -> StoredKey | None:
+    def leader_key(self) -> StoredKey | None:
         """The leader key, if this object has it."""
         return next((stored for stored in self.keys.values() if stored.lease_record), None)
 
+    @property
+    def lease_record(self) -> tuple[str, ...]:
+        """The record of the leader lock; empty if this object has no leader key."""
+        return self.leader_key.lease_record if self.leader_key else ()
+
 
 class ObservedCluster:
-    """Thread-safe. `ttl` applies to a record that has no ttl of its own."""
+    """The objects of one cluster as last seen. Thread-safe. `ttl` applies to a record that has no ttl of its own."""
 
     def __init__(self, layout: Layout) -> None:
         self.layout = layout
         self._lock = threading.Lock()
         self._objects: dict[ObjectRef, ObservedObject] = {}
-        self._newest: dict[str, int] = {}
+        self._newest_versions: dict[str, int] = {}
         self.ttl = Seconds(30)
 
     def newest_version(self, resource: str) -> int:
-        """The highest version seen so far: a list of the resource, or one of its objects."""
-        return self._newest.get(resource, 0)
+        """Returns the highest version seen so far: a list of the resource, or one of its objects."""
+        return self._newest_versions.get(resource, 0)
 
     def metadata(self, ref: ObjectRef) -> ObjectMetadata | None:
-        seen = self._objects.get(ref)
-        return None if seen is None or seen.gone else seen.metadata
+        observed = self._objects.get(ref)
+        return None if observed is None or observed.is_deleted else observed.metadata
 
     def objects(self, resource: str) -> Sequence[ObjectMetadata]:
-        """The existing objects of this resource."""
+        """Returns the existing objects of this resource."""
         with self._lock:
-            return [seen.metadata for ref, seen in self._objects.items() if ref.resource == resource and not seen.gone]
+            return [
+                observed.metadata
+                for ref, observed in self._objects.items()
+                if ref.resource == resource and not observed.is_deleted
+            ]
 
     def note(self, metadata: ObjectMetadata, now: Instant) -> None:
         """Notes an object as it was read, or as it came back from a write. Answers may come in any order."""
         with self._lock:
-            before = self._objects.get(metadata.ref)
-            if before is not None and before.metadata.version >= metadata.version:
+            previous = self._objects.get(metadata.ref)
+            if previous is not None and previous.metadata.version >= metadata.version:
                 return
-            seen = ObservedObject(metadata, self.layout.stored_keys(metadata), now)
-            same = before and before.lead and seen.lead and before.lead.lease_record == seen.lead.lease_record
-            self._objects[metadata.ref] = seen._replace(renewed=before.renewed) if before and same else seen
+            observed = ObservedObject(metadata, self.layout.stored_keys(metadata), now)
+            if previous is not None and observed.lease_record and observed.lease_record == previous.lease_record:
+                observed = observed._replace(renewed_at=previous.renewed_at)  # this write did not renew the leader lock
+            self._objects[metadata.ref] = observed
             self._note_version(metadata.ref.resource, metadata.version)
 
     def note_removed(self, ref: ObjectRef, version: int) -> None:
         """Notes that at this version an object was deleted, or had lost the cluster's labels."""
         with self._lock:
-            seen = self._objects.get(ref)
-            if seen is None or seen.metadata.version > version:
+            observed = self._objects.get(ref)
+            if observed is None or observed.metadata.version > version:
                 return
-            if lead := {key: stored for key, stored in seen.keys.items() if stored.lease_record}:
-                self._objects[ref] = seen._replace(keys=lead, gone=True)
+            if leader_keys := {key: stored for key, stored in observed.keys.items() if stored.lease_record}:
+                self._objects[ref] = observed._replace(keys=leader_keys, is_deleted=True)
             else:
                 del self._objects[ref]
 
@@ -101,39 +111,42 @@ class ObservedCluster:
         for ref in missing:
             self.note_removed(ref, version)
 
-    def begin_again(self) -> None:
+    def clear(self) -> None:
         """Forgets everything, because the DCS was replaced and its versions restarted. Leader locks are timed from now."""
         with self._lock:
             self._objects.clear()
-            self._newest.clear()
+            self._newest_versions.clear()
 
     def key(self, key: str, now: Instant) -> StoredKey | None:
-        """The key; None if it is absent or an expired leader lock."""
-        seen = self._objects.get(self.layout.object_of(key))
-        return self._present(seen, now).get(key) if seen else None
+        """Returns the key; None if it is absent or an expired leader lock."""
+        observed = self._objects.get(self.layout.object_of(key))
+        return self._unexpired_keys(observed, now).get(key) if observed else None
 
     def keys(self, now: Instant) -> Mapping[str, StoredKey]:
-        """All existing keys, by their public names."""
+        """Returns all existing keys, by their public names. A leader key on a Lease hides one on the ConfigMap."""
+        stored_keys: dict[str, StoredKey] = {}
         with self._lock:
-            found = {key: stored for seen in self._objects.values() for key, stored in self._present(seen, now).items()}
-        return {public_name(key): found[key] for key in sorted(found, reverse=True)}  # the leader lock on a Lease wins
+            for observed in self._objects.values():
+                stored_keys.update(self._unexpired_keys(observed, now))
+        # In this order `leader` comes after LEADER_ON_CONFIGMAP, which has the same public name, and replaces it.
+        return {public_name(key): stored_keys[key] for key in sorted(stored_keys, reverse=True)}
 
-    def next_end(self, now: Instant) -> Instant:
-        """When the next leader lock expires, unless it is renewed."""
+    def next_lock_expiry(self, now: Instant) -> Instant:
+        """Returns when the next leader lock expires, unless it is renewed."""
         with self._lock:
-            ends = [self._end_of_lead(seen) for seen in self._objects.values()]
+            ends = [self._lock_expiry(observed) for observed in self._objects.values()]
         return Instant(min((end for end in ends if end > now), default=math.inf))
 
-    def _present(self, seen: ObservedObject, now: Instant) -> Mapping[str, StoredKey]:
-        if now < self._end_of_lead(seen):
-            return seen.keys
-        return {key: stored for key, stored in seen.keys.items() if not stored.lease_record}
+    def _unexpired_keys(self, observed: ObservedObject, now: Instant) -> Mapping[str, StoredKey]:
+        if now < self._lock_expiry(observed):
+            return observed.keys
+        return {key: stored for key, stored in observed.keys.items() if not stored.lease_record}
 
-    def _end_of_lead(self, seen: ObservedObject) -> float:
-        if seen.lead is None:
+    def _lock_expiry(self, observed: ObservedObject) -> float:
+        if observed.leader_key is None:
             return math.inf
-        text = seen.lead.lease_record[1]
-        return seen.renewed + (float(text) if text.isdigit() else self.ttl)
+        _holder, ttl_text, *_ = observed.lease_record
+        return observed.renewed_at + (float(ttl_text) if ttl_text.isdigit() else self.ttl)
 
     def _note_version(self, resource: str, version: int) -> None:
-        self._newest[resource] = max(self.newest_version(resource), version)
+        self._newest_versions[resource] = max(self.newest_version(resource), version)

@@ -13,7 +13,7 @@ from pgctl.model.members.member import State
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import parse_bool
 
-_BUILDING = (
+_BOOTSTRAP_STATES = (
     State.INITIALIZING, State.RUNNING_CUSTOM_BOOTSTRAP, State.STARTING_AFTER_CUSTOM_BOOTSTRAP, State.CREATING_REPLICA
 )  # fmt: skip
 
@@ -32,34 +32,38 @@ class LabelNames(NamedTuple):
 
 
 def pod_labels(names: LabelNames, document: str, *, is_leader: bool) -> Labels:
-    """The labels of the pod with this member document; `is_leader`: it holds the leader key."""
+    """Returns the labels for the pod with this member document. `is_leader` says that it holds the leader lock.
+
+    `role_label` gets the configured value for the role. `tmp_role_label`, if it is set, gets the standard value.
+    """
     member = member_document.read_member("", document)
     state = member.state
     role = member.role
-    plain = value = None
+    standard_value = None
+    configured_value = None
     if is_leader:
-        plain = "primary"
-        value = names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value
-    elif state == "running" and role and role != "primary" and not member.drained:  # no Service is to lead to it
-        plain = role
-        value = names.follower_label_value if role == "replica" else role
+        standard_value = "primary"
+        configured_value = names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value
+    elif state == "running" and role and role != "primary" and not member.drained:  # no Service may select a drained one
+        standard_value = role
+        configured_value = names.follower_label_value if role == "replica" else role
     labels: dict[str, str | None] = dict(
-        names.bootstrap_labels if state in _BUILDING else dict.fromkeys(names.bootstrap_labels)
+        names.bootstrap_labels if state in _BOOTSTRAP_STATES else dict.fromkeys(names.bootstrap_labels)
     )
     if names.tmp_role_label:
-        labels[names.tmp_role_label] = plain
-    return {**labels, names.role_label: value}
+        labels[names.tmp_role_label] = standard_value
+    return {**labels, names.role_label: configured_value}
 
 
 def leader_label_removal(names: LabelNames, labels: Mapping[str, str]) -> Labels:
-    """The change that takes the labels of a leader off a pod that has `labels`; empty if it has none of them."""
-    values = {names.leader_label_value, names.standby_leader_label_value} - {names.follower_label_value}
-    of_leader = {names.role_label: values, names.tmp_role_label: {"primary"}}
-    return {name: None for name, value in labels.items() if value in of_leader.get(name, ())}
+    """Returns the change that removes a leader's labels from a pod that has `labels`. It is empty if there are none."""
+    leader_values = {names.leader_label_value, names.standby_leader_label_value} - {names.follower_label_value}
+    leader_values_by_label = {names.role_label: leader_values, names.tmp_role_label: {"primary"}}
+    return {name: None for name, value in labels.items() if value in leader_values_by_label.get(name, ())}
 
 
-def needs_relabeling(labels: Mapping[str, str], wanted: Labels) -> bool:
-    return any(labels.get(name) != value for name, value in wanted.items())
+def needs_relabeling(labels: Mapping[str, str], desired_labels: Labels) -> bool:
+    return any(labels.get(name) != value for name, value in desired_labels.items())
 
 
 _PORT = 5432
@@ -83,9 +87,10 @@ def read_options(section: StoreSection) -> KubernetesOptions:
         raise ConfigError("kubernetes.use_endpoints and kubernetes.use_leases are both true", hint="Set only one of them.")
     if not labels:
         raise ConfigError("kubernetes.labels is missing", hint="Name the labels that the cluster's pods have.")
-    layout = Layout(section.scope, endpoints, labels, str(options.get("scope_label") or "cluster-name"), leases)
-    chosen: dict[str, Any] = {name: str(options[name]) for name in LabelNames._fields if options.get(name)}
-    names = LabelNames(**{**chosen, "bootstrap_labels": _texts(options, "bootstrap_labels")})
+    scope_label = str(options.get("scope_label") or "cluster-name")
+    layout = Layout(scope=section.scope, endpoints=endpoints, labels=labels, scope_label=scope_label, leases=leases)
+    configured_names: dict[str, Any] = {name: str(options[name]) for name in LabelNames._fields if options.get(name)}
+    names = LabelNames(**{**configured_names, "bootstrap_labels": _texts(options, "bootstrap_labels")})
     return KubernetesOptions(layout, names, _ports(options.get("ports")), str(options.get("pod_ip") or ""))
 
 
@@ -104,7 +109,7 @@ def _texts(options: Mapping[str, object], name: str) -> Mapping[str, str]:
 
 
 def _ports(value: object) -> tuple[Mapping[str, object], ...]:
-    """The ports as Endpoints have them; PostgreSQL's own by default."""
+    """Returns the ports as Endpoints have them; PostgreSQL's own by default."""
     if not value:
         return ({"port": _PORT},)
     rows = [row for row in (value if isinstance(value, list) else [value]) if isinstance(row, dict)]

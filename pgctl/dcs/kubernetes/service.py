@@ -32,8 +32,8 @@ _CONTROLLERS_MARK = "endpoints.kubernetes.io/last-change-trigger-time"
 _CHECK_SLICE_EVERY = Seconds(30.0)
 """How often a leader checks its EndpointSlice. Not at every renewal, which must be quick."""
 _GROUP = "/apis/discovery.k8s.io"
-_SERVICE = "kubernetes.io/service-name"
-_MANAGER = "endpointslice.kubernetes.io/managed-by"
+_SERVICE_LABEL = "kubernetes.io/service-name"
+_MANAGER_LABEL = "endpointslice.kubernetes.io/managed-by"
 
 
 class EndpointsServices:
@@ -44,43 +44,47 @@ class EndpointsServices:
     ) -> None:
         self._client = client
         self._labels = dict(layout.own_labels)
-        self._leaders = layout.object_of(keys.LEADER)
+        self._leader_object = layout.object_of(keys.LEADER)
         self._ports = list(ports)
         self._clock = clock
-        self._served: set[str] = set()
+        self._handled_uids: set[str] = set()
         """Uids of objects whose Service exists, or cannot be made."""
-        self._mark: str | None = None
+        self._last_controller_mark: str | None = None
 
-    def keep(self, objects: Sequence[ObjectMetadata], end: Instant) -> None:
+    def create_missing(self, objects: Sequence[ObjectMetadata], end: Instant) -> None:
         """Creates the missing Services. A failure is retried at the next renewal."""
         for metadata in objects:
-            if metadata.ref == self._leaders:
-                self._look_for_selector(metadata)
-            if metadata.uid not in self._served and self._clock.now() < end and self._make(metadata.ref.name, end):
-                self._served.add(metadata.uid)
+            if metadata.ref == self._leader_object:
+                self._warn_of_selector(metadata)
+            if (
+                metadata.uid not in self._handled_uids
+                and self._clock.now() < end
+                and self._create_service(metadata.ref.name, end)
+            ):
+                self._handled_uids.add(metadata.uid)
 
-    def _look_for_selector(self, leader: ObjectMetadata) -> None:
+    def _warn_of_selector(self, leader: ObjectMetadata) -> None:
         """Warns if a controller has written the leader's object since the last renewal."""
         mark = leader.annotations.get(_CONTROLLERS_MARK, "")
-        if self._mark not in (None, mark):
+        if self._last_controller_mark not in (None, mark):
             _LOG.warning(
                 'the Service "%s" has a selector, so Kubernetes sends its clients to any member that is ready: remove the '
                 "selector, because pgctl points the Service at the leader",
                 leader.ref.name,
             )
-        self._mark = mark
+        self._last_controller_mark = mark
 
-    def _make(self, name: str, end: Instant) -> bool:
+    def _create_service(self, name: str, end: Instant) -> bool:
         """Creates a Service. Returns False if it should be tried again."""
         body = {
             "metadata": {"name": name, "labels": self._labels},
-            "spec": {"ports": self._ports} if name == self._leaders.name else {"clusterIP": "None"},
+            "spec": {"ports": self._ports} if name == self._leader_object.name else {"clusterIP": "None"},
         }
         path = f"/api/v1/namespaces/{self._client.namespace}/services"
         try:
             self._client.call("POST", path, end, body=body)
         except KubernetesRefusal as error:
-            if error.code != 409:  # it exists
+            if error.code != 409:  # 409 means that it exists already
                 _LOG.warning(
                     'the Service "%s" cannot be made: if there is none, Kubernetes removes the Endpoints of that name when '
                     "its controllers start (%s)",
@@ -93,7 +97,7 @@ class EndpointsServices:
 
 
 def endpoint_address(pod: Document, ip: str, service: str) -> Mapping[str, object]:
-    """An address in Endpoints, as the controller writes it. Node-local routing needs its node.
+    """Returns an address in Endpoints, as the controller writes it. Node-local routing needs its node.
 
     If the pod is not known, it has only the IP address.
     """
@@ -111,73 +115,77 @@ def endpoint_address(pod: Document, ip: str, service: str) -> Mapping[str, objec
 
 
 class LeaderSlice:
-    """The slice of one cluster's leader."""
+    """The EndpointSlice by which the Service of one cluster finds the leader's pod."""
 
     def __init__(
         self, client: KubernetesClient, layout: Layout, ports: Sequence[Mapping[str, object]], clock: Clock
     ) -> None:
         self._client = client
         self._service = layout.object_of(keys.LEADER).name
-        self._labels = {**layout.own_labels, _SERVICE: self._service, _MANAGER: "pgctl"}
+        self._labels = {**layout.own_labels, _SERVICE_LABEL: self._service, _MANAGER_LABEL: "pgctl"}
         self._ports = list(ports)
         self._clock = clock
-        self._writing = threading.Lock()
-        self._api = ""
+        self._write_lock = threading.Lock()
+        self._api_version = ""
         """v1, or v1beta1 before Kubernetes 1.21."""
-        self._due = Instant(0)
+        self._next_check_at = Instant(0)
 
     @property
-    def due(self) -> bool:
+    def is_check_due(self) -> bool:
         """Whether it is time to check the slice again."""
-        return self._clock.now() >= self._due
+        return self._clock.now() >= self._next_check_at
 
-    def point(self, address: Mapping[str, object] | None, leads: Callable[[], bool], end: Instant) -> None:
+    def point(self, address: Mapping[str, object] | None, is_leader: Callable[[], bool], end: Instant) -> None:
         """Points the Service at this address only, or at nothing if it is None. The address has the form of Endpoints.
 
-        Does nothing if `leads` returns False. Raises StoreUnreachable, OutcomeUnknown.
+        Does nothing if `is_leader` returns False. Raises StoreUnreachable, OutcomeUnknown.
         """
         family = "IPv6" if address and ":" in str(address["ip"]) else "IPv4"
-        with self._writing:
+        with self._write_lock:
             for _ in range(2):
-                found = self._call("GET", f"?labelSelector={quote(f'{_SERVICE}={self._service}')}", end)
-                if not leads():
+                slice_list = self._call("GET", f"?labelSelector={quote(f'{_SERVICE_LABEL}={self._service}')}", end)
+                if not is_leader():
                     return
                 with suppress(KubernetesRefusal):  # another program has written or removed one: all are read again
-                    self._write(family, address, rows(found.get("items")), end)
-                    self._due = Instant(self._clock.now() + _CHECK_SLICE_EVERY)
+                    self._write(family, address, rows(slice_list.get("items")), end)
+                    self._next_check_at = Instant(self._clock.now() + _CHECK_SLICE_EVERY)
                     return
 
     def _write(self, family: str, address: Mapping[str, object] | None, slices: Sequence[Document], end: Instant) -> None:
-        own = f"{self._service}-{family.lower()}"
-        missing = address is not None
-        ours = {"ports": self._ports, "endpoints": [self._endpoint(address)] if address else []}
-        for each in slices:
-            metadata = fields(each.get("metadata"))
+        """Puts `address` into pgctl's slice for its address family, and empties all other slices of the Service."""
+        slice_name = f"{self._service}-{family.lower()}"
+        needs_creation = address is not None
+        content = {"ports": self._ports, "endpoints": [self._endpoint(address)] if address else []}
+        for endpoint_slice in slices:
+            metadata = fields(endpoint_slice.get("metadata"))
             name = metadata.get("name")
-            seen = {"metadata": {"resourceVersion": metadata.get("resourceVersion")}}
-            if name == own:
-                self._call("PATCH", f"/{name}", end, body={**seen, **ours})
-                missing = False
-            elif each.get("endpoints"):  # of the other family, or left by a selector that the Service had once
-                self._call("PATCH", f"/{name}", end, body={**seen, "endpoints": []})
-        if missing:
+            precondition = {"metadata": {"resourceVersion": metadata.get("resourceVersion")}}
+            if name == slice_name:
+                self._call("PATCH", f"/{name}", end, body={**precondition, **content})
+                needs_creation = False
+            elif endpoint_slice.get("endpoints"):  # of the other family, or left by a selector that the Service had once
+                self._call("PATCH", f"/{name}", end, body={**precondition, "endpoints": []})
+        if needs_creation:
             self._call(
-                "POST", "", end, body={"metadata": {"name": own, "labels": self._labels}, "addressType": family, **ours}
+                "POST",
+                "",
+                end,
+                body={"metadata": {"name": slice_name, "labels": self._labels}, "addressType": family, **content},
             )
 
     def _endpoint(self, address: Mapping[str, object]) -> Mapping[str, object]:
         """Converts an address of Endpoints to the form of a slice."""
-        rest = {name: value for name, value in address.items() if name not in ("ip", "nodeName")}
+        common_fields = {name: value for name, value in address.items() if name not in ("ip", "nodeName")}
         node = address.get("nodeName")
-        place: dict[str, object] = {"nodeName": node} if node else {}
-        if node and self._api != "v1":
-            place = {"topology": {"kubernetes.io/hostname": node}}
-        return {"addresses": [address["ip"]], "conditions": {"ready": True}, **rest, **place}
+        node_fields: dict[str, object] = {"nodeName": node} if node else {}
+        if node and self._api_version != "v1":
+            node_fields = {"topology": {"kubernetes.io/hostname": node}}
+        return {"addresses": [address["ip"]], "conditions": {"ready": True}, **common_fields, **node_fields}
 
     def _call(self, method: str, path: str, end: Instant, *, body: object = None) -> Document:
-        if not self._api:
+        if not self._api_version:
             group = self._client.call("GET", _GROUP, end)
-            known = [each.get("version") for each in rows(group.get("versions"))]
-            self._api = "v1" if "v1" in known else "v1beta1"
-        place = f"{_GROUP}/{self._api}/namespaces/{self._client.namespace}/endpointslices{path}"
-        return self._client.call(method, place, end, body=body, repeatable=method != "POST")
+            versions = [entry.get("version") for entry in rows(group.get("versions"))]
+            self._api_version = "v1" if "v1" in versions else "v1beta1"
+        full_path = f"{_GROUP}/{self._api_version}/namespaces/{self._client.namespace}/endpointslices{path}"
+        return self._client.call(method, full_path, end, body=body, repeatable=method != "POST")

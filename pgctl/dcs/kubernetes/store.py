@@ -55,29 +55,29 @@ class KubernetesStore(Store):
         self.pod_namespace = client.namespace
         self._member = member = section.member
         """The name of this process's own pod."""
-        self._told = ""
+        self._logged_rejection = ""
         """The last logged reason why this member cannot be the leader."""
         self._objects = KubernetesObjects(client, self._layout, member, clock)
         self._claims = ConfigMapClaim(self._objects) if self._layout.leases else None
         self._lease = KubernetesLease(self._objects, clock, self._subsets, self._claims)
         self._services = EndpointsServices(client, self._layout, options.ports, clock)
         self._slice = LeaderSlice(client, self._layout, options.ports, clock)
-        self._last: Snapshot | None = None
+        self._last_snapshot: Snapshot | None = None
         self._closed = False
         self._watches: set[KubernetesWatch] = set()
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
         end = self._end_of_budget(budget)
         versions = [self._objects.read_all(resource, end) for resource in (*self._layout.resources, "pods")]
-        found = self._objects.observed.keys(self._clock.now())
-        items = {key: Item(stored.value, stored.revision, self._lease.owns(stored)) for key, stored in found.items()}
-        self._last = Snapshot(items, Revision(min(versions)))
-        return self._last
+        stored_keys = self._objects.observed.keys(self._clock.now())
+        items = {key: Item(stored.value, stored.revision, self._lease.owns(stored)) for key, stored in stored_keys.items()}
+        self._last_snapshot = Snapshot(items, Revision(min(versions)))
+        return self._last_snapshot
 
     def hold(
         self, name: str, *, ttl: Seconds, guard: Mapping[str, Revision] = store.NO_GUARD, budget: Seconds
     ) -> WriteResult:
-        return self._other_cluster() or self._lead(name, ttl, guard, None, budget)
+        return self._reject_mixed_layouts() or self._acquire_lock(name, ttl, guard, None, budget)
 
     def _write(
         self, key: str, value: str | None, expect: Revision | None, ttl: Seconds | None, budget: Seconds
@@ -86,51 +86,52 @@ class KubernetesStore(Store):
         if value is None:
             return self._remove(key, expect, end)
         if ttl is None:
-            return self._write_compared(key, expect, self._change(key, value, self._objects.stamps.token()), end)
+            return self._write_compared(key, expect, self._key_change(key, value, self._objects.stamps.token()), end)
         if key == keys.LEADER:
-            return self._lead(value, ttl, store.NO_GUARD, expect, budget)
-        lease = self._lease.granted_or_new(ttl)
-        outcome = self._write_compared(key, expect, self._change(key, value, lease.id), end)
+            return self._acquire_lock(value, ttl, store.NO_GUARD, expect, budget)
+        lease = self._lease.current_or_new_grant(ttl)
+        outcome = self._write_compared(key, expect, self._key_change(key, value, lease.id), end)
         return outcome._replace(deadline=lease.deadline) if isinstance(outcome, Applied) else outcome
 
-    def _lead(
+    def _acquire_lock(
         self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
     ) -> WriteResult:
         end = self._end_of_budget(budget)
-        outcome = self._lease.take(name, ttl, guard, expect, budget)
+        outcome = self._lease.acquire(name, ttl, guard, expect, budget)
         if isinstance(outcome, Applied):
-            self._lead_service_to(self._own_address(end), end)
-            self._unlabel_former_leaders(self._soon(end))
+            self._point_service_at(self._own_address(end), end)
+            self._unlabel_former_leaders(self._routing_end(end))
         return outcome
 
     def _remove(self, key: str, expect: Revision | None, end: Instant) -> WriteResult:
         if key == keys.LEADER:
-            self._lead_service_to(None, end)
+            self._point_service_at(None, end)
         outcome: WriteResult = Applied(store.ABSENT)
         if expect is not None or self._objects.read(self._layout.object_of(key), end) is not None:
             outcome = self._write_compared(key, expect, objects.removal(self._layout, key), end)
         if key == keys.LEADER and isinstance(outcome, Applied):
             self._lease.forget_lock()
             if self._claims:
-                self._claims.leave(end)
+                self._claims.release(end)
         return outcome
 
     def renew(self, *, ttl: Seconds, budget: Seconds) -> WriteResult:
+        """Renews the lease, and then corrects what routes clients to this member: labels, Services and the EndpointSlice."""
         end = self._end_of_budget(budget)
         outcome = self._lease.renew(ttl, budget)
         if isinstance(outcome, Rejected) or not self._member:
             return outcome
-        soon = self._soon(end)
-        self._correct_labels(soon)
-        self._unlabel_former_leaders(soon)
-        if (leader := self._lease.leader()) and self._layout.endpoints:
-            self._services.keep(self._objects.observed.objects("endpoints"), soon)
+        routing_end = self._routing_end(end)
+        self._correct_labels(routing_end)
+        self._unlabel_former_leaders(routing_end)
+        if (leader := self._lease.leader_name()) and self._layout.endpoints:
+            self._services.create_missing(self._objects.observed.objects("endpoints"), routing_end)
         if leader and self._claims:
-            if self._slice.due:
-                self._lead_service_to(self._own_address(soon), soon)
-            if refused := self._claims.correct(leader, soon):
+            if self._slice.is_check_due:
+                self._point_service_at(self._own_address(routing_end), routing_end)
+            if rejection := self._claims.restore(leader, routing_end):
                 self._lease.forget_lock()
-                return refused
+                return rejection
         return outcome
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
@@ -138,7 +139,7 @@ class KubernetesStore(Store):
         self._watches.add(watch)
         try:
             if not self._closed:
-                watch.run(since, store.ChangeReporter(self._last, since, changed), budget)
+                watch.run(since, store.ChangeReporter(self._last_snapshot, since, changed), budget)
         finally:
             self._watches.discard(watch)
             watch.close()
@@ -148,16 +149,16 @@ class KubernetesStore(Store):
 
     def services(self, *, budget: Seconds) -> Mapping[str, tuple[str, int]]:
         try:
-            found = self._client.call(
+            service_list = self._client.call(
                 "GET", f"/api/v1/namespaces/{self.pod_namespace}/services", self._end_of_budget(budget)
             )
         except KubernetesRefusal:  # the right to list them is optional
             return {}
-        return pods.services(rows(found.get("items")), self._options)
+        return pods.services(rows(service_list.get("items")), self._options)
 
     def removed_members(self, names: Collection[str], *, budget: Seconds) -> frozenset[str]:
-        own = self._objects.observed.metadata(ObjectRef("pods", self._member))
-        if own is None or not (owner := pods.stateful_set(own.pod)):
+        own_pod = self._objects.observed.metadata(ObjectRef("pods", self._member))
+        if own_pod is None or not (owner := pods.stateful_set(own_pod.pod)):
             return frozenset()
         path = f"/apis/apps/v1/namespaces/{self.pod_namespace}/statefulsets/{owner}"
         return pods.scaled_away(self._client.call("GET", path, self._end_of_budget(budget)), names)
@@ -170,8 +171,9 @@ class KubernetesStore(Store):
 
     def _write_compared(self, key: str, expect: Revision | None, change: ObjectChange, end: Instant) -> WriteResult:
         def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
-            found = self._objects.key(key)
-            if expect in (None, found.revision if found else store.ABSENT):
+            stored = self._objects.key(key)
+            revision = stored.revision if stored else store.ABSENT
+            if expect is None or expect == revision:
                 return change
             return store.COMPARISON_FAILED
 
@@ -181,27 +183,34 @@ class KubernetesStore(Store):
         written = self._layout.stored_keys(outcome).get(key)
         return Applied(written.revision if written else store.ABSENT)
 
-    def _change(self, key: str, value: str, stamp: str) -> ObjectChange:
+    def _key_change(self, key: str, value: str, stamp: str) -> ObjectChange:
         annotations = layouts.annotations_for(key, value, stamp)
         if key != keys.member(self._member):
             return ObjectChange(annotations)
         return ObjectChange({**annotations, layouts.KEPT_ON: self._layout.resource}, self._labels(value))
 
-    def _other_cluster(self) -> Rejected | None:
+    def _reject_mixed_layouts(self) -> Rejected | None:
         """Refuses the leader lock if another member keeps it on another resource: the same data would have two leaders."""
-        here = self._layout.resource
+        our_resource = self._layout.resource
         for pod in self._objects.observed.objects("pods"):
-            there = pod.annotations.get(layouts.KEPT_ON, here)
-            if there != here and pod.ref.name != self._member:
-                why = f"the cluster's state is on {there} for {pod.ref.name}, and on {here} for this member"
-                if why != self._told:
-                    _LOG.error("this member cannot be the leader: %s; stop all members before you change use_endpoints", why)
-                self._told = why
-                return Rejected(why)
+            their_resource = pod.annotations.get(layouts.KEPT_ON, our_resource)
+            if their_resource != our_resource and pod.ref.name != self._member:
+                reason = (
+                    f"the cluster's state is on {their_resource} for {pod.ref.name}, and on {our_resource} for this member"
+                )
+                if reason != self._logged_rejection:
+                    _LOG.error(
+                        "this member cannot be the leader: %s; stop all members before you change use_endpoints", reason
+                    )
+                self._logged_rejection = reason
+                return Rejected(reason)
         return None
 
     def _subsets(self, end: Instant) -> list[object] | None:
-        """The subsets of the leader's Endpoints for this pod; None without Endpoints, or while its address is unknown."""
+        """Returns the subsets that point the leader's Endpoints at this pod.
+
+        Returns None if the cluster does not use Endpoints, or while the pod's address is unknown.
+        """
         address = self._own_address(end) if self._layout.endpoints else None
         return [{"addresses": [address], "ports": list(self._options.ports)}] if address else None
 
@@ -210,23 +219,23 @@ class KubernetesStore(Store):
         if not self._member:
             return None
         ref = ObjectRef("pods", self._member)
-        found = self._objects.observed.metadata(ref)
+        metadata = self._objects.observed.metadata(ref)
         with contextlib.suppress(StoreUnreachable):
-            found = found or self._objects.read(ref, self._soon(end))
-        pod = found.pod if found else {}
+            metadata = metadata or self._objects.read(ref, self._routing_end(end))
+        pod = metadata.pod if metadata else {}
         ip = self._options.pod_ip or str(fields(pod.get("status")).get("podIP") or "")
         return service.endpoint_address(pod, ip, self._layout.object_of(keys.LEADER).name) if ip else None
 
-    def _lead_service_to(self, address: Mapping[str, object] | None, end: Instant) -> None:
+    def _point_service_at(self, address: Mapping[str, object] | None, end: Instant) -> None:
         """With a Lease, points the Service at this address or at nothing. A failure is retried at the next renewal."""
         if self._claims and self._member:
             with contextlib.suppress(PgctlError):
-                self._slice.point(address, lambda: self._lease.leader() is not None, self._soon(end))
+                self._slice.point(address, lambda: self._lease.leader_name() is not None, self._routing_end(end))
 
     def _labels(self, document: str) -> Labels:
-        """The labels of this member's own pod, with its document."""
-        leads = self._lease.leader() == self._member
-        return kubernetes_options.pod_labels(self._options.label_names, document, is_leader=leads)
+        """Returns the labels of this member's own pod, with its document."""
+        is_leader = self._lease.leader_name() == self._member
+        return kubernetes_options.pod_labels(self._options.label_names, document, is_leader=is_leader)
 
     def _correct_labels(self, end: Instant) -> None:
         """Corrects the labels that the pod had when last read. A failure is retried at the next renewal."""
@@ -234,10 +243,10 @@ class KubernetesStore(Store):
         pod = self._objects.observed.metadata(ref)
         if pod is None or "status" not in pod.annotations or self._clock.now() >= end:
             return
-        wanted = self._labels(pod.annotations["status"])
-        if kubernetes_options.needs_relabeling(pod.labels, wanted):
+        desired_labels = self._labels(pod.annotations["status"])
+        if kubernetes_options.needs_relabeling(pod.labels, desired_labels):
             with contextlib.suppress(PgctlError):
-                self._objects.write(ref, ObjectChange({}, wanted), end)
+                self._objects.write(ref, ObjectChange({}, desired_labels), end)
 
     def _unlabel_former_leaders(self, end: Instant) -> None:
         """Takes other pods out of the Service for writes. A failure is retried at the next renewal.
@@ -246,9 +255,11 @@ class KubernetesStore(Store):
         """
         for pod in self._objects.observed.objects("pods"):
             labels = kubernetes_options.leader_label_removal(self._options.label_names, pod.labels)
-            if labels and self._lease.leader() == self._member != pod.ref.name and self._clock.now() < end:
+            is_former_leader = bool(labels) and pod.ref.name != self._member
+            if is_former_leader and self._lease.leader_name() == self._member and self._clock.now() < end:
                 with contextlib.suppress(PgctlError):
                     self._objects.write(pod.ref, ObjectChange({}, labels), end, version=pod.version)
 
-    def _soon(self, end: Instant) -> Instant:
+    def _routing_end(self, end: Instant) -> Instant:
+        """Returns the end of the short time that a write of labels or Services may take."""
         return Instant(min(end, self._clock.now() + _ROUTING_WITHIN))

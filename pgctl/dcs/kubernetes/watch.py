@@ -34,20 +34,23 @@ class KubernetesWatch:
         self._observed = cluster.observed
         self._clock = clock
         self._streams = Streams("Kubernetes", clock)
-        self._news: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._error: StoreUnreachable | None = None
 
     def run(self, since: Revision, reporter: ChangeReporter, budget: Seconds) -> None:
         """Reports what changes until the end. Raises StoreUnreachable."""
         end = Instant(self._clock.now() + budget)
         resources = (*self._layout.resources, "pods")
-        readers = [threading.Thread(target=self._read, args=(each, since, budget), daemon=True) for each in resources]
+        readers = [
+            threading.Thread(target=self._follow_resource, args=(resource, since, budget), daemon=True)
+            for resource in resources
+        ]
         for reader in readers:
             reader.start()
         while not self._streams.closed.is_set() and self._error is None and (now := self._clock.now()) < end:
             reporter.report({key: stored.revision for key, stored in self._observed.keys(now).items()})
             with contextlib.suppress(queue.Empty):  # a leader lock has expired, or the watch is over
-                self._news.get(timeout=min(end, self._observed.next_end(now)) - now)
+                self._wakeups.get(timeout=min(end, self._observed.next_lock_expiry(now)) - now)
         for reader in readers:  # a stream that an unresponsive server never opened may fail after the end of the budget
             if self._error is None and not self._streams.closed.is_set():
                 reader.join(2 * OPEN_WITHIN)
@@ -56,36 +59,39 @@ class KubernetesWatch:
 
     def close(self) -> None:
         self._streams.close()
-        self._news.put(None)
+        self._wakeups.put(None)
 
-    def _read(self, resource: str, since: Revision, budget: Seconds) -> None:
-        """A thread that follows one resource. Its error ends the watch."""
+    def _follow_resource(self, resource: str, since: Revision, budget: Seconds) -> None:
+        """Follows the streams of one resource, in a thread of its own. An error ends the whole watch."""
         try:
-            self._streams.follow(since, partial(self._begin, resource), partial(self._note, resource), budget=budget)
+            self._streams.follow(
+                since, partial(self._open_stream, resource), partial(self._handle_event, resource), budget=budget
+            )
         except StoreUnreachable as error:
             self._error = error
-            self._news.put(None)
+            self._wakeups.put(None)
 
-    def _begin(self, resource: str, at: Revision, timeout: Seconds) -> OpenedStream:
+    def _open_stream(self, resource: str, version: Revision, timeout: Seconds) -> OpenedStream:
+        """Opens a stream of the changes after `version`. If that is 0 or too old, it starts from a new list instead."""
         path = objects.list_path(self._client.namespace, resource, self._layout)
         end = Instant(self._clock.now() + timeout)
-        if lost := not at:
-            at = Revision(self._objects.read_all(resource, end))
-            self._news.put(None)
+        needs_listing = not version
+        if needs_listing:
+            version = Revision(self._objects.read_all(resource, end))
+            self._wakeups.put(None)
         try:
-            return OpenedStream(
-                "", self._client.stream(f"{path}&watch=1&allowWatchBookmarks=true&resourceVersion={at}", end), at
-            )
+            stream = self._client.stream(f"{path}&watch=1&allowWatchBookmarks=true&resourceVersion={version}", end)
+            return OpenedStream(url="", stream=stream, since=version)
         except KubernetesRefusal as error:
-            if error.code != _GONE or lost:
+            if error.code != _GONE or needs_listing:
                 raise
-            return self._begin(resource, Revision(0), timeout)
+            return self._open_stream(resource, Revision(0), timeout)
         except Throttled as error:  # the server is overloaded, and says how long to wait
             self._streams.closed.wait(error.after)
             raise
 
-    def _note(self, resource: str, line: bytes, at: Revision) -> Revision:
-        """Notes one event, and returns the version reached."""
+    def _handle_event(self, resource: str, line: bytes, version: Revision) -> Revision:
+        """Records one event of a stream. Returns the version reached, or 0 if the stream's version is too old."""
         try:
             event = json.loads(line)
             kind, document = event["type"], event["object"]
@@ -101,5 +107,5 @@ class KubernetesWatch:
         elif kind != "BOOKMARK":
             self._observed.note(metadata, self._clock.now())
         if kind != "BOOKMARK":
-            self._news.put(None)
-        return max(at, Revision(metadata.version))
+            self._wakeups.put(None)
+        return max(version, Revision(metadata.version))

@@ -34,6 +34,8 @@ _SCHEMA = (
     f"PRAGMA application_id = {_APPLICATION_ID}",
     f"PRAGMA user_version = {_VERSION}",
 )
+_PRIMARY_CODE_MASK = 0xFF
+"""Reduces one of SQLite's extended result codes to its primary code."""
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
@@ -46,7 +48,7 @@ class StoreFile:
     def __init__(self, path: str, clock: Clock) -> None:
         self.path = Path(path).absolute()
         self._clock = clock
-        self._turn = threading.RLock()
+        self._connection_lock = threading.RLock()
         """Reentrant, because Ctrl-C may leave it held by the thread that then closes the file."""
         self._connection: sqlite3.Connection | None = None
         self._identity: tuple[int, int] | None = None
@@ -54,10 +56,10 @@ class StoreFile:
 
     @contextlib.contextmanager
     def reading(self, end: Instant) -> Iterator[sqlite3.Connection | None]:
-        """A read transaction; yields None if the file does not exist yet. Raises StoreUnreachable."""
-        with self._turn_until(end), self._errors():
+        """Runs the block in a read transaction. Yields None if the file does not exist yet. Raises StoreUnreachable."""
+        with self._lock_connection(end), self._translate_errors():
             if not self.path.exists() and self.path.parent.is_dir():
-                self._forget()
+                self._disconnect()
                 yield None
                 return
             connection = self._open(end)
@@ -69,64 +71,64 @@ class StoreFile:
 
     @contextlib.contextmanager
     def writing(self, end: Instant, *, durable: bool) -> Iterator[sqlite3.Connection]:
-        """A write transaction, committed at the end. It first removes expired leases and their keys.
+        """Runs the block in a write transaction, and commits it. It first removes expired leases and their keys.
 
         Creates the file if needed. Raises StoreUnreachable, OutcomeUnknown.
         """
-        with self._turn_until(end), self._errors():
+        with self._lock_connection(end), self._translate_errors():
             connection = self._open(end)
             connection.execute(f"PRAGMA synchronous = {'FULL' if durable else 'NORMAL'}")
             connection.execute("BEGIN IMMEDIATE")
             try:
-                before = _revision(connection)
-                _expire(connection, self._clock.now())
+                revision_before = _revision(connection)
+                _expire_leases(connection, self._clock.now())
                 yield connection
-                changed = _revision(connection) != before
+                has_changed = _revision(connection) != revision_before
             except BaseException:
                 _roll_back(connection)
                 raise
             self._commit(connection)
-        if changed:
+        if has_changed:
             wake_watchers(self.path)
 
     def close(self) -> None:
         """Closes the file after any running transaction. May be called twice."""
-        with self._turn:
-            self._forget()
+        with self._connection_lock:
+            self._disconnect()
 
     @contextlib.contextmanager
-    def _turn_until(self, end: Instant) -> Iterator[None]:
-        if not self._turn.acquire(timeout=max(0.0, end - self._clock.now())):
+    def _lock_connection(self, end: Instant) -> Iterator[None]:
+        if not self._connection_lock.acquire(timeout=max(0.0, end - self._clock.now())):
             raise StoreUnreachable(f"DCS file {self.path} is busy", detail="other threads did not finish in time")
         try:
             yield
         finally:
-            self._turn.release()
+            self._connection_lock.release()
 
     @contextlib.contextmanager
-    def _errors(self) -> Iterator[None]:
+    def _translate_errors(self) -> Iterator[None]:
         try:
             yield
         except sqlite3.Error as error:
-            if not _busy(error):
-                self._forget()
+            if not _is_busy(error):
+                self._disconnect()
             raise error_for(error, self.path) from error
         except OSError as error:
-            self._forget()
+            self._disconnect()
             raise StoreUnreachable(f"could not use DCS file {self.path}", detail=error.strerror or "") from error
 
     def _open(self, end: Instant) -> sqlite3.Connection:
         """Returns the connection, and reopens it if the file was replaced."""
-        left = max(0.0, end - self._clock.now())
-        identity = _identity(self.path)
+        remaining_s = max(0.0, end - self._clock.now())
+        identity = _device_and_inode(self.path)
         if self._connection is None or identity != self._identity:
-            self._forget()
-            self._connection = self._connect(Seconds(left))
-            self._identity = _identity(self.path)
+            self._disconnect()
+            self._connection = self._connect(Seconds(remaining_s))
+            self._identity = _device_and_inode(self.path)
             if identity not in (None, self._identity):
-                self._forget()
+                self._disconnect()
                 raise StoreUnreachable(f"DCS file {self.path} was replaced while it was opened")
-        self._connection.execute(f"PRAGMA busy_timeout = {int(left * 1000)}")
+        self._connection.execute(f"PRAGMA busy_timeout = {int(remaining_s * 1000)}")
         return self._connection
 
     def _connect(self, budget: Seconds) -> sqlite3.Connection:
@@ -135,11 +137,11 @@ class StoreFile:
                 f"the directory of DCS file {self.path} does not exist",
                 hint="Create it, owned by the user who runs the agents.",
             )
-        fresh = not self.path.exists()
+        is_new = not self.path.exists()
         connection = sqlite3.connect(self.path, timeout=budget, isolation_level=None, check_same_thread=False)
         try:
             connection.text_factory = lambda raw: raw.decode("utf-8", "replace")
-            if fresh:
+            if is_new:
                 set_mode_and_owner(self.path, 0o600)
             self._prepare(connection, budget)
         except BaseException:
@@ -148,18 +150,18 @@ class StoreFile:
         return connection
 
     def _prepare(self, connection: sqlite3.Connection, budget: Seconds) -> None:
-        """Checks that the file is ours, makes the tables in an empty one, ends leases of an earlier boot."""
+        """Checks or initializes the file, and switches it to SQLite's WAL mode. It retries while the file is locked."""
         failure: sqlite3.Error | None = None
         for _ in retry.attempts(budget, self._clock):  # the change to WAL does not wait for others by itself
             try:
                 connection.execute("BEGIN IMMEDIATE")
-                _check(connection, self.path)
+                _check_or_initialize(connection, self.path)
                 connection.execute("COMMIT")
                 connection.execute("PRAGMA journal_mode = WAL")
                 return
             except sqlite3.OperationalError as error:
                 _roll_back(connection)
-                if not _busy(error):
+                if not _is_busy(error):
                     raise
                 failure = error
         if failure is not None:
@@ -170,12 +172,12 @@ class StoreFile:
             connection.execute("COMMIT")
         except sqlite3.Error as error:
             _roll_back(connection)
-            if error.sqlite_errorcode & 0xFF == sqlite3.SQLITE_IOERR:
-                self._forget()
+            if error.sqlite_errorcode & _PRIMARY_CODE_MASK == sqlite3.SQLITE_IOERR:
+                self._disconnect()
                 raise OutcomeUnknown(f"the disk failed while writing DCS file {self.path}", detail=str(error)) from error
             raise
 
-    def _forget(self) -> None:
+    def _disconnect(self) -> None:
         if self._connection is not None:
             self._connection.close()
         self._connection = None
@@ -216,14 +218,14 @@ def _roll_back(connection: sqlite3.Connection) -> None:
             connection.execute("ROLLBACK")
 
 
-def _busy(error: sqlite3.Error) -> bool:
-    return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
+def _is_busy(error: sqlite3.Error) -> bool:
+    return getattr(error, "sqlite_errorcode", 0) & _PRIMARY_CODE_MASK in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 
 
 def error_for(error: sqlite3.Error, path: Path) -> PgctlError:
     """Translates an SQLite error for the user."""
-    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
-    if _busy(error):
+    code = getattr(error, "sqlite_errorcode", 0) & _PRIMARY_CODE_MASK
+    if _is_busy(error):
         return StoreUnreachable(f"DCS file {path} is locked by another process", detail="it was not released in time")
     if code == sqlite3.SQLITE_FULL:
         return StoreUnreachable(f"no space left for DCS file {path}", hint="Free space on its file system.")
@@ -242,7 +244,11 @@ def error_for(error: sqlite3.Error, path: Path) -> PgctlError:
     return StoreUnreachable(f"could not use DCS file {path}", detail=str(error))
 
 
-def _check(connection: sqlite3.Connection, path: Path) -> None:
+def _check_or_initialize(connection: sqlite3.Connection, path: Path) -> None:
+    """Creates the tables in an empty file, and ends the leases of an earlier boot.
+
+    Raises StoreUnreachable if the file is another program's, or has a format that this release cannot use.
+    """
     application = connection.execute("PRAGMA application_id").fetchone()[0]
     tables = connection.execute("SELECT count(*) FROM sqlite_master").fetchone()[0]
     if application == 0 and tables == 0:
@@ -262,16 +268,18 @@ def _revision(connection: sqlite3.Connection) -> int:
     return int(connection.execute("SELECT revision FROM state").fetchone()[0])
 
 
-def _expire(connection: sqlite3.Connection, now: Instant) -> None:
-    ended = connection.execute("DELETE FROM leases WHERE deadline <= ? RETURNING id", (now,)).fetchall()
-    if ended:
+def _expire_leases(connection: sqlite3.Connection, now: Instant) -> None:
+    """Removes the expired leases, and marks their keys as deleted at a new revision."""
+    expired_ids = connection.execute("DELETE FROM leases WHERE deadline <= ? RETURNING id", (now,)).fetchall()
+    if expired_ids:
         connection.execute("UPDATE state SET revision = revision + 1")
         connection.executemany(
-            "UPDATE keys SET value = NULL, lease = NULL, revision = (SELECT revision FROM state) WHERE lease = ?", ended
+            "UPDATE keys SET value = NULL, lease = NULL, revision = (SELECT revision FROM state) WHERE lease = ?",
+            expired_ids,
         )
 
 
-def _identity(path: Path) -> tuple[int, int] | None:
+def _device_and_inode(path: Path) -> tuple[int, int] | None:
     try:
         status = path.stat()
     except FileNotFoundError:

@@ -20,30 +20,30 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Instant, Seconds
 
-_LOOK_EVERY = 0.1
+_POLL_EVERY = 0.1
 """Seconds between polls of a watch. SQLite does not notify other processes of a change."""
-_LOOK_WITHIN = Seconds(5.0)
+_POLL_WITHIN = Seconds(5.0)
 
 
 class SqliteLease(GrantedLease[int]):
-    """Identified by a random number, because the file may be replaced by another."""
+    """A lease that is a row in the file. Its id is random, so that it matches no row if the file is replaced by another."""
 
     def __init__(self, file: StoreFile, clock: Clock) -> None:
         super().__init__(clock)
         self._file = file
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[int]:
-        sent = self._clock.now()
-        number = random.getrandbits(62)
+        sent_at = self._clock.now()
+        lease_id = random.getrandbits(62)
         with self._file.writing(end, durable=False) as connection:
-            connection.execute("INSERT INTO leases VALUES (?, ?, ?)", (number, ttl, self._clock.now() + ttl))
-        return Grant(number, ttl, Instant(sent + ttl))
+            connection.execute("INSERT INTO leases VALUES (?, ?, ?)", (lease_id, ttl, self._clock.now() + ttl))
+        return Grant(lease_id, ttl, Instant(sent_at + ttl))
 
     def _renew(self, grant: Grant[int], ttl: Seconds, end: Instant) -> Seconds | None:
         with self._file.writing(end, durable=False) as connection:
             deadline = self._clock.now() + ttl
-            known = connection.execute("UPDATE leases SET deadline = ? WHERE id = ?", (deadline, grant.id)).rowcount
-        return ttl if known else None
+            updated_rows = connection.execute("UPDATE leases SET deadline = ? WHERE id = ?", (deadline, grant.id)).rowcount
+        return ttl if updated_rows else None
 
     def _give_up(self, lease: int, end: Instant) -> None:
         """Lets the lease expire."""
@@ -60,30 +60,32 @@ class SqliteStore(LeasedStore[int]):
         self._file = StoreFile(path, clock)
         super().__init__(keys.base_path(section.namespace, section.scope), SqliteLease(self._file, clock), clock)
         self._closed = threading.Event()
-        self._last: Snapshot | None = None
+        self._last_snapshot: Snapshot | None = None
 
     def snapshot(self, *, budget: Seconds) -> Snapshot:
-        self._last = self._read(self._end_of_budget(budget))
-        return self._last
+        self._last_snapshot = self._read(self._end_of_budget(budget))
+        return self._last_snapshot
 
     def _read(self, end: Instant) -> Snapshot:
+        """Reads the cluster's keys. If a lease has expired, it first removes that lease with its keys."""
         with self._file.reading(end) as connection:
             if connection is None:
                 return Snapshot({}, Revision(0))
-            if not connection.execute("SELECT 1 FROM leases WHERE deadline <= ?", (self._clock.now(),)).fetchone():
+            expired_lease = connection.execute("SELECT 1 FROM leases WHERE deadline <= ?", (self._clock.now(),)).fetchone()
+            if not expired_lease:
                 rows = connection.execute(
                     "SELECT substr(key, ?), value, revision, lease FROM keys"
                     " WHERE key >= ? AND key < ? AND value IS NOT NULL",
                     (len(self._base) + 1, self._base, self._base[:-1] + "0"),  # "0" follows "/"
                 )
-                mine = self._lease.ids()
-                items = {key: Item(value, Revision(revision), lease in mine) for key, value, revision, lease in rows}
+                our_leases = self._lease.ids()
+                items = {key: Item(value, Revision(revision), lease in our_leases) for key, value, revision, lease in rows}
                 return Snapshot(items, Revision(connection.execute("SELECT revision FROM state").fetchone()[0]))
-        with self._file.writing(end, durable=False):  # ends those leases
+        with self._file.writing(end, durable=False):  # every write transaction removes the expired leases
             pass
         return self._read(end)
 
-    def _change(
+    def _write_key(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
         with self._file.writing(end, durable=grant is None) as connection:
@@ -95,20 +97,21 @@ class SqliteStore(LeasedStore[int]):
                 ).fetchone()
                 if (row[0] if row else store.ABSENT) != revision:
                     return store.COMPARISON_FAILED
-            written = connection.execute("UPDATE state SET revision = revision + 1 RETURNING revision").fetchone()[0]
+            new_revision = connection.execute("UPDATE state SET revision = revision + 1 RETURNING revision").fetchone()[0]
+            lease_id = grant.id if grant else None
             connection.execute(
-                "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?)", (self._base + key, value, written, grant and grant.id)
+                "INSERT OR REPLACE INTO keys VALUES (?, ?, ?, ?)", (self._base + key, value, new_revision, lease_id)
             )
-            return Applied(Revision(written))
+            return Applied(Revision(new_revision))
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
-        reporter = store.ChangeReporter(self._last, since, changed)
+        reporter = store.ChangeReporter(self._last_snapshot, since, changed)
         end = self._end_of_budget(budget)
         while not self._closed.is_set() and (now := self._clock.now()) < end:
-            found = self._read(Instant(now + _LOOK_WITHIN))
+            snapshot = self._read(Instant(now + _POLL_WITHIN))
             if not self._closed.is_set():
-                reporter.report({key: item.revision for key, item in found.items.items()})
-            self._closed.wait(min(_LOOK_EVERY, max(0.0, end - self._clock.now())))
+                reporter.report({key: item.revision for key, item in snapshot.items.items()})
+            self._closed.wait(min(_POLL_EVERY, max(0.0, end - self._clock.now())))
 
     def close(self) -> None:
         self._closed.set()

@@ -19,7 +19,7 @@ import random
 import socket
 import threading
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from kazoo.client import KazooClient, KazooState
 from kazoo.protocol.states import KeeperState
@@ -30,22 +30,31 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
-_LEAVE_WITHIN = 2.0
+_CLOSE_WITHIN = 2.0
 _RESOLVE_WITHIN = 0.5
 _SHORTEST_CONNECT = 2.0
 """The least time that a server gets to answer a new connection."""
 _SHORTEST_SILENCE = 0.8
 """The least time without an answer before a server is given up."""
 _PINGS_KEPT = 64
-"""More than are answered while one renewal is under way."""
+"""How many answered pings are remembered. Fewer than that are answered during one renewal."""
 _ACCESS_HINT = "Check zookeeper.auth_data, zookeeper.sasl_options and zookeeper.set_acls."
 _REASONS = {
     "AuthFailedError": "the credentials are not accepted",
     "NoAuthError": "the user has no right to do that",
     "SessionClosedRequireSaslError": "the server wants SASL",
 }
-_NO_ANSWER = ("the server does not answer", "")
 _log = logging.getLogger("kazoo")
+
+
+class ConnectFailure(NamedTuple):
+    """Why an attempt to connect failed. There is a `hint` only if the credentials are the cause."""
+
+    reason: str
+    hint: str = ""
+
+
+_NO_ANSWER = ConnectFailure("the server does not answer")
 
 
 class ZookeeperConnection:
@@ -63,22 +72,24 @@ class ZookeeperConnection:
         self._reopens = reopens
         self._reconnecting = threading.Lock()
         self.connect_failure = _NO_ANSWER
-        """Why the last attempt to connect failed, and a hint if the credentials are the cause."""
         self.silent_since: Instant | None = None
         """When the oldest unanswered request was sent."""
         self._connected_at = Instant(0)
-        """When the last connection that was accepted was begun."""
-        self._pings: tuple[tuple[Instant, Instant], ...] = ()
+        """When the last successful attempt to connect began."""
+        self._answered_pings: tuple[tuple[Instant, Instant], ...] = ()
         """When each of the last answered pings was sent, and answered."""
-        self._ping: Any = None
-        self._credential: tuple[int, bytes] | None = None
+        self._last_ping: Any = None
+        self._session_login: tuple[int, bytes] | None = None
+        """The session's id and password, with which a new client resumes it."""
         self.granted_timeout = timeout
         self.lost = False
+        """Whether the server has reported that the session expired."""
         self.abandoned = False
+        """Whether this process has closed the connection permanently."""
         self._id = 0
         self.on_change: Callable[[], None] = lambda: None
         """Called in one of kazoo's threads when the connection or the session is lost or restored."""
-        self._begin()
+        self._start_client()
 
     @property
     def id(self) -> int:
@@ -97,7 +108,7 @@ class ZookeeperConnection:
 
     def wait_connected(self, end: Instant) -> None:
         """Waits until there is a connection. Raises StoreUnreachable."""
-        self._reconnect()
+        self._restart_if_given_up()
         connected = self._connected.wait(max(0.0, end - self._clock.now()))
         if self.abandoned:
             raise StoreUnreachable("the session with ZooKeeper was closed")
@@ -107,8 +118,8 @@ class ZookeeperConnection:
             hosts = ", ".join(f"{host}:{port}" for host, port in self._client.hosts)
             raise StoreUnreachable(
                 "could not reach ZooKeeper",
-                detail=f"could not connect to {hosts}: {self.connect_failure[0]}",
-                hint=self.connect_failure[1],
+                detail=f"could not connect to {hosts}: {self.connect_failure.reason}",
+                hint=self.connect_failure.hint,
             )
 
     def ping(self) -> None:
@@ -118,28 +129,30 @@ class ZookeeperConnection:
         """
         sent = self._clock.now()
 
-        def answered(result: Any) -> None:
+        def record_answer(result: Any) -> None:
             if result.successful():
-                self._pings = (*self._pings[-_PINGS_KEPT:], (sent, self._clock.now()))
+                self._answered_pings = (*self._answered_pings[-_PINGS_KEPT:], (sent, self._clock.now()))
 
-        if self.connected and (self._ping is None or self._ping.ready()):
-            self._ping = self._client.sync_async("/")
-            self._ping.rawlink(answered)
+        if self.connected and (self._last_ping is None or self._last_ping.ready()):
+            self._last_ping = self._client.sync_async("/")
+            self._last_ping.rawlink(record_answer)
 
     def last_heard(self, *, answered_by: Instant) -> Instant:
-        """When the last sign of life was sent: a ping that was answered by then, or a connection."""
-        return max([self._connected_at, *(sent for sent, answered in self._pings if answered <= answered_by)])
+        """Returns the latest time at which this process sent something that the server is known to have received.
 
-    def note_silence(self, asked: Instant) -> None:
-        """Notes that a request sent at `asked` timed out. After an eighth of the session's timeout, moves to the next
-        server.
-
-        A renewal waits longer than that, so one is enough to notice that a server's host is gone. If only one host is
-        configured, which may stand for many, a third of the timeout must pass.
+        That is a ping that was answered no later than `answered_by`, or the start of the last successful connection.
         """
-        self.silent_since = asked if self.silent_since is None else self.silent_since
-        longest = self._timeout / (8 if len(self._client.hosts) > 1 else 3)
-        if self._clock.now() - self.silent_since >= max(_SHORTEST_SILENCE, longest):
+        return max([self._connected_at, *(sent for sent, answered in self._answered_pings if answered <= answered_by)])
+
+    def note_silence(self, asked_at: Instant) -> None:
+        """Notes that a request sent at `asked_at` timed out, and leaves a server that has been silent for too long.
+
+        The limit is an eighth of the session's timeout. A renewal waits longer than that, so one is enough to notice that a
+        server's host is gone. If only one host is configured, which may stand for many, the limit is a third of the timeout.
+        """
+        self.silent_since = asked_at if self.silent_since is None else self.silent_since
+        max_silence_s = self._timeout / (8 if len(self._client.hosts) > 1 else 3)
+        if self._clock.now() - self.silent_since >= max(_SHORTEST_SILENCE, max_silence_s):
             self.silent_since = None
             _hang_up(self._client)
 
@@ -149,7 +162,7 @@ class ZookeeperConnection:
             self._options = dict(options)
             if not self.abandoned and (self._reopens or not self.lost):
                 _close_silently(self._client)
-                self._begin()
+                self._start_client()
 
     def abandon(self) -> None:
         """Closes only the connection, and lets the session and its keys expire. May be called twice."""
@@ -168,75 +181,84 @@ class ZookeeperConnection:
             self._client.close()
         self._connected.set()  # ends every wait
 
-    def _begin(self) -> None:
+    def _start_client(self) -> None:
         retry = KazooRetry(max_tries=-1, delay=0.1, backoff=2, max_delay=1.0, max_jitter=0.4)
         self._client = KazooClient(
-            timeout=self._timeout, connection_retry=retry, logger=_log, client_id=self._credential, **self._options
+            timeout=self._timeout, connection_retry=retry, logger=_log, client_id=self._session_login, **self._options
         )
-        self._ping = None  # a former client may never answer it
-        self._client.add_listener(self._changed)
-        self._observe(self._client._connection)
+        self._last_ping = None  # a former client may never answer it
+        self._client.add_listener(self._on_state_change)
+        self._patch_connection(self._client._connection)
         self._connected: threading.Event = self._client.start_async()
 
-    def _reconnect(self) -> None:
+    def _restart_if_given_up(self) -> None:
         """Starts a new client if kazoo has given up."""
         with self._reconnecting:
             routine = self._client._connection._connection_routine
-            if self.abandoned or routine is None or routine.is_alive() or self.lost and not self._reopens:
+            has_given_up = routine is not None and not routine.is_alive()
+            has_ended_permanently = self.abandoned or (self.lost and not self._reopens)
+            if has_ended_permanently or not has_given_up:
                 return
             _close_silently(self._client)
-            self._begin()
+            self._start_client()
 
-    def _changed(self, state: str) -> None:
+    def _on_state_change(self, state: str) -> None:
         if state == KazooState.LOST and self._client._state == KeeperState.EXPIRED_SESSION:
-            self.lost, self._credential = True, None
+            self.lost = True
+            self._session_login = None
             if not self._reopens:
                 self._client._stopped.set()
         self.on_change()
 
-    def _observe(self, connection: Any) -> None:
-        connect, loop = connection._connect, connection.zk_loop
+    def _patch_connection(self, connection: Any) -> None:
+        """Wraps kazoo's internals, to record the result of each attempt to connect and to keep its thread quiet."""
+        connect = connection._connect
+        loop = connection.zk_loop
 
-        def connecting(*arguments: Any) -> Any:
-            begun = self._clock.now()
+        def connect_and_record(*arguments: Any) -> Any:
+            began_at = self._clock.now()
             try:
                 result = connect(*arguments)
             except Exception as error:
-                self.connect_failure = reason_of(error), hint_for(error)
+                self.connect_failure = ConnectFailure(reason_of(error), hint_for(error))
                 raise
             self.granted_timeout = Seconds(result[0] * 1.5 / 1000)  # kazoo keeps two thirds of it
-            self._credential, self._connected_at = self._client.client_id, begun
+            self._session_login = self._client.client_id
+            self._connected_at = began_at
             self.connect_failure = _NO_ANSWER
             return result
 
-        def quietly() -> None:
+        def loop_quietly() -> None:
             try:
                 loop()
-            except Exception as error:  # noqa: BLE001 -- whatever its parser makes of bytes that are none of ZooKeeper's
-                self.connect_failure = reason_of(error), hint_for(error)
+            except Exception as error:  # noqa: BLE001 -- kazoo's parser may raise anything if the peer is not ZooKeeper
+                self.connect_failure = ConnectFailure(reason_of(error), hint_for(error))
 
-        connection._connect, connection.zk_loop = connecting, quietly
-        connection._expand_client_hosts = lambda: _servers(connection.client)
+        connection._connect = connect_and_record
+        connection.zk_loop = loop_quietly
+        connection._expand_client_hosts = lambda: _resolve_servers(connection.client)
         self._limit_connect_time(connection)
 
     def _limit_connect_time(self, connection: Any) -> None:
-        """kazoo would give one server the session's whole timeout to connect and answer, which would cost the lease."""
-        invoke, create, longest = (
-            connection._invoke,
-            connection.handler.create_connection,
-            max(_SHORTEST_CONNECT, self._timeout / 6),
-        )
+        """Limits the time that one server gets to accept a connection and answer it.
 
-        def invoke_limited(timeout: float, *arguments: Any, **named: Any) -> Any:
-            return invoke(min(timeout, longest), *arguments, **named)
+        kazoo would give it the session's whole timeout, so one lost server would cost the lease.
+        """
+        invoke = connection._invoke
+        create = connection.handler.create_connection
+        limit_s = max(_SHORTEST_CONNECT, self._timeout / 6)
 
-        def create_limited(*arguments: Any, timeout: float, **named: Any) -> Any:
-            return create(*arguments, timeout=min(timeout, longest), **named)
+        def invoke_limited(timeout: float, *arguments: Any, **keywords: Any) -> Any:
+            return invoke(min(timeout, limit_s), *arguments, **keywords)
 
-        connection._invoke, connection.handler.create_connection = invoke_limited, create_limited
+        def create_limited(*arguments: Any, timeout: float, **keywords: Any) -> Any:
+            return create(*arguments, timeout=min(timeout, limit_s), **keywords)
+
+        connection._invoke = invoke_limited
+        connection.handler.create_connection = create_limited
 
 
-def _servers(client: Any) -> list[tuple[str, str, int]]:
+def _resolve_servers(client: Any) -> list[tuple[str, str, int]]:
     """Returns the name, address and port of each server to try. A name without an address is left for the next round."""
     servers: list[tuple[str, str, int]] = []
     for host, port in client.hosts:
@@ -253,16 +275,16 @@ def _close_silently(client: Any) -> None:
     client._stopped.set()
     _hang_up(client)
     connection = client._connection
-    if connection.stop(_LEAVE_WITHIN):
+    if connection.stop(_CLOSE_WITHIN):
         connection.close()
     client.handler.stop()
 
 
 def _hang_up(client: Any) -> None:
     """Drops the current connection. kazoo opens another, unless it was stopped."""
-    if (wire := client._connection._socket) is not None:
+    if (server_socket := client._connection._socket) is not None:
         with contextlib.suppress(OSError, ValueError):  # closed already
-            wire.shutdown(socket.SHUT_RDWR)
+            server_socket.shutdown(socket.SHUT_RDWR)
 
 
 def reason_of(error: BaseException) -> str:
@@ -270,11 +292,13 @@ def reason_of(error: BaseException) -> str:
     while not hint_for(error) and (inner := error.__cause__ or error.__context__) is not None:
         error = inner
     text = str(getattr(error, "verify_message", "") or getattr(error, "strerror", "") or error)
-    return _REASONS.get(type(error).__name__) or text[:1].lower() + text[1:] or type(error).__name__
+    class_name = type(error).__name__
+    lowercased = text[:1].lower() + text[1:]
+    return _REASONS.get(class_name) or lowercased or class_name
 
 
 def hint_for(error: BaseException) -> str:
-    """A hint for an error about credentials; empty for others."""
+    """Returns a hint for an error about credentials; empty for others."""
     if "issing SASL support" in str(error):  # kazoo's message for its optional library
         return "For zookeeper.sasl_options install the library pure-sasl: pip install pure-sasl."
     return _ACCESS_HINT if type(error).__name__ in (*_REASONS, "SASLException", "InvalidACLError") else ""

@@ -1,4 +1,4 @@
-"""Finds out which servers of ZooKeeper work.
+"""Finds out which servers of ZooKeeper are healthy.
 
 The node `/zookeeper/config` lists the ensemble, and each server says on its client port whether it serves, in answer to the
 four-letter word `srvr`. The list need not have that port. It is then taken from `zookeeper.hosts`.
@@ -21,7 +21,8 @@ from pgctl.primitives.net import Tls
 from pgctl.primitives.units import Instant, Seconds
 
 PRODUCT = "ZooKeeper"
-_SERVER = r"(?m)^(server\.\d+)=(\[[^\]]+\]|[^:]+):[^;\n]*?(:observer)?(?:;(?:.*:)?(\d+))?$"
+_SERVER_LINE = r"(?m)^(server\.\d+)=(\[[^\]]+\]|[^:]+):[^;\n]*?(:observer)?(?:;(?:.*:)?(\d+))?$"
+"""Matches `server.1=zk1:2888:3888:participant;0.0.0.0:2181`. It captures the name, host, `:observer` and client port."""
 _VOTING_MODES = r"Mode: (leader|follower|standalone)"
 
 Address = tuple[str, int]
@@ -34,7 +35,7 @@ class Voter(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """What came of `srvr`. `problem` says why there is no `text`."""
+    """A server's answer to `srvr`. If there is no `text`, `problem` says why."""
 
     text: str = ""
     problem: str = ""
@@ -42,39 +43,48 @@ class Answer(NamedTuple):
 
 def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, end: Instant) -> DcsServers:
     """Returns the servers that vote, with their health. `options` are kazoo's. Raises StoreUnreachable."""
-    (config,) = session.read_all([lambda client: client.get_async("/zookeeper/config")], end, may_be_denied=True)
-    if isinstance(config, Exception):
+    (config_node,) = session.read_all([lambda client: client.get_async("/zookeeper/config")], end, may_be_denied=True)
+    if isinstance(config_node, Exception):
         return DcsServers(PRODUCT, unknown="this login may not read /zookeeper/config")
-    configured = [place for host in options["hosts"].split(",") if (place := addresses.split(host, 0))]
-    voters = read_voters((config[0] or b"").decode(errors="replace"))
+    configured = [host_and_port for host in options["hosts"].split(",") if (host_and_port := addresses.split(host, 0))]
+    config_bytes, _ = config_node
+    voters = read_voters((config_bytes or b"").decode(errors="replace"))
     if not voters:  # a standalone server, which has just answered
         address = addresses.join(*configured[0])
         return DcsServers(PRODUCT, (DcsServer(address, address, Health.UP, hosts=tuple(host for host, _ in configured)),))
-    places = _client_addresses(voters, configured)
-    ask = partial(_ask, _tls(options), store.health_check_timeout(end, clock))
-    answers = dict(threads.as_completed(ask, set(places.values()), "zookeeper server", most=len(places) + 1))
-    return judge(voters, {voter: (place, answers[place]) for voter, place in places.items()})
+    client_addresses = _client_addresses(voters, configured)
+    ask = partial(_send_srvr, _tls(options), store.health_check_timeout(end, clock))
+    answers = dict(
+        threads.as_completed(ask, set(client_addresses.values()), "zookeeper server", most=len(client_addresses) + 1)
+    )
+    return judge(
+        voters, {voter: (client_address, answers[client_address]) for voter, client_address in client_addresses.items()}
+    )
 
 
 def read_voters(config: str) -> list[Voter]:
     """Reads the servers in `/zookeeper/config`, except the observers."""
-    servers = re.findall(_SERVER, config)
+    servers = re.findall(_SERVER_LINE, config)
     return [
         Voter(name, host.strip("[]"), int(port) if port else None) for name, host, observer, port in servers if not observer
     ]
 
 
 def _client_addresses(voters: Sequence[Voter], configured: Sequence[Address]) -> dict[Voter, Address]:
-    """Returns where this host reaches each server. It leaves out those that `zookeeper.hosts` does not name."""
-    free = {place: placement.addresses_of(place[0]) for place in configured}
-    places = {}
+    """Returns where this host reaches each server. It leaves out those that `zookeeper.hosts` does not name.
+
+    Each configured address is given to one server at most. Among several on its host, a server gets the one with its port.
+    """
+    unassigned = {(host, port): placement.addresses_of(host) for host, port in configured}
+    client_addresses = {}
     for voter in voters:
-        own = placement.addresses_of(voter.host)
-        on_its_host = [place for place, known in free.items() if known & own]
-        if place := min(on_its_host, key=lambda place: place[1] != voter.client_port, default=None):
-            places[voter] = place
-            del free[place]
-    return places
+        voter_aliases = placement.addresses_of(voter.host)
+        on_its_host = [address for address, aliases in unassigned.items() if aliases & voter_aliases]
+        on_its_port = [(host, port) for host, port in on_its_host if port == voter.client_port]
+        if candidates := on_its_port or on_its_host:
+            client_addresses[voter] = candidates[0]
+            del unassigned[candidates[0]]
+    return client_addresses
 
 
 def _tls(options: Mapping[str, Any]) -> Tls | None:
@@ -83,32 +93,36 @@ def _tls(options: Mapping[str, Any]) -> Tls | None:
     return Tls(cacert, cert, key, password, verify=options["verify_certs"]) if options["use_ssl"] else None
 
 
-def _ask(tls: Tls | None, timeout: Seconds, place: Address) -> tuple[Address, Answer]:
+def _send_srvr(tls: Tls | None, timeout: Seconds, address: Address) -> tuple[Address, Answer]:
     try:
-        return place, Answer(net.read_reply(*place, b"srvr", tls, timeout).decode(errors="replace"))
+        return address, Answer(net.read_reply(*address, b"srvr", tls, timeout).decode(errors="replace"))
     except NoReply as error:
-        return place, Answer(problem=error.detail)
+        return address, Answer(problem=error.detail)
 
 
 def judge(voters: Sequence[Voter], answers: Mapping[Voter, tuple[Address, Answer]]) -> DcsServers:
-    """A server without an answer counts as down only if another one has answered the same question. Pure."""
-    can_ask = any(re.search(_VOTING_MODES, answer.text) for _, answer in answers.values())
+    """Returns the voting servers with their health. Pure.
+
+    A server without an answer counts as down only if another one has answered, because `srvr` may be blocked for all.
+    """
+    is_srvr_allowed = any(re.search(_VOTING_MODES, answer.text) for _, answer in answers.values())
     servers = []
     for voter in voters:
         if voter in answers:
-            place, answer = answers[voter]
-            servers.append(DcsServer(voter.host, addresses.join(*place), *_health(answer, can_ask), (voter.host,)))
+            address, answer = answers[voter]
+            health, why = _health(answer, is_srvr_allowed)
+            servers.append(DcsServer(voter.host, addresses.join(*address), health, why, hosts=(voter.host,)))
         else:
             why = f"zookeeper.hosts does not name {voter.host}"
-            servers.append(DcsServer(voter.host, voter.host, Health.UNCHECKED, why, (voter.host,)))
+            servers.append(DcsServer(voter.host, voter.host, Health.UNCHECKED, why, hosts=(voter.host,)))
     return DcsServers(PRODUCT, tuple(servers))
 
 
-def _health(answer: Answer, can_ask: bool) -> tuple[Health, str]:
+def _health(answer: Answer, is_srvr_allowed: bool) -> tuple[Health, str]:
     if re.search(_VOTING_MODES, answer.text):
         return Health.UP, ""
     if "not currently serving" in answer.text or "Mode: read-only" in answer.text:
         return Health.DOWN, "it is not part of a quorum"
-    if answer.problem and can_ask:
+    if answer.problem and is_srvr_allowed:
         return Health.DOWN, answer.problem
     return Health.UNCHECKED, "ZooKeeper does not answer the four-letter word srvr"

@@ -29,24 +29,24 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
-_RELAY = 1.0
+_REPORTED_WITHIN = 1.0
 """Seconds within which a server reports a session's sign of life to the ensemble's leader."""
 _PING_EVERY = 0.5
 _ALLOWANCE = 2.0
 """Seconds by which the sign of life that a deadline counts from may be older than the renewal, when all is well."""
-_LONG = 20.0
+_LONG_TTL = 20.0
 """Seconds. A lease of this length can spare the allowance."""
 
 
 class ZookeeperLease(GrantedLease[ZookeeperSession]):
-    """Identified by its session."""
+    """A lease whose id is the ZooKeeper session that owns its keys."""
 
     def __init__(self, options: Mapping[str, Any], clock: Clock) -> None:
         super().__init__(clock)
         self._options = options
 
     def owners(self) -> frozenset[int]:
-        """The ids of this process's sessions. A node that one of them owns is ours."""
+        """Returns the ids of this process's sessions. A node that one of them owns is ours."""
         return frozenset(session.id for session in self.ids())
 
     def log_in_with(self, options: Mapping[str, Any]) -> None:
@@ -56,23 +56,23 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
             session.log_in_with(options)
 
     def close(self) -> None:
-        """The sessions are left to expire."""
+        """Closes the connections of all sessions, and leaves the sessions to expire."""
         for grant in self._grants:
             self._forget(grant.id)
             grant.id.abandon()
 
-    def _alive(self) -> tuple[Grant[ZookeeperSession], ...]:
+    def _live_grants(self) -> tuple[Grant[ZookeeperSession], ...]:
         now = self._clock.now()
         return tuple(grant for grant in self._grants if not grant.id.lost and now < grant.deadline)
 
-    def _begin(self, ttl: Seconds, end: Instant) -> Grant[ZookeeperSession]:
-        grant = super()._begin(ttl, end)
-        threading.Thread(target=self._guard, args=(grant.id,), name="zookeeper-lease", daemon=True).start()
+    def _add_grant(self, ttl: Seconds, end: Instant) -> Grant[ZookeeperSession]:
+        grant = super()._add_grant(ttl, end)
+        threading.Thread(target=self._ping_until_deadline, args=(grant.id,), name="zookeeper-lease", daemon=True).start()
         return grant
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[ZookeeperSession]:
         sent = self._clock.now()
-        session = ZookeeperSession(self._options, _timeout(ttl), self._clock, reopens=False)
+        session = ZookeeperSession(self._options, _session_timeout(ttl), self._clock, reopens=False)
         try:
             session.wait_connected(end)
         except StoreUnreachable:
@@ -82,37 +82,43 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
 
     def _renew(self, grant: Grant[ZookeeperSession], ttl: Seconds, end: Instant) -> Seconds | None:
         session = grant.id
-        sent = self._clock.now()
+        sent_at = self._clock.now()
         try:
             session.catch_up(end)
         except StoreUnreachable:
             if not session.lost:
                 raise
-        ends = session.last_heard(answered_by=Instant(sent - _RELAY)) + session.granted_timeout
-        return None if session.lost else Seconds(min(ttl, ends - sent))
+        expires_at = session.last_heard(answered_by=Instant(sent_at - _REPORTED_WITHIN)) + session.granted_timeout
+        return None if session.lost else Seconds(min(ttl, expires_at - sent_at))
 
-    def _in_time(self, grant: Grant[ZookeeperSession]) -> bool:
+    def _is_renewal_in_time(self, grant: Grant[ZookeeperSession]) -> bool:
         return self._clock.now() < grant.deadline
 
     def _give_up(self, lease: ZookeeperSession, end: Instant) -> None:
         lease.abandon()
 
-    def _guard(self, session: ZookeeperSession) -> None:
-        """A thread that pings, and ends the session if its deadline passes. It exits when the session is given up."""
+    def _ping_until_deadline(self, session: ZookeeperSession) -> None:
+        """Pings in a thread of its own, and ends the session if its deadline passes. It exits with the session."""
         with self._changed:
-            while (grant := self._known(session)) and not session.lost and (left := grant.deadline - self._clock.now()) > 0:
+            while (grant := self._find_grant(session)) and not session.lost:
+                remaining_s = grant.deadline - self._clock.now()
+                if remaining_s <= 0:
+                    break
                 session.ping()
-                self._changed.wait(min(left, _PING_EVERY))
+                self._changed.wait(min(remaining_s, _PING_EVERY))
             self._forget(session)
         if grant is None:
             session.abandon()
         else:
             session.end()
 
-    def _known(self, session: ZookeeperSession) -> Grant[ZookeeperSession] | None:
+    def _find_grant(self, session: ZookeeperSession) -> Grant[ZookeeperSession] | None:
         return next((grant for grant in self._grants if grant.id is session), None)
 
 
-def _timeout(ttl: Seconds) -> Seconds:
-    """The session timeout to request: `ttl`, so that the keys of a lost member expire in time, or more for a short one."""
-    return Seconds(max(ttl, min(ttl + _ALLOWANCE, _LONG)))
+def _session_timeout(ttl: Seconds) -> Seconds:
+    """Returns the session timeout to request. That is `ttl`, so that the keys of a lost member expire in time.
+
+    A short `ttl` cannot spare the allowance, so the allowance is added to it, up to `_LONG_TTL`.
+    """
+    return Seconds(max(ttl, min(ttl + _ALLOWANCE, _LONG_TTL)))

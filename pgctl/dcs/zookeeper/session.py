@@ -38,12 +38,12 @@ _REFUSED = frozenset({
 })  # fmt: skip
 _NOT_DONE = frozenset({"NotReadOnlyCallError", "ThrottledOpError"})
 """Errors are matched by exact class name, because a subclass has another meaning than its base."""
-_SIDE_EFFECTS = frozenset({"RolledBackError", "RuntimeInconsistency"})
+_ROLLED_BACK = frozenset({"RolledBackError", "RuntimeInconsistency"})
 """The errors of a failed transaction's other steps."""
 
 
 class ZookeeperSession(ZookeeperConnection):
-    """A request is a function that takes kazoo's client and returns its asynchronous result."""
+    """A connection on which requests are sent. A request is a function from kazoo's client to an asynchronous result."""
 
     def read(self, request: Callable[[Any], Any], end: Instant) -> Any:
         """Returns the answer or one of NEGATIVE_ANSWERS. Retries after a lost connection. Raises StoreUnreachable."""
@@ -58,11 +58,12 @@ class ZookeeperSession(ZookeeperConnection):
         while True:
             self.wait_connected(end)
             try:
-                waiting = [request(self._client) for request in requests]
-                return [self._answer(each, end, negative) for each in waiting]
+                pending_results = [request(self._client) for request in requests]
+                return [self._await_or_negative(pending, end, negative) for pending in pending_results]
             except Exception as error:
-                if not isinstance(error, _TRANSIENT_ERRORS) or self.time_is_up(end) or self.connect_failure[1]:
-                    raise self._failure(error) from error
+                is_login_refused = bool(self.connect_failure.hint)
+                if not isinstance(error, _TRANSIENT_ERRORS) or self.time_is_up(end) or is_login_refused:
+                    raise self._translate_error(error) from error
 
     def catch_up(self, end: Instant) -> None:
         """Waits until our server has all earlier writes. Raises StoreUnreachable.
@@ -74,14 +75,17 @@ class ZookeeperSession(ZookeeperConnection):
         self.read(lambda client: client.transaction().commit_async(), end)
 
     def sync(self, end: Instant) -> None:
-        """As `catch_up`, cheaper but not certain. For reads that prepare a compared write, or only wake the agent."""
+        """Catches up with the ensemble's leader, which is cheaper than `catch_up` but not certain to see all writes.
+
+        That is enough for a read that prepares a compared write, or that only wakes the agent.
+        """
         self.read(lambda client: client.sync_async("/"), end)
 
     def time_is_up(self, end: Instant) -> bool:
         return self._clock.now() >= end
 
     def write(self, transaction: Callable[[Any], Any], end: Instant) -> list[Any]:
-        """The answers to the steps of a transaction; if one of NEGATIVE_ANSWERS is among them, nothing was changed.
+        """Runs a transaction, and returns the answers to its steps. If one is in NEGATIVE_ANSWERS, nothing was changed.
 
         Raises StoreUnreachable, OutcomeUnknown.
         """
@@ -89,45 +93,49 @@ class ZookeeperSession(ZookeeperConnection):
         try:
             answers: list[Any] = self._await(transaction(self._client), end)
         except Exception as error:
-            raise self._failure(error, written=True) from error
+            raise self._translate_error(error, is_write=True) from error
         for step in answers:
             if (
                 isinstance(step, Exception)
                 and not isinstance(step, NEGATIVE_ANSWERS)
-                and type(step).__name__ not in _SIDE_EFFECTS
+                and type(step).__name__ not in _ROLLED_BACK
             ):
-                raise self._failure(step, written=True) from step
+                raise self._translate_error(step, is_write=True) from step
         return answers
 
-    def _answer(self, waiting: Any, end: Instant, negative: tuple[type[Exception], ...] = NEGATIVE_ANSWERS) -> Any:
+    def _await_or_negative(
+        self, pending: Any, end: Instant, negative: tuple[type[Exception], ...] = NEGATIVE_ANSWERS
+    ) -> Any:
         try:
-            return self._await(waiting, end)
+            return self._await(pending, end)
         except negative as error:
             return error
 
-    def _await(self, waiting: Any, end: Instant) -> Any:
+    def _await(self, pending: Any, end: Instant) -> Any:
         """Waits for an answer until `end`. A server that does not answer is left for another."""
-        asked = self._clock.now()
+        asked_at = self._clock.now()
         try:
-            answer = waiting.get(timeout=max(0.0, end - asked))
+            answer = pending.get(timeout=max(0.0, end - asked_at))
         except KazooTimeoutError:
-            self.note_silence(asked)
+            self.note_silence(asked_at)
             raise
         self.silent_since = None
         return answer
 
-    def _failure(self, error: Exception, *, written: bool = False) -> StoreUnreachable | OutcomeUnknown:
+    def _translate_error(self, error: Exception, *, is_write: bool = False) -> StoreUnreachable | OutcomeUnknown:
         """Translates an error of kazoo that is not a negative answer."""
         name = type(error).__name__
         hint = hint_for(error)
         detail = "timed out" if isinstance(error, KazooTimeoutError) else reason_of(error)
-        if self.connect_failure[1] and not hint:  # kazoo reports a connection before the server has accepted the credentials
+        if (
+            self.connect_failure.hint and not hint
+        ):  # kazoo reports a connection before the server has accepted the credentials
             detail, hint = self.connect_failure
-        if written and name not in _REFUSED | _NOT_DONE:
+        if is_write and name not in _REFUSED | _NOT_DONE:
             return OutcomeUnknown("ZooKeeper gave no answer to a write", detail=detail, hint=hint)
-        refused = hint or name in _REFUSED
+        is_refusal = hint or name in _REFUSED
         failure = StoreUnreachable(
-            "ZooKeeper refused the request" if refused else "ZooKeeper gave no answer", detail=detail, hint=hint
+            "ZooKeeper refused the request" if is_refusal else "ZooKeeper gave no answer", detail=detail, hint=hint
         )
         failure.is_denial = bool(hint)
         return failure

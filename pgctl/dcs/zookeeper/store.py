@@ -44,20 +44,20 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         base = zookeeper_options.chroot(section.options) + keys.base_path(section.namespace, section.scope)
         super().__init__(base, self._sessions, clock)
         self._is_namespace = not section.scope
-        self._opening = threading.Lock()
-        self._session: ZookeeperSession | None = None
+        self._reader_lock = threading.Lock()
+        self._reader_session: ZookeeperSession | None = None
         self._closed = threading.Event()
-        self._waiting: set[threading.Event] = set()
-        """One for each watch."""
-        self._last: Snapshot | None = None
+        self._watch_events: set[threading.Event] = set()
+        """Each running watch waits on one of these."""
+        self._last_snapshot: Snapshot | None = None
 
     def log_in_with(self, section: StoreSection) -> bool:
         options = zookeeper_options.client_arguments(section.options)
         if options != self._options:
-            with self._opening:
+            with self._reader_lock:
                 self._options = options
-                if self._session is not None:
-                    self._session.log_in_with(options)
+                if self._reader_session is not None:
+                    self._reader_session.log_in_with(options)
             self._sessions.log_in_with(options)
         return True
 
@@ -65,15 +65,15 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         base = self._base.rstrip("/")
         denied: frozenset[str] = frozenset()
         if self._is_namespace:
-            nodes, at, denied = tree.read_namespace(self._reader(), base, self._end_of_budget(budget))
+            nodes, revision, denied = tree.read_namespace(self._reader(), base, self._end_of_budget(budget))
         else:
-            nodes, at = tree.read_tree(self._reader(), base, self._end_of_budget(budget))
-        mine = self._sessions.owners()
-        items = {key: Item(node.value, node.revision, node.owner in mine) for key, node in nodes.items()}
-        self._last = Snapshot(items, at, denied)
-        return self._last
+            nodes, revision = tree.read_tree(self._reader(), base, self._end_of_budget(budget))
+        our_sessions = self._sessions.owners()
+        items = {key: Item(node.value, node.revision, node.owner in our_sessions) for key, node in nodes.items()}
+        self._last_snapshot = Snapshot(items, revision, denied)
+        return self._last_snapshot
 
-    def _change(
+    def _write_key(
         self,
         grant: Grant[ZookeeperSession] | None,
         key: str,
@@ -105,11 +105,13 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
         *,
         ephemeral: bool,
     ) -> WriteResult:
+        """Reads the nodes, compares their revisions, and writes on their versions. It repeats if one changes in between."""
         path = self._base + key
         for _ in range(_ATTEMPTS):
             nodes = tree.read_some(session, [path, *(self._base + name for name in expected)], end)
-            found = {name: nodes[self._base + name] for name in expected}
-            if any((node.revision if node else store.ABSENT) != expected[name] for name, node in found.items()):
+            compared_nodes = {name: nodes[self._base + name] for name in expected}
+            revisions = {name: node.revision if node else store.ABSENT for name, node in compared_nodes.items()}
+            if revisions != dict(expected):
                 return store.COMPARISON_FAILED
             if value is None and nodes[path] is None:
                 return Applied(Revision(session.last_transaction))
@@ -123,42 +125,43 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
 
         ZooKeeper's watches are lost with the connection, so a new connection reads everything again.
         """
-        reporter = store.ChangeReporter(self._last, since, changed)
+        reporter = store.ChangeReporter(self._last_snapshot, since, changed)
         end = self._end_of_budget(budget)
         woken = threading.Event()
-        self._waiting.add(woken)
+        self._watch_events.add(woken)
         try:
             while not self._closed.is_set() and (now := self._clock.now()) < end:
                 woken.clear()
-                soon = Instant(now + _READ_WITHIN)
-                nodes = tree.read_nodes(self._reader(), self._base.rstrip("/"), soon, self._wake)
+                read_end = Instant(now + _READ_WITHIN)
+                nodes = tree.read_nodes(self._reader(), self._base.rstrip("/"), read_end, self._wake_watches)
                 reporter.report({key: node.revision for key, node in nodes.items()})
                 woken.wait(end - self._clock.now())
         except StoreUnreachable:
             if not self._closed.is_set():  # else `close` ended the session during the read
                 raise
         finally:
-            self._waiting.discard(woken)
+            self._watch_events.discard(woken)
 
     def servers(self, *, budget: Seconds) -> DcsServers:
         return health.poll(self._reader(), self._options, self._clock, self._end_of_budget(budget))
 
-    def _wake(self, _: object = None) -> None:
+    def _wake_watches(self, _: object = None) -> None:
         """Makes every watch read again, after a change or after the connection was lost or restored."""
-        for woken in tuple(self._waiting):
+        for woken in tuple(self._watch_events):
             woken.set()
 
     def close(self) -> None:
         self._closed.set()
-        self._wake()
+        self._wake_watches()
         self._sessions.close()
-        with self._opening:
-            if self._session is not None:
-                self._session.abandon()
+        with self._reader_lock:
+            if self._reader_session is not None:
+                self._reader_session.abandon()
 
     def _reader(self) -> ZookeeperSession:
-        with self._opening:
-            if self._session is None:
-                self._session = ZookeeperSession(self._options, _READER_TIMEOUT, self._clock, reopens=True)
-                self._session.on_change = self._wake
-            return self._session
+        """Returns the session for reads, watches and writes without a lease. It is opened at its first use."""
+        with self._reader_lock:
+            if self._reader_session is None:
+                self._reader_session = ZookeeperSession(self._options, _READER_TIMEOUT, self._clock, reopens=True)
+                self._reader_session.on_change = self._wake_watches
+            return self._reader_session

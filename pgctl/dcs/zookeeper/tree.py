@@ -17,7 +17,7 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 
 _DIRECTORIES = frozenset({"", "members", "optime"})
-_FORMER = ".leases"
+_LEGACY_DIRECTORY = ".leases"
 """A directory that earlier releases used. Its nodes are not keys."""
 
 
@@ -28,6 +28,7 @@ class Znode(NamedTuple):
     revision: Revision
     version: int
     owner: int
+    """The id of the session that owns an ephemeral node; 0 for any other node."""
     children: int
 
 
@@ -35,7 +36,7 @@ Watch = Callable[[Any], None]
 
 
 def parse_node(data: bytes | None, stat: Any) -> Znode:
-    """`data` is None for a node that was created without any, as zkCli does."""
+    """Converts kazoo's answer to a Znode. `data` is None for a node that was created without any, as zkCli does."""
     value = (data or b"").decode("utf-8", "replace")
     return Znode(value, Revision(stat.mzxid), stat.version, stat.ephemeralOwner, stat.numChildren)
 
@@ -48,12 +49,14 @@ def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mappi
     """
     while not session.time_is_up(end):
         session.catch_up(end)
-        at = Revision(session.last_transaction)
+        revision = Revision(session.last_transaction)
         nodes = read_nodes(session, base, end)
-        shared = [key for key in nodes if keys.member_name(key) is None]
-        again = session.read_all([methodcaller("exists_async", f"{base}/{key}") for key in shared], end)
-        if all(stat is not None and stat.mzxid == nodes[key].revision for key, stat in zip(shared, again, strict=True)):
-            return nodes, at
+        document_keys = [key for key in nodes if keys.member_name(key) is None]
+        stats = session.read_all([methodcaller("exists_async", f"{base}/{key}") for key in document_keys], end)
+        if all(
+            stat is not None and stat.mzxid == nodes[key].revision for key, stat in zip(document_keys, stats, strict=True)
+        ):
+            return nodes, revision
     raise StoreUnreachable("ZooKeeper is too busy", detail="the cluster's keys changed while they were read")
 
 
@@ -65,10 +68,10 @@ def read_namespace(
     The keys are not of one instant, because among many clusters some key changes all the time. Raises StoreUnreachable.
     """
     session.catch_up(end)
-    at = Revision(session.last_transaction)
+    revision = Revision(session.last_transaction)
     denied: set[str] = set()
     nodes = read_nodes(session, base, end, on_denial=denied.add)
-    return nodes, at, frozenset(key.partition("/")[0] for key in denied)
+    return nodes, revision, frozenset(key.partition("/")[0] for key in denied)
 
 
 def read_nodes(
@@ -98,20 +101,23 @@ def read_nodes(
             if isinstance(answer, Exception):
                 continue
             data, stat = answer
-            directory = stat.numChildren or key.rpartition("/")[2] in _DIRECTORIES  # of this or another cluster
-            if directory:
+            is_directory = stat.numChildren or key.rpartition("/")[2] in _DIRECTORIES  # of this or another cluster
+            if is_directory:
                 parents.append(path)
-            if data or not directory:
+            if data or not is_directory:
                 nodes[key] = parse_node(data, stat)
-        listed = session.read_all([methodcaller("get_children_async", path, watch=watch) for path in parents], end)
-        level = [
-            f"{path}/{child}"
-            for path, children in zip(parents, listed, strict=True)
-            if not isinstance(children, Exception)
-            for child in children
-            if child != _FORMER
-        ]
+        level = _list_children(session, parents, end, watch)
     return nodes
+
+
+def _list_children(session: ZookeeperSession, parents: Sequence[str], end: Instant, watch: Watch | None) -> list[str]:
+    """Returns the paths of the children of all `parents`. A parent that has vanished is skipped."""
+    answers = session.read_all([methodcaller("get_children_async", path, watch=watch) for path in parents], end)
+    paths = []
+    for parent, children in zip(parents, answers, strict=True):
+        if not isinstance(children, Exception):
+            paths += [f"{parent}/{child}" for child in children if child != _LEGACY_DIRECTORY]
+    return paths
 
 
 # --- writing ---
@@ -122,7 +128,8 @@ def read_some(session: ZookeeperSession, paths: Sequence[str], end: Instant) -> 
     session.sync(end)
     answers = session.read_all([methodcaller("get_async", path) for path in paths], end)
     return {
-        path: None if isinstance(each, Exception) else parse_node(*each) for path, each in zip(paths, answers, strict=True)
+        path: None if isinstance(answer, Exception) else parse_node(*answer)
+        for path, answer in zip(paths, answers, strict=True)
     }
 
 
@@ -145,30 +152,31 @@ def write_node(
     session: ZookeeperSession,
     path: str,
     value: str | None,
-    seen: Mapping[str, Znode | None],
+    compared_nodes: Mapping[str, Znode | None],
     end: Instant,
     *,
     ephemeral: bool,
 ) -> Revision | None:
-    """Writes or deletes a node, in one transaction that compares all `seen` nodes.
+    """Writes or deletes a node, in one transaction that checks the versions of all `compared_nodes`.
 
     Returns its new revision, or None if one of them has changed. An `ephemeral` node is created again unless this session
     owns it. A node with children is never deleted: it stays as their directory.
 
     Raises StoreUnreachable, OutcomeUnknown.
     """
-    node, data = seen[path], (value or "").encode()
+    node = compared_nodes[path]
+    data = (value or "").encode()
     if node is None:  # a transaction does not create parents
         session.read(methodcaller("ensure_path_async", path.rpartition("/")[0]), end)
 
     def commit(client: Any) -> Any:
         transaction = client.transaction()
-        for other, guard in seen.items():
-            if other != path and guard is not None:
-                transaction.check(other, guard.version)
-            elif other != path:  # it is absent if it can be made
-                transaction.create(other, b"")
-                transaction.delete(other)
+        for other_path, other_node in compared_nodes.items():
+            if other_path != path and other_node is not None:
+                transaction.check(other_path, other_node.version)
+            elif other_path != path:  # ZooKeeper has no check for absence, but only an absent node can be created
+                transaction.create(other_path, b"")
+                transaction.delete(other_path)
         if node is not None and value is None and not node.children:
             transaction.delete(path, node.version)
         elif node is not None and (not ephemeral or node.owner == session.id):
@@ -181,6 +189,6 @@ def write_node(
         return transaction.commit_async()
 
     answers = session.write(commit, end)
-    if any(isinstance(each, Exception) for each in answers):
+    if any(isinstance(answer, Exception) for answer in answers):
         return None
     return Revision(getattr(answers[-1], "mzxid", session.last_transaction))

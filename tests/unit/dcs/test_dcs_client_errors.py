@@ -11,6 +11,7 @@ from kazoo.handlers.threading import KazooTimeoutError
 from pgctl.dcs.consul import messages as consul_messages
 from pgctl.dcs.etcd2 import client as etcd2_client
 from pgctl.dcs.zookeeper import session
+from pgctl.dcs.zookeeper.client import ConnectFailure
 from pgctl.dcs.zookeeper.session import ZookeeperSession
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import NoReply, NotSent, OutcomeUnknown, PgctlError, StoreUnreachable
@@ -75,7 +76,7 @@ class Asked(ZookeeperSession):
     def __init__(self) -> None:
         self._client: Any = None
         self._clock = SystemClock()
-        self.connect_failure = ("", "")
+        self.connect_failure = ConnectFailure("", "")
 
     def wait_connected(self, end: Instant) -> None:
         """At once."""

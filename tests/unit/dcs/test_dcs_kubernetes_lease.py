@@ -107,7 +107,7 @@ def test_a_write_that_can_no_longer_arrive_is_forgotten(api, opened):
     assert isinstance(store.put("leader", "a", expect=ABSENT, ttl=TTL, budget=SOON), Rejected)
     with pytest.raises(KubernetesRefusal):
         api.deliver()
-    assert store._lease.leader() is None
+    assert store._lease.leader_name() is None
 
 
 def test_a_refusal_does_not_forget_a_lead_that_is_held(api, opened):
