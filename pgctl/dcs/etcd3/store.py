@@ -158,9 +158,10 @@ class Etcd3Store(LeasedStore[int]):
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
         def open_stream(revision: Revision, timeout: Seconds) -> OpenedStream:
-            start = {"start_revision": str(revision + 1)} if revision else {}  # else it begins now
+            start = {"start_revision": str(revision + 1)} if revision else {}  # without it, the watch begins now
             body = {"create_request": {**messages.prefix_range(self._base), **start}}
-            return OpenedStream(*self._client.stream("/watch", body, budget=timeout), revision)
+            url, stream = self._client.stream("/watch", body, budget=timeout)
+            return OpenedStream(url, stream, since=revision)
 
         def handle_line(line: bytes, revision: Revision) -> Revision:
             message = messages.read_watch_message(messages.read_answer(200, line))

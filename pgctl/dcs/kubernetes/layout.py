@@ -205,7 +205,7 @@ def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | 
         return {**stamp_annotation, **key_annotation, _annotation_name(key): value}
     cleared_fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
     new_fields = _spread_document(value, _SPREAD_KEYS[key])
-    whole_text = value if new_fields is None else None  # any other text is stored whole
+    whole_text = value if new_fields is None else None  # a value that cannot be spread is stored whole
     annotations = {**stamp_annotation, f"{_PREFIX}{key}.text": whole_text, **cleared_fields, **(new_fields or {})}
     if key == keys.FAILOVER:
         requester = json.loads(value).get(_BY_FIELD) if value and new_fields else None

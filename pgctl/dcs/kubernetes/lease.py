@@ -45,7 +45,7 @@ Subsets = Callable[[Instant], list[object] | None]
 class HeldLock:
     """A leader lock that may be ours: a write to acquire it was sent on this `version` of its object (0 if there was none).
 
-    `guard` has the revisions that must be compared again before the leader lock is used.
+    `guard` has the revisions that must be compared again before the leader lock is used. It is None once they have been.
     """
 
     name: str
@@ -68,14 +68,14 @@ class KubernetesLease(LeaseMutex):
         self._claims = claims
         self._state_lock = threading.RLock()
         self._grant: Grant[str] | None = None
-        self._held_lock: HeldLock | None = None
+        self._leader_lock: HeldLock | None = None
 
     def current_grant(self) -> Grant[str] | None:
         """Returns the lease, unless it has ended. The leader lock ends with it."""
         with self._state_lock:
             if self._grant is not None and self._clock.now() >= self._grant.deadline:
                 self._grant = None
-                self._held_lock = None
+                self._leader_lock = None
             return self._grant
 
     def current_or_new_grant(self, ttl: Seconds) -> Grant[str]:
@@ -87,7 +87,7 @@ class KubernetesLease(LeaseMutex):
     def owns(self, stored: StoredKey) -> bool:
         """Returns whether a key, as read, is on the lease: it has the lease's stamp, and a leader key also has our name."""
         lease = self.current_grant()
-        held = self._held_lock
+        held = self._leader_lock
         if lease is None or stored.stamp != lease.id:
             return False
         is_leader_key = bool(stored.lease_record)
@@ -95,11 +95,11 @@ class KubernetesLease(LeaseMutex):
 
     def leader_name(self) -> str | None:
         """Returns the name under which this process holds the leader lock, as far as is known."""
-        return self._held_lock.name if self.current_grant() and self._held_lock else None
+        return self._leader_lock.name if self.current_grant() and self._leader_lock else None
 
     def forget_lock(self) -> None:
         """Notes that the leader lock is released."""
-        self._held_lock = None
+        self._leader_lock = None
 
     def acquire(
         self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
@@ -118,11 +118,11 @@ class KubernetesLease(LeaseMutex):
             def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
                 nonlocal sent_at
                 leader_key = self._objects.key(keys.LEADER)
-                guard_to_recheck = self._held_lock.guard if self._held_lock else {}
-                if expect:
+                guard_to_recheck = self._leader_lock.guard if self._leader_lock else {}
+                if expect:  # take over the key of an earlier process
                     if leader_key is None or leader_key.revision != expect:
                         return store.COMPARISON_FAILED
-                elif leader_key is None:
+                elif leader_key is None:  # the leader lock is free
                     if self._claims and (rejection := self._claims.claim(name, end)):
                         return rejection
                     if not self._are_guards_unchanged(guard):
@@ -152,7 +152,7 @@ class KubernetesLease(LeaseMutex):
         if lease is None:
             return LEASE_ENDED
         self._objects.observed.ttl = ttl
-        if (held := self._held_lock) is not None:
+        if (held := self._leader_lock) is not None:
             subsets = self._subsets(end)
 
             def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
@@ -165,7 +165,7 @@ class KubernetesLease(LeaseMutex):
             if isinstance(self._objects.write_checked(keys.LEADER, plan, end, repeatable=True), Rejected):
                 self._forget_lock_if_refused()
                 with self._state_lock:
-                    if self._grant is not None and self._grant.id == lease.id and self._held_lock is None:
+                    if self._grant is not None and self._grant.id == lease.id and self._leader_lock is None:
                         self._grant = None
                 return LEASE_ENDED
         self._extend(lease.id, ttl, sent_at)
@@ -182,7 +182,7 @@ class KubernetesLease(LeaseMutex):
         An unanswered write may arrive late. The server compares versions, so it can take effect only while the object has
         the version on which it was sent.
         """
-        held = self._held_lock
+        held = self._leader_lock
         metadata = self._objects.observed.metadata(self._objects.layout.object_of(keys.LEADER))
         current_version = metadata.version if metadata else 0
         if held is not None and not self._is_ours() and held.version != current_version:
@@ -196,8 +196,11 @@ class KubernetesLease(LeaseMutex):
         subsets: list[object] | None,
         guard: Mapping[str, Revision] | None,
     ) -> ObjectChange:
-        """Returns the write that acquires the leader lock. It is recorded first, because it may never be answered."""
-        self._held_lock = HeldLock(name, metadata.version if metadata else 0, guard)
+        """Returns the change that acquires the leader lock, and notes that the leader lock may be ours from now on.
+
+        That is noted before the change is sent, because the change may be applied and never answered.
+        """
+        self._leader_lock = HeldLock(name, metadata.version if metadata else 0, guard)
         before = metadata.annotations if metadata else None
         now = self._objects.stamps.time()
         seconds = math.ceil(lease.ttl)
@@ -221,7 +224,7 @@ class KubernetesLease(LeaseMutex):
 
         If they do not, it releases the leader lock. Raises OutcomeUnknown.
         """
-        held = self._held_lock
+        held = self._leader_lock
         if held is None or held.guard is None:
             return True
 
@@ -235,8 +238,8 @@ class KubernetesLease(LeaseMutex):
             if held.guard:
                 self._objects.read_cluster(end)
             if self._are_guards_unchanged(held.guard) and is_claim_confirmed(held.name):
-                if self._is_ours():  # else its write may yet arrive, and the guards change before it
-                    self._held_lock = replace(held, guard=None)
+                if self._is_ours():  # otherwise our write may still arrive, after the guards have changed
+                    self._leader_lock = replace(held, guard=None)
                 return True
             self._objects.write_checked(keys.LEADER, plan_release, end)
         except StoreUnreachable as error:
