@@ -36,6 +36,7 @@ def leader_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     name = cluster.leader_name or ""
     for problem in _problems_by_member(cluster, reading).get(name, ()):
         finding = _member_finding(cluster, reading, name, problem) if name else _no_leader_finding(cluster, reading, problem)
+        # The check's own severity always applies. A standby cluster that waits for its partner has a finding of its own.
         yield finding._replace(severity=None, follows=(("pair-waits", ""),))
 
 
@@ -135,12 +136,10 @@ def _message_without_hint(problem: str) -> str:
 
 def _problem_with_hint(cluster: Cluster, reading: Reading, member: Member) -> Failure | None:
     """Returns the first problem that a member out of service reports with a hint, unless another failure explains it."""
-    if (
-        _is_in_service(member)
-        or member.unanswered
-        or member.failed_start
-        or _blocking_failure(cluster, reading, member.name)
-    ):
+    if _is_in_service(member):
+        return None
+    has_other_explanation = member.unanswered or member.failed_start or _blocking_failure(cluster, reading, member.name)
+    if has_other_explanation:
         return None
     return next((problem for problem in map(Failure.parse, member.problems) if problem.hint), None)
 
@@ -164,7 +163,11 @@ def _without_repetitions(cluster: Cluster, reading: Reading, member: Member) -> 
 
 
 def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
-    """Returns why a member does not serve or stream. What its agent has seen fail outranks the server's log."""
+    """Returns why a member does not serve or stream, or "" if that is unknown.
+
+    The first of these applies: another agent answers at its address, a job has failed, the server has logged an error, or
+    the trial of its replication login has failed.
+    """
     member = cluster.member(name)
     answer = reading.answer_by_name.get(name) or PeerStatus(name, reachable=False)
     if answer.other_agent:

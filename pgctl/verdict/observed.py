@@ -34,11 +34,11 @@ def _running_reports(reading: Reading) -> Iterator[tuple[str, MemberReport]]:
 def crashes(reading: Reading) -> Iterator[Finding]:
     """Reports servers that keep crashing. PostgreSQL recovers so quickly that a cycle may never see it."""
     crash_counts = reading.cluster.backend_crash_counts(reading.now.timestamp()) if reading.cluster else {}
-    follow_the_primary = len(crash_counts) > 1
-    if follow_the_primary:
+    has_hit_several_members = len(crash_counts) > 1
+    if has_hit_several_members:
         yield _crashes_follow_primary(reading, crash_counts)
     for answer in reading.answers:
-        if follow_the_primary and answer.name in crash_counts:
+        if has_hit_several_members and answer.name in crash_counts:
             continue
         crash_errors = answer.report.errors_about(Subject.CRASH)
         is_logged = any(error.times >= REPEATED_CRASHES for error in crash_errors)

@@ -1,4 +1,4 @@
-"""Checks of the servers' parameters. Pure."""
+"""These checks report PostgreSQL parameters that exceed a host's memory, or differ between members. They do no I/O."""
 
 import re
 from collections.abc import Iterator, Mapping

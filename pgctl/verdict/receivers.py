@@ -1,6 +1,6 @@
-"""What each receiver of alerts is sent, and what its answer means. Pure.
+"""Builds the request that delivers an alert to each kind of webhook, and interprets the answer. It does no I/O.
 
-An alert holds names and messages that others have chosen. No receiver may make markup, a link or a mention of it.
+An alert contains names and messages that others have chosen. No receiver may make markup, a link or a mention of them.
 """
 
 import re

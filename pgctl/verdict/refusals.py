@@ -1,6 +1,6 @@
-"""The fix for each reason why a server or a pooler refuses a login. Pure.
+"""Suggests a fix for each reason why a server or a pooler refuses a login. It does no I/O.
 
-A server's messages may be translated, but the names of files and settings in them are not.
+The reason is recognized from the message. A message may be translated, but the names of files and settings in it are not.
 """
 
 import re

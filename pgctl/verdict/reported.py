@@ -1,4 +1,4 @@
-"""The table of the risk and the fix of each kind of problem that a member reports of itself. Pure.
+"""Gives the risk and the fix for each kind of problem that a member reports about itself. It does no I/O.
 
 No risk here says whether the member could be promoted. Only the election says that.
 """

@@ -1,4 +1,4 @@
-"""Restarts and switchovers that are scheduled or under way, and whether a scheduled switchover would work. Pure."""
+"""Describes the restarts and switchovers that are scheduled or under way, and checks the scheduled switchover."""
 
 from collections.abc import Iterator
 

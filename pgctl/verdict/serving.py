@@ -1,4 +1,7 @@
-"""Checks of what keeps clients from connecting and committing, or soon will. Pure."""
+"""These checks report what keeps clients from connecting and committing, or soon will. They do no I/O.
+
+The *probe* is an agent's regular test of whether its own server still serves clients.
+"""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""Checks of the agent's configuration on this host. Pure."""
+"""These checks report this host's configuration errors, expiring certificates and refused logins. They do no I/O."""
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
