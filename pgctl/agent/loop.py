@@ -204,7 +204,7 @@ class Loop:
         """Checks the watchdog, and returns what the agent knows before the cycle has read anything."""
         services = self._services
         watchdog_error = leadership.check_watchdog(services, self._driver.settings)
-        scheduled_restart = self._executor.scheduled
+        scheduled_restart = self._executor.scheduled_restart
         host = self.host
         if scheduled_restart is not None or watchdog_error is not None:
             host = replace(host, scheduled_restart=scheduled_restart, watchdog_error=watchdog_error or "")

@@ -39,7 +39,7 @@ _MOST_TABLES = 3
 
 
 class Databases(Collector):
-    """Its session also takes the regular samples of `Subscriptions`, because a login costs more than the queries."""
+    """This collector's session also takes the regular samples of `Subscriptions`: a login costs more than the queries."""
 
     name = "databases"
     every = 60.0

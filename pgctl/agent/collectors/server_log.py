@@ -97,8 +97,11 @@ class LogWatch:
             if not is_troubled:
                 self._tally.forget(subject, before=now - view.settings.loop_wait - _SLACK)
         self._tally.forget(Subject.CRASH, before=now - CRASHES_COUNT_FOR)
-        subjects = (*(subject for subject, is_troubled in troubles.items() if is_troubled), Subject.CRASH)
-        return tuple(message for subject in subjects for message in self._tally.latest(subject))
+        troubled_subjects = [subject for subject, is_troubled in troubles.items() if is_troubled]
+        messages: list[ErrorMessage] = []
+        for subject in (*troubled_subjects, Subject.CRASH):
+            messages.extend(self._tally.latest(subject))
+        return tuple(messages)
 
     def take_suspect_pages(self) -> list[Page]:
         pages = self.suspect_pages
@@ -122,16 +125,17 @@ class LogWatch:
     def _confirm_crashes(self, instance: Instance, phase: Phase, now: float) -> None:
         """Counts a crash only if the server is down or has started again, because a client can forge any line of stderr.
 
-        After a crash the postmaster writes its new shared memory and its status to postmaster.pid.
+        After a crash the postmaster writes its new shared memory and its status to postmaster.pid. So for a running server
+        the evidence is a change of that file after the message. A message without evidence is forgotten after a minute.
         """
-        started_at = now
+        evidence_at = now
         if self._unconfirmed_crashes and phase in (Phase.PRIMARY, Phase.STANDBY):
             with suppress(OSError):
-                started_at = instance.pid_file.stat().st_mtime + 1  # some file systems keep whole seconds
+                evidence_at = instance.pid_file.stat().st_mtime + 1  # some file systems keep whole seconds
         for message, logged_after in self._unconfirmed_crashes:
-            if logged_after <= started_at:
+            if logged_after <= evidence_at:
                 self._tally.add(message, now)
-        oldest = max(started_at, now - _CONFIRMED_WITHIN)
+        oldest = max(evidence_at, now - _CONFIRMED_WITHIN)
         self._unconfirmed_crashes = [
             (message, logged_after) for message, logged_after in self._unconfirmed_crashes if logged_after > oldest
         ]

@@ -98,9 +98,10 @@ class CommandExecutor:
         self.requests = MemberRequests(jobs, self.ended, self.clock)
         self.schedule = RestartSchedule(self.ended)
         self._scheduled_request_id = 0
+        """The id of the last request that a scheduled restart has become."""
 
     @property
-    def scheduled(self) -> ScheduledRestart | None:
+    def scheduled_restart(self) -> ScheduledRestart | None:
         return self.schedule.restart
 
     @property
@@ -109,7 +110,7 @@ class CommandExecutor:
 
     @property
     def forgotten(self) -> frozenset[str]:
-        """The members for which the next cycle must keep nothing, such as a slot."""
+        """Returns the members that are being forgotten. The next cycle keeps nothing for them, such as a slot."""
         return frozenset(pending.member_to_forget for pending in self._pending if pending.member_to_forget)
 
     def wake_in(self) -> float | None:
@@ -256,7 +257,7 @@ class CommandExecutor:
         if (refusal := _upgrade_subscriber_refusal(view)) is not None:
             return Reply(503, refusal)
         if restart.schedule:
-            if self.scheduled is not None:
+            if self.scheduled_restart is not None:
                 return Reply(409, "Another restart is already scheduled")
             self.schedule.put(restart)
             return Reply(202, "Restart scheduled")

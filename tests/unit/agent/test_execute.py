@@ -509,12 +509,12 @@ def test_a_schedule_outlives_the_agent_that_took_it(client: CommandClient) -> No
     own = Member(ME, scheduled_restart=planned()._replace(schedule=at))
     before = view(cluster=Cluster("prod", members=(own,)))
     client.executor.begin_scheduled(view(cluster=None))
-    assert client.executor.scheduled is None
+    assert client.executor.scheduled_restart is None
     client.executor.begin_scheduled(before)
-    assert client.executor.scheduled == own.scheduled_restart
+    assert client.executor.scheduled_restart == own.scheduled_restart
     assert client.order("DELETE", "/restart") == Reply(200, "scheduled restart deleted")
     client.executor.begin_scheduled(before)
-    assert client.executor.scheduled is None
+    assert client.executor.scheduled_restart is None
 
 
 def test_what_the_server_cannot_take_is_not_stored() -> None:
