@@ -69,7 +69,7 @@ from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
-from pgctl.postgresql.failures import PASSING
+from pgctl.postgresql.failures import TOLERATED_S
 from pgctl.primitives.errors import ServerError, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
@@ -255,8 +255,10 @@ class Driver:
         # In this lane only a failed write of the configuration ends the cycle. Any other error is just reported.
         self._warn_once(type(request).__name__, str(error))
         if isinstance(error, ServerError) and (task_name := _REPEATED.get(type(request))):
-            stands_for = PASSING + self.settings.loop_wait
-            self._services.server.failures.note(Subject.TASK, task_name, error, tolerated=PASSING, stands_for=stands_for)
+            expires_after = TOLERATED_S + self.settings.loop_wait
+            self._services.server.failures.note(
+                Subject.TASK, task_name, error, tolerated=TOLERATED_S, expires_after=expires_after
+            )
         write_failed = isinstance(request, WriteConf) and not timed_out
         return Answer(EffectOutcome.REJECTED if write_failed else EffectOutcome.APPLIED, str(error))
 

@@ -43,7 +43,7 @@ def platform(configuration: Configuration, environment: Mapping[str, str], exten
         watchdog=Watchdog(configuration.watchdog, section.run_dir, clock),
         promise_file=PromiseFile(section.run_dir),
         rest_server=RestServer,
-        serves=postmasters.ServesLately(Path(data_dir) / "postmaster.pid", clock),
+        serves=postmasters.CachedReadiness(Path(data_dir) / "postmaster.pid", clock),
         kept_settings=settings_copy.read(Path(data_dir)),
     )
 

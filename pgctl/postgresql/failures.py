@@ -13,7 +13,7 @@ from pgctl.primitives import quoting
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError
 
-PASSING = 60.0
+TOLERATED_S = 60.0
 """Seconds for which repeated work may fail without a finding. A switchover or a failover is over sooner."""
 _MIN_ATTEMPTS = 3
 
@@ -43,10 +43,10 @@ class Failures:
         error: PgctlError,
         *,
         tolerated: float = 0.0,
-        stands_for: float = math.inf,
+        expires_after: float = math.inf,
         covered_by: tuple[str, ...] = (),
     ) -> None:
-        """Records a failure. It is reported until `clear`, or until it has not recurred for `stands_for` seconds.
+        """Records a failure. It is reported until `clear`, or until it has not recurred for `expires_after` seconds.
 
         With `tolerated`, it is published only once the work has been failing for so many seconds, and has failed three
         times. For `covered_by`, see `ErrorMessage`.
@@ -64,7 +64,7 @@ class Failures:
         )
         has_lasted = times >= _MIN_ATTEMPTS and now - entry.began_at >= tolerated
         self._entries[subject, work] = _Entry(
-            repeated, entry.began_at, ends_at=now + stands_for, is_published=has_lasted or not tolerated
+            repeated, entry.began_at, ends_at=now + expires_after, is_published=has_lasted or not tolerated
         )
 
     def clear(self, subject: Subject, work: str | None = None) -> None:
@@ -78,7 +78,7 @@ class Failures:
         if entry := self._entries.pop((subject, work), None):
             self._entries[to, work] = entry._replace(error=entry.error._replace(subject=to))
 
-    def standing(self) -> tuple[ErrorMessage, ...]:
+    def published(self) -> tuple[ErrorMessage, ...]:
         """Returns the failures to publish."""
         entries = list(self._entries.values())
         return tuple(entry.error for entry in entries if entry.is_published and self._clock.now() < entry.ends_at)

@@ -47,7 +47,7 @@ def read_text(path: Path) -> str | None:
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-def read_own(path: Path, newest: int = 1) -> str | None:
+def read_versioned(path: Path, newest: int = 1) -> str | None:
     """Returns the content of a file in one of pgctl's own formats, or None if the file is absent.
 
     Raises ServerError if the file cannot be read, or if its format version is later than `newest`.
@@ -60,7 +60,7 @@ def read_own(path: Path, newest: int = 1) -> str | None:
 
 def write_if_changed(path: Path, text: str, mode: int | None = None) -> bool:
     """Replaces the file if its content or mode differs, and returns whether it did. Raises ServerError."""
-    mode = mode or mode_below(path.parent)
+    mode = mode or default_file_mode(path.parent)
     with writing(path):
         if read_text(path) == text and stat.S_IMODE(path.stat().st_mode) == mode:
             return False
@@ -71,13 +71,13 @@ def write_if_changed(path: Path, text: str, mode: int | None = None) -> bool:
 def write(path: Path, content: str | bytes, mode: int | None = None) -> None:
     """Replaces the file: temporary file, fsync, rename, fsync of the directory. Raises ServerError.
 
-    Without a `mode`, the file gets that of `mode_below`.
+    Without a `mode`, the file gets that of `default_file_mode`.
     """
     with writing(path):
         fd, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
         try:
             with os.fdopen(fd, "wb") as out:
-                os.fchmod(out.fileno(), mode or mode_below(path.parent))
+                os.fchmod(out.fileno(), mode or default_file_mode(path.parent))
                 out.write(content if isinstance(content, bytes) else content.encode("utf-8", "surrogateescape"))
                 out.flush()
                 os.fsync(out.fileno())
@@ -123,7 +123,7 @@ def memory_file(text: str) -> Iterator[Path]:
         os.close(fd)
 
 
-def mode_below(directory: Path) -> int:
+def default_file_mode(directory: Path) -> int:
     """Returns the mode for a new file: 0640 if the group may read the directory, else 0600. Source: initdb -g."""
     with suppress(OSError):
         if directory.stat().st_mode & stat.S_IRGRP:
@@ -148,23 +148,23 @@ def is_empty(data_dir: Path) -> bool:
     )
 
 
-def beside(data_dir: Path, suffix: str) -> Path:
+def sibling_path(data_dir: Path, suffix: str) -> Path:
     """Returns the path `<data_dir>.<suffix>`, which has the same parent as the real data directory."""
     return Path(f"{os.path.realpath(data_dir)}.{suffix}")
 
 
-def dated(name: str, now: Wall) -> str:
+def dated_suffix(name: str, now: Wall) -> str:
     """Returns the suffix for files that are set aside, such as `diverged-20261218T140500`."""
     return datetime.fromtimestamp(now, UTC).strftime(f"{name}-%Y%m%dT%H%M%S")
 
 
-def all_beside(data_dir: Path, pattern: str) -> list[Path]:
+def sibling_directories(data_dir: Path, pattern: str) -> list[Path]:
     """Returns the directories `<data_dir>.<pattern>`, sorted by name."""
     real_dir = data_dir.resolve()
     return sorted(path for path in real_dir.parent.glob(f"{glob.escape(real_dir.name)}.{pattern}") if path.is_dir())
 
 
-def unfinished(data_dir: Path) -> Path:
+def unfinished_marker(data_dir: Path) -> Path:
     """Returns the path of the marker of a new cluster whose roles are still missing.
 
     If the agent dies during the bootstrap, the next agent finds the marker and creates the roles.
@@ -184,7 +184,7 @@ def known_major(data_dir: Path) -> int:
     return int(text) if text.isdigit() else 0
 
 
-def disk_room(data_dir: Path | str) -> DiskSpace | None:
+def disk_space(data_dir: Path | str) -> DiskSpace | None:
     """Returns the disk space for the data directory and pg_wal; None without a data directory.
 
     Free space is rounded down to a thousandth of the disk, so that it does not change in every cycle.

@@ -93,7 +93,7 @@ def _merge_parameters(dynamic: Mapping[str, object], local: Mapping[str, object]
 def _join_plain_list(value: object) -> object:
     """Joins a list of plain values with commas, as the server reads it.
 
-    Other lists stay for `rejections.misread` to report.
+    Other lists stay for `rejections.find_without_server` to report.
     """
     if isinstance(value, (list, tuple)) and all(isinstance(item, (str, int, float)) for item in value):
         return ",".join(map(str, value))
@@ -119,7 +119,7 @@ def _to_options(section: Mapping[str, object]) -> Options:
     )
 
 
-def for_role(options: Options, key: str, role: str) -> tuple[str, ...]:
+def auth_lines_for_role(options: Options, key: str, role: str) -> tuple[str, ...]:
     """Returns the lines of `pg_hba` or `pg_ident` for a server in that role. `pg_hba_<role>`, if set, replaces `pg_hba`."""
     return lines(options.section.get(f"{key}_{role}") or options.section.get(key))
 

@@ -1,7 +1,7 @@
 """Finds PostgreSQL's binaries of a major version on this host, and their exact version.
 
-The data decide which binaries are used (`of_data`). A server is started, rewound, cloned and read with the binaries of its
-own version, even if `bin_dir` was not changed after an upgrade.
+The data decide which binaries are used (`bin_dir_of_data`). A server is started, rewound, cloned and read with the binaries
+of its own version, even if `bin_dir` was not changed after an upgrade.
 
 A REST request cannot name a directory. The binaries are searched beside the configured directory, and where packages install
 them. They and their directory must belong to root or to the agent's user.
@@ -34,7 +34,7 @@ _bin_dir_cache: dict[tuple[str, tuple[int, int], int], str] = {}
 """The directory of the binaries, by the configured directory, the `stamp` of its postgres, and the major version."""
 
 
-def of_data(instance: Instance) -> str:
+def bin_dir_of_data(instance: Instance) -> str:
     """Returns the directory of the binaries for the data's major version, or else the configured directory.
 
     The agent uses this function as `Instance.find_programs`.
@@ -65,7 +65,7 @@ def _bin_dir_of_major(instance: Instance, major: int) -> str:
         if configured_major == major:
             _bin_dir_cache[key] = bin_dir
             return bin_dir
-        candidates = places(bin_dir, configured_major or _major_in_path(bin_dir), major)
+        candidates = candidate_directories(bin_dir, configured_major or _major_in_path(bin_dir), major)
         if match := find(configured, candidates, major, until):
             matching_instance, _ = match
             _bin_dir_cache[key] = matching_instance.section.bin_dir
@@ -79,7 +79,7 @@ def _bin_dir_of_major(instance: Instance, major: int) -> str:
     return _bin_dir_cache.get(key, bin_dir)
 
 
-def of_server(instance: Instance, major: int) -> Instance:
+def with_binaries_to_clone(instance: Instance, major: int) -> Instance:
     """Returns the instance with binaries for a clone of a server of this major version.
 
     Raises NotBegun if there are none.
@@ -119,7 +119,7 @@ def directory(instance: Instance) -> str:
     return str(Path(postgres_path).parent) if postgres_path else ""
 
 
-def places(bin_dir: str, current_major: int, major: int) -> tuple[str, ...]:
+def candidate_directories(bin_dir: str, current_major: int, major: int) -> tuple[str, ...]:
     """Returns the directories that may hold the binaries of the version `major`, given those of `current_major` in
     `bin_dir`.
 

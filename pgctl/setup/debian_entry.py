@@ -66,7 +66,7 @@ def _move_configuration(main: Path, data_dir: Path) -> None:
             link.unlink(missing_ok=True)
             link.symlink_to(new)
             link.replace(old)
-    if text.startswith(config_text.HEAD):  # an agent has put its own file in front of the operator's
+    if text.startswith(config_text.HEADER):  # an agent has put its own file in front of the operator's
         files.write(data_dir / _BASE_CONF, _comment_out(own_file.lines(main.with_name(_BASE_CONF)), dropped))
         files.write(data_dir / _MAIN_CONF, config_text.without_settings(text, dropped)[0])
     else:

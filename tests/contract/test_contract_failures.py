@@ -24,7 +24,7 @@ def alpha(tmp_path, pg_bindir):
 def test_files_that_the_server_would_refuse_are_noticed_when_they_change(alpha, tmp_path):
     def failure():
         alpha.server.watch_files(alpha.primary_conf())
-        return "".join(quote.message for quote in alpha.server.failures.standing())
+        return "".join(quote.message for quote in alpha.server.failures.published())
 
     certificate, key = map(Path, Authority(tmp_path / "ca").issue("alpha", "/O=alpha"))
     key.chmod(0o600)

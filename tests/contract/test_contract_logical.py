@@ -111,7 +111,7 @@ def test_on_a_full_disk_only_the_wal_of_an_expendable_slot_is_removed(
         return segments.names_in(wal)
 
     assert left("beta") == before
-    monkeypatch.setattr(files, "disk_room", lambda _: DiskSpace(0, 1, 0, 1))
+    monkeypatch.setattr(files, "disk_space", lambda _: DiskSpace(0, 1, 0, 1))
     assert left("theirs") == before
     (wal / "archive_status" / f"{oldest}.ready").touch()
     alpha.server.start(conf_of(alpha, member_slots=("beta",)), deadline=soon())

@@ -61,7 +61,7 @@ def test_a_host_without_an_address_and_a_silent_address_are_skipped(alpha, fake_
     with pytest.raises(ServerError, match=f'could not translate host name "{fake_dns.name}"'):
         Connection(keywords(alpha, fake_dns.name), CLOCK, soon())
     both = Upstream("alpha", f"{fake_dns.name},localhost", port, None)
-    assert connection.ask(alpha.server.configured(), both, "SELECT 1", None, soon()) == [(1,)]
+    assert connection.query_remote(alpha.server.configured(), both, "SELECT 1", None, soon()) == [(1,)]
 
     fake_dns.addresses = ["127.0.0.2", "127.0.0.1", *(f"127.0.0.{each}" for each in range(3, 30))]
     # A listener whose queue is full drops further packets. The many addresses make the share of the first one short.

@@ -484,7 +484,7 @@ def test_a_stop_that_drains_lets_a_login_finish(alpha: Member, monkeypatch) -> N
         client.sendall(struct.pack("!ii", 8, 80877103))  # SSLRequest
         assert client.recv(1) == b"N"
         stopped = pool.submit(alpha.server.stop, StopMode.IMMEDIATE, deadline=soon(), drain=True)
-        wait_for(lambda: not postmasters.serves(pid_file, postmaster), what="the shutdown")
+        wait_for(lambda: not postmasters.accepts_connections(pid_file, postmaster), what="the shutdown")
         startup = struct.pack("!i", 196608) + b"user\0postgres\0\0"
         client.sendall(struct.pack("!i", len(startup) + 4) + startup)
         assert client.recv(1) == b"R"  # it is asked for its password
@@ -739,10 +739,12 @@ def test_what_a_restart_cannot_change_is_not_pending(alpha: Member, caplog: pyte
         for _ in range(2):
             alpha.server.watch_files(alpha.primary_conf(), force=True)
         assert caplog.text.count("a restart would not change max_connections") == 1
-        assert [(each.subject, each.work) for each in alpha.server.failures.standing()] == [("parameter", "max_connections")]
+        assert [(each.subject, each.work) for each in alpha.server.failures.published()] == [
+            ("parameter", "max_connections")
+        ]
         alpha.sql("ALTER SYSTEM RESET max_connections")
         alpha.server.watch_files(alpha.primary_conf(), force=False)
-        assert alpha.server.failures.standing() == ()
+        assert alpha.server.failures.published() == ()
     finally:
         alpha.sql("ALTER SYSTEM RESET ALL")
         alpha.server.reload()

@@ -51,7 +51,7 @@ def test_a_busy_server_has_not_failed_and_a_broken_one_has(alpha: Member) -> Non
     next_xid = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text"
     before = alpha.sql(next_xid)
     wait_for(lambda: log_in() == LoginProbe(), what="a login")
-    assert serving.write(instance.wal_dir) is None and alpha.sql(next_xid) == before
+    assert serving.write_block(instance.wal_dir) is None and alpha.sql(next_xid) == before
 
     with all_connections_taken(alpha):
         finds(None, "too many clients")
@@ -133,7 +133,7 @@ def test_a_probe_writes_no_wal(alpha: Member) -> None:
         """The server itself writes a record now and then."""
         before = alpha.sql("SELECT pg_current_wal_insert_lsn()")
         serving.log_in(instance, postmaster, CLOCK.now(), LoginProbe())
-        serving.write(instance.wal_dir)
+        serving.write_block(instance.wal_dir)
         alpha.look()
         return alpha.sql("SELECT pg_current_wal_insert_lsn()") == before
 

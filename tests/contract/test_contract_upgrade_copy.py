@@ -54,7 +54,7 @@ def test_a_server_changes_over_to_a_copy_and_gets_what_was_written_since(
     on_server.live_upgrade(old.server).drop_copy()
     assert not work.exists()
     with monkeypatch.context() as patched, pytest.raises(NotBegun, match="not enough disk space for a copy.*1 kB are left"):
-        patched.setattr(files, "disk_room", lambda _: DiskSpace(1024, 10**9, 1024, 10**9))
+        patched.setattr(files, "disk_space", lambda _: DiskSpace(1024, 10**9, 1024, 10**9))
         copy(old, new)
     assert not work.exists()
     copy(old, new)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pgctl.model.features.upgrade import Step
-from pgctl.postgresql.programs import places
+from pgctl.postgresql.programs import candidate_directories
 from tests.e2e.cluster import PGCTL, Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.upgrading import let_pg_upgrade_in
@@ -23,7 +23,11 @@ def programs(tmp_path: Path, bin_dir: Path, to: int) -> str:
     """Both versions in places of the test's own, where `pg_upgrade` is killed halfway while there is a file `killed`."""
     ((running,),) = [re.findall(r"(?<!\d)[12]\d(?!\d)", str(bin_dir))[-1:]]
     for major in (int(running), to):
-        real = next(Path(each) for each in (str(bin_dir), *places(str(bin_dir), int(running), major)) if f"/{major}" in each)
+        real = next(
+            Path(each)
+            for each in (str(bin_dir), *candidate_directories(str(bin_dir), int(running), major))
+            if f"/{major}" in each
+        )
         own = tmp_path / f"pg{major}" / "bin"
         own.mkdir(parents=True)
         for program in real.iterdir():

@@ -34,7 +34,7 @@ from pgctl.model.stored.drains import Closing, Sessions
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.failures import Failures
 from pgctl.postgresql.process import serving
-from pgctl.postgresql.process.holdups import Ended
+from pgctl.postgresql.process.holdups import EndedTransactions
 from pgctl.postgresql.server import transitions
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.errors import NotBegun, ServerError, StillStarting
@@ -318,8 +318,8 @@ class LocalServer:
             sleep(5 * LOOK)
         return True
 
-    def end_transactions(self, patience: float) -> Ended:
-        return Ended()
+    def end_transactions(self, patience: float) -> EndedTransactions:
+        return EndedTransactions()
 
     def send_padding_ahead(self, standby: str) -> None:
         """The simulated WAL has no segments."""

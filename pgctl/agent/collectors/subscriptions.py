@@ -64,7 +64,7 @@ class SubscriptionWatch:
                 self.is_suspicious = True
                 error = self._error(worker)
                 self._failures.note(
-                    Subject.SUBSCRIPTION, name, error, tolerated=_MIN_SAMPLE_INTERVAL, stands_for=_FAILURE_LIFETIME
+                    Subject.SUBSCRIPTION, name, error, tolerated=_MIN_SAMPLE_INTERVAL, expires_after=_FAILURE_LIFETIME
                 )
             elif worker.transaction is None or worker.transaction != previous.transaction:
                 self._failures.clear(Subject.SUBSCRIPTION, name)

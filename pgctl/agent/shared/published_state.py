@@ -99,7 +99,7 @@ class PublishedState:
             rule_since=now,
             lag=self._lag.read,
             tasks=tasks.states,
-            failures=tasks.failures.standing,
+            failures=tasks.failures.published,
             leader_position_at=self._lag.leader_position_at,
         )
         self._lease = lease

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from pgctl.ha.types.view import View
 from pgctl.model.server.error_messages import OPTIONAL_TASKS, Subject
-from pgctl.postgresql.failures import PASSING, Failures
+from pgctl.postgresql.failures import TOLERATED_S, Failures
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError, Postponed
 from pgctl.primitives.threads import Call, Pool
@@ -229,9 +229,9 @@ class Tasks:
             self.failures.clear(task.subject, task.name)
             return
         # Unless the task is repeated, no later run may come to end its failure.
-        stands_for = NEVER if state.circumstances else PASSING
+        expires_after = NEVER if state.circumstances else TOLERATED_S
         self.failures.note(
-            task.subject, task.name, error, tolerated=PASSING, stands_for=stands_for, covered_by=task.covered_by
+            task.subject, task.name, error, tolerated=TOLERATED_S, expires_after=expires_after, covered_by=task.covered_by
         )
 
     # --- with the lock held -------------------------------------------------------------------------------------------

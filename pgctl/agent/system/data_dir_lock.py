@@ -63,7 +63,7 @@ def _lock(data_dir: Path) -> ExitStack:
     with ExitStack() as locks:
         errors = [_flock(locks, data_dir, data_dir, os.O_RDONLY | os.O_DIRECTORY)]
         if not os.path.ismount(data_dir.resolve()):  # a file next to a mount point would not be on the volume
-            lock_file = files.beside(data_dir, "lock")
+            lock_file = files.sibling_path(data_dir, "lock")
             with suppress(OSError):
                 lock_file.parent.mkdir(parents=True, exist_ok=True)
             errors.append(_flock(locks, data_dir, lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))

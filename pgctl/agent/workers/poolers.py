@@ -128,7 +128,7 @@ class PoolerWorker:
             if pooler in self._server.poolers:
                 error = ServerError(problem, hint=_HINT)
                 failures.note(
-                    Subject.TASK, work, error, tolerated=_TOLERATED, stands_for=_STANDS_FOR, covered_by=_COVERED_BY
+                    Subject.TASK, work, error, tolerated=_TOLERATED, expires_after=_STANDS_FOR, covered_by=_COVERED_BY
                 )
             last = problem
             given_up.wait(_AGAIN)

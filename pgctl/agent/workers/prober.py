@@ -78,7 +78,7 @@ class Prober:
         if not postmasters.is_alive(postmaster):  # the directory may be a job's by now
             return None
         self._blocked = begun = FailedProbe(Cause.DISK, self._clock.now())
-        error = serving.write(directory)
+        error = serving.write_block(directory)
         return None if error is None else begun._replace(detail=error)
 
     def _log_in(

@@ -189,7 +189,7 @@ def _describe_earliest_target(backups: list[Backup], history: TimelineHistory) -
 
 def _require_disk_space(data_dir: Path, backup: Backup) -> None:
     """Raises if there is too little disk space. The present data may be removed."""
-    room = files.disk_room(data_dir)
+    room = files.disk_space(data_dir)
     if room is None:
         return
     usable = room.free - clone_plan.reserve(room.total)

@@ -51,7 +51,7 @@ FROM pg_settings WHERE name = 'archive_command'
 
 def directory_of(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Path:
     """Returns the directory with this member's files for a repository, which is beside the data directory."""
-    return repository.directory_for(ordinal, files.beside(instance.data_dir, repository.DIRECTORY_SUFFIX))
+    return repository.directory_for(ordinal, files.sibling_path(instance.data_dir, repository.DIRECTORY_SUFFIX))
 
 
 def read_keys(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repository | None:
@@ -60,7 +60,7 @@ def read_keys(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repositor
 
 
 def _read_keys_in(directory: Path) -> Repository | None:
-    stored = repository.read(json_values.load(files.read_own(directory / repository.KEYS_FILE) or ""))
+    stored = repository.read(json_values.load(files.read_versioned(directory / repository.KEYS_FILE) or ""))
     return stored if stored.location else None
 
 

@@ -79,7 +79,7 @@ def discard_unfinished_restore(data_dir: Path) -> None:
 
 
 def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
-    room = files.disk_room(data_dir)
+    room = files.disk_space(data_dir)
     return room is not None and backup.size > 0 and room.free - clone_plan.reserve(room.total) > 1.1 * backup.size
 
 
@@ -109,7 +109,7 @@ def _prepare_for_recovery(instance: Instance, wanted: Restore, staged: Path) -> 
     if history.switches:  # PostgreSQL reads it here if the archive lacks it
         files.write(staged / "pg_wal" / continuity.history_name(history.timeline), timelines.show(history))
     recovery_target.write(staged, wanted.to, commands | target)
-    for mark in (files.unfinished(staged), staged / "recovery.signal"):
+    for mark in (files.unfinished_marker(staged), staged / "recovery.signal"):
         files.write(mark, "")
     files.remove_if_there(staged / "standby.signal")
     (staged / "log" / instance.start_log.name).unlink(missing_ok=True)
@@ -121,7 +121,7 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[s
 
     Returns the databases that are invalid there. Raises ServerError, for example if the archive lacks WAL.
     """
-    recovery = recovery_target.recovery(instance.data_dir)
+    recovery = recovery_target.recovery_settings(instance.data_dir)
     signal = instance.data_dir / "recovery.signal"
     target_timeline = recovery.get("recovery_target_timeline", "")
     control = controldata.read(instance)

@@ -96,15 +96,15 @@ def move_in(instance: Instance) -> None:
     staged = instance.data_dir / _STAGED
     with files.writing(instance.data_dir):
         _second_instance(instance).data_dir.rename(staged)
-        files.remove_if_there(files.unfinished(staged))
-        recovery_target.forget(staged)
+        files.remove_if_there(files.unfinished_marker(staged))
+        recovery_target.remove(staged)
         staging.finish(staged)
     for path in set_aside.kept_directories(instance.data_dir):
         unmark_replaced(path)
-    config_files.signals(instance, standby=False)
+    config_files.write_signal_files(instance, standby=False)
     archive.archive_own_timeline(instance, controldata.read(instance), keeps_timeline=True)
 
 
 def _second_instance(instance: Instance) -> Instance:
     """Returns the same instance with its data in the second directory."""
-    return instance.at(files.beside(instance.data_dir, "recovered"))
+    return instance.at(files.sibling_path(instance.data_dir, "recovered"))

@@ -116,7 +116,7 @@ def _replay(
     pid = run.detach(
         command, scratch / "server.log", clock=restored.clock, environment=environment, until=restored.after(_TIMEOUT)
     )
-    return start.ready(restored, pid, None, Instant(math.inf), lambda: _report_segment(restored))
+    return start.wait_until_ready(restored, pid, None, Instant(math.inf), lambda: _report_segment(restored))
 
 
 def _report_segment(restored: Instance) -> None:

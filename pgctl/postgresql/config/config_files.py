@@ -36,21 +36,21 @@ _UPSTREAM_PARAMETERS = ("primary_conninfo", "primary_slot_name")
 
 
 def write(
-    instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None, *, own: str | None = None
+    instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None, *, own_text: str | None = None
 ) -> bool:
     """Writes all files, and returns True if any changed. Raises ServerError.
 
     `recovery` is for a data directory restored from a backup: its settings replace those made from `conf`, and signal files
     and postgresql.auto.conf stay as the restore made them.
 
-    `own` is a text to write in place of the line that includes the operator's own file.
+    `own_text` is a text to write in place of the line that includes the operator's own file.
     """
-    keep_own_file(instance)
+    move_own_file_to_base(instance)
     changed = [
         _write_password_file(instance, conf),
         _write_auth_file(instance, conf, "hba"),
         _write_auth_file(instance, conf, "ident"),
-        _write_main_file(instance, settings(instance, conf, recovery), own),
+        _write_main_file(instance, settings(instance, conf, recovery), own_text),
     ]
     resets.set_held_back(instance, held_back=conf.held_back)
     if conf.settings is not None:
@@ -60,7 +60,7 @@ def write(
     if conf.kept_names is not None:
         dcs_copies.write_names(instance.data_dir, instance.scope, conf.kept_names)
     if recovery is None:
-        changed += [_clean_auto_conf(instance, conf), signals(instance, standby=conf.standby)]
+        changed += [_clean_auto_conf(instance, conf), write_signal_files(instance, standby=conf.standby)]
     return any(changed)
 
 
@@ -69,15 +69,15 @@ def read_parameters(instance: Instance) -> Mapping[str, object]:
     return own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
 
 
-def apart_from_upstream(instance: Instance) -> str:
+def text_without_upstream(instance: Instance) -> str:
     """Returns the text of the files that the agent writes for a start, without the upstream and the synchronous standbys.
 
     Raises ServerError.
     """
     written_files = (
         paths.main(instance),
-        paths.lines(instance, "hba"),
-        paths.lines(instance, "ident"),
+        paths.auth_file(instance, "hba"),
+        paths.auth_file(instance, "ident"),
         instance.data_dir / "postgresql.auto.conf",
     )
     text = "".join(files.read_text(path) or "" for path in written_files)
@@ -85,7 +85,7 @@ def apart_from_upstream(instance: Instance) -> str:
     return remaining_text
 
 
-def signals(instance: Instance, *, standby: bool) -> bool:
+def write_signal_files(instance: Instance, *, standby: bool) -> bool:
     """Creates standby.signal for a standby, and removes it otherwise. Returns whether a file changed.
 
     recovery.signal is always removed.
@@ -101,10 +101,10 @@ def signals(instance: Instance, *, standby: bool) -> bool:
 def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str] | None = None) -> dict[str, str]:
     """Returns the settings that follow the operator's own file in postgresql.conf, and so override it."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
-    values = parameters.wanted(instance, conf, major)
-    values["hba_file"] = str(paths.lines(instance, "hba"))
-    values["ident_file"] = str(paths.lines(instance, "ident"))
-    values |= parameters.readable_log(own_file.values(paths.own_file_path(instance)) | values)
+    values = parameters.for_main_file(instance, conf, major)
+    values["hba_file"] = str(paths.auth_file(instance, "hba"))
+    values["ident_file"] = str(paths.auth_file(instance, "ident"))
+    values |= parameters.readable_log_destination(own_file.values(paths.own_file_path(instance)) | values)
     if conf.closed or conf.read_only:
         values["default_transaction_read_only"] = "on"
     if conf.read_only:
@@ -119,8 +119,8 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
         command = _restore_command(instance, recovery)
         if command and not conf.archive_tells_timelines:
             recovery["restore_command"] = cluster_timelines.guarded(command)
-        if conf.standby and recovery_target.moment(instance.data_dir):
-            recovery |= recovery_target.ALONE
+        if conf.standby and recovery_target.target_time(instance.data_dir):
+            recovery |= recovery_target.WITHOUT_WAL_SOURCE
     return dict(sorted(values.items())) | dict(recovery)
 
 
@@ -142,13 +142,13 @@ def _write_main_file(instance: Instance, values: Mapping[str, str], own_text: st
     return edits.write(path, text)
 
 
-def keep_own_file(instance: Instance) -> None:
+def move_own_file_to_base(instance: Instance) -> None:
     """Renames the operator's postgresql.conf to the base file, once. A file that the agent wrote is not kept."""
     path = paths.main(instance)
     base = paths.base(instance)
     if paths.included(instance) == base.name and not base.exists():
         text = files.read_text(path) or ""
-        files.write(base, "" if text.startswith(config_text.HEAD) else text)
+        files.write(base, "" if text.startswith(config_text.HEADER) else text)
 
 
 def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
@@ -157,9 +157,9 @@ def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
     The file is written only if lines are configured for it, and hba_file or ident_file does not name a file of the
     operator's.
     """
-    path = paths.lines(instance, kind)
-    lines = pg_options.for_role(instance.options, f"pg_{kind}", parameters.role_of(conf))
-    if paths.is_operators(instance, kind):
+    path = paths.auth_file(instance, kind)
+    lines = pg_options.auth_lines_for_role(instance.options, f"pg_{kind}", parameters.role_of(conf))
+    if paths.is_operators_auth_file(instance, kind):
         edits.forget(path)
         return False
     if lines and kind == "hba" and conf.closed:
@@ -167,18 +167,18 @@ def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
         roles = (section.superuser.username, section.replication.username, section.rewind.username)
         lines = config_text.hba_for_roles(lines, tuple(dict.fromkeys(filter(None, roles))))
     if lines:
-        return edits.write(path, config_text.lines_file(lines))
+        return edits.write(path, config_text.auth_file(lines))
     edits.forget(path)
     if kind == "ident" and not path.exists():
         files.write(path, "")
     return False
 
 
-def keep_hba(instance: Instance) -> None:
+def save_accepted_hba(instance: Instance) -> None:
     """Saves a copy of the pg_hba.conf that the server has just accepted, as a fallback for a later start. Never raises."""
-    path = paths.lines(instance, "hba")
+    path = paths.auth_file(instance, "hba")
     try:
-        if (text := files.read_text(path)) is not None and text.startswith(config_text.HEAD):
+        if (text := files.read_text(path)) is not None and text.startswith(config_text.HEADER):
             files.write_if_changed(path.with_name(_LAST_ACCEPTED_HBA), text)
     except ServerError as error:
         log.warning("could not keep a copy of pg_hba.conf: %s", error)
@@ -186,10 +186,10 @@ def keep_hba(instance: Instance) -> None:
 
 def restore_hba(instance: Instance) -> bool:
     """Replaces the agent's pg_hba.conf with the last one that the server accepted. Returns False if there is no other."""
-    path = paths.lines(instance, "hba")
+    path = paths.auth_file(instance, "hba")
     last = files.read_text(path.with_name(_LAST_ACCEPTED_HBA))
     text = files.read_text(path) or ""
-    if last is None or not text.startswith(config_text.HEAD):
+    if last is None or not text.startswith(config_text.HEADER):
         return False
     return edits.write(path, last)
 
@@ -212,7 +212,7 @@ def _write_password_file(instance: Instance, conf: ServerConfig) -> bool:
     role = instance.section.replication
     with suppress(ServerError):
         until = instance.after(_PASSWORD_CHECK_TIMEOUT_S)
-        role = connection.accepted(instance, conf.upstream, role, until)
+        role = connection.with_accepted_password(instance, conf.upstream, role, until)
     text = conninfo.passfile_text([(conf.upstream.host, conf.upstream.port)], role)
     if text:
         with files.writing(instance.pgpass):

@@ -46,7 +46,7 @@ def write_names(data_dir: Path, scope: str, names: KeptNames) -> None:
 
 def _read(path: Path) -> Mapping[str, object]:
     try:
-        text = files.read_own(path)
+        text = files.read_versioned(path)
     except ServerError as error:
         log.debug("%s", error)
         return {}
@@ -56,7 +56,7 @@ def _read(path: Path) -> Mapping[str, object]:
 def _write(path: Path, document: Mapping[str, object]) -> None:
     """Replaces the file if it differs, and removes it for an empty document."""
     try:
-        files.read_own(path)  # it raises for a later format, which must not be overwritten
+        files.read_versioned(path)  # it raises for a later format, which must not be overwritten
         if document:
             files.write_if_changed(path, file_versions.dumps(document))
         else:

@@ -57,8 +57,8 @@ def stamp() -> tuple[tuple[int, int], ...]:
 def find(instance: Instance, role: str) -> Iterator[Edit]:
     """Yields an edit for each file whose settings are not those that the agent has written. Comments do not count."""
     path_by_key = {
-        "pg_hba": paths.lines(instance, "hba"),
-        "pg_ident": paths.lines(instance, "ident"),
+        "pg_hba": paths.auth_file(instance, "hba"),
+        "pg_ident": paths.auth_file(instance, "ident"),
         "parameters": paths.main(instance),
     }
     for key, path in path_by_key.items():

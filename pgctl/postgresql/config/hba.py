@@ -33,7 +33,7 @@ _GROUP_FILE_OR_PATTERN = re.compile(r'[+@]|"?/')
 """This matches the start of `+group`, `@file` and `/regular expression`."""
 
 
-def keeps_out(lines: Iterable[str], login: ConnectionAttempt) -> bool:
+def refuses(lines: Iterable[str], login: ConnectionAttempt) -> bool:
     """Returns whether the login is certain to be refused."""
     for line in lines:
         fields = pg_syntax.hba_fields(line)
@@ -50,8 +50,8 @@ def keeps_out(lines: Iterable[str], login: ConnectionAttempt) -> bool:
         if False in matches:
             continue
         wants_certificate = any(word == "cert" or word.startswith("clientcert=") for word in method)
-        refuses = method[:1] == ["reject"] or (wants_certificate and not login.certificate)
-        if not refuses:
+        line_refuses = method[:1] == ["reject"] or (wants_certificate and not login.certificate)
+        if not line_refuses:
             return False
         is_certain_match = None not in matches
         if is_certain_match:

@@ -72,7 +72,7 @@ class LastRun(NamedTuple):
         return tuple(PendingParameter(name, self.written.get(name) or "", "?").without_secrets() for name in removed)
 
     def after_start(self, rows: Iterable[Sequence[str | None]], current: Texts) -> "LastRun":
-        """Returns the record of a running server, from its rows for `queries.AT_START`.
+        """Returns the record of a running server, from its rows for `queries.POSTMASTER_PARAMETERS`.
 
         The failure stays in the record only while the server runs with a former value from its command line.
         """
@@ -104,7 +104,7 @@ def configured(instance: Instance) -> dict[str, str]:
 def read(instance: Instance) -> LastRun:
     """Returns the record. It is empty without a usable file of this major version. Another member's failure is left out."""
     try:
-        document = json_values.fields(json_values.load(files.read_own(_path(instance)) or "{}"))
+        document = json_values.fields(json_values.load(files.read_versioned(_path(instance)) or "{}"))
         is_usable = bool(document) and document.get("major") == files.major_version(instance.data_dir)
     except ServerError as error:
         log.debug("%s", error)
@@ -124,7 +124,7 @@ def read(instance: Instance) -> LastRun:
 def write(instance: Instance, record: LastRun) -> None:
     """Replaces the file if it differs. A failure is only logged."""
     try:
-        files.read_own(_path(instance))  # it raises for a later format, which must not be overwritten
+        files.read_versioned(_path(instance))  # it raises for a later format, which must not be overwritten
         document = {"member": instance.name, "major": files.major_version(instance.data_dir), **record._asdict()}
         files.write_if_changed(_path(instance), file_versions.dumps(document))
     except ServerError as error:

@@ -25,14 +25,14 @@ def locked_out(section: PostgresSection, current: Options, new: Options) -> tupl
     """
     rejected = []
     for role in ROLES:
-        current_lines = pg_options.for_role(current, "pg_hba", role)
-        new_lines = pg_options.for_role(new, "pg_hba", role)
+        current_lines = pg_options.auth_lines_for_role(current, "pg_hba", role)
+        new_lines = pg_options.auth_lines_for_role(new, "pg_hba", role)
         if not new_lines:
             continue
         key = f"pg_hba_{role}" if new.section.get(f"pg_hba_{role}") else "pg_hba"
         for description, attempts in _logins(section, current):
-            is_refused_now = bool(current_lines) and all(hba.keeps_out(current_lines, attempt) for attempt in attempts)
-            would_be_refused = all(hba.keeps_out(new_lines, attempt) for attempt in attempts)
+            is_refused_now = bool(current_lines) and all(hba.refuses(current_lines, attempt) for attempt in attempts)
+            would_be_refused = all(hba.refuses(new_lines, attempt) for attempt in attempts)
             if would_be_refused and not is_refused_now:
                 rejected.append(RejectedParameter(key, "...", f"its lines lock out {description}"))
     return tuple(dict.fromkeys(rejected))

@@ -116,7 +116,7 @@ def text(file_lines: Sequence[Line], replacements: Mapping[int, str]) -> str:
     return "".join(f"{replacements.get(index, line.text)}\n" for index, line in enumerate(file_lines))
 
 
-def faults(
+def rejected_lines(
     output: Sequence[str], file_lines: Sequence[Line], remaining_indexes: Sequence[int]
 ) -> dict[int, RejectedParameter]:
     """Returns the lines that the server's `output` complains about, by their index in `file_lines`.
@@ -134,7 +134,9 @@ def faults(
         return rejected
     # Other messages name only a parameter. Of several lines that set it, the last one is in effect.
     effective_lines = {file_lines[index].name: index for index in remaining_indexes if file_lines[index].name}
-    for parameter in rejections.read(output, {name: file_lines[index].value for name, index in effective_lines.items()}):
+    for parameter in rejections.parse_messages(
+        output, {name: file_lines[index].value for name, index in effective_lines.items()}
+    ):
         index = effective_lines[parameter.name]
         rejected[index] = file_lines[index].rejected(parameter.reason, parameter.used, unknown=parameter.unknown)
     return rejected

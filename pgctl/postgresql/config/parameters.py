@@ -57,7 +57,7 @@ def role_of(conf: ServerConfig) -> str:
     return "standby_leader" if conf.upstream is not None and conf.upstream.remote else "replica"
 
 
-def wanted(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
+def for_main_file(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
     """Returns all parameters for postgresql.conf, except the recovery settings, hba_file and ident_file."""
     configured = {**instance.options.parameters, **_role_parameters(instance.options, role_of(conf))}
     result = _DEFAULTS | {
@@ -82,7 +82,7 @@ def wanted(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]
     return result
 
 
-def readable_log(configured: Mapping[str, str]) -> dict[str, str]:
+def readable_log_destination(configured: Mapping[str, str]) -> dict[str, str]:
     """Adds stderr to a log_destination that has no file, such as syslog alone, so that the agent can quote the server.
 
     It is not added if the logging collector would then begin new files without end, for they could fill the disk.

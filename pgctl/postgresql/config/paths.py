@@ -44,7 +44,7 @@ def own_file_path(instance: Instance) -> Path:
     return main(instance).parent / included(instance)
 
 
-def lines(instance: Instance, kind: str) -> Path:
+def auth_file(instance: Instance, kind: str) -> Path:
     """Returns the path of pg_hba.conf or pg_ident.conf, for the `kind` "hba" or "ident".
 
     It is hba_file or ident_file in the settings, or else in the operator's own file, or else it lies beside postgresql.conf.
@@ -56,7 +56,7 @@ def lines(instance: Instance, kind: str) -> Path:
     return from_own_file if from_own_file.is_absolute() and from_own_file.is_file() else directory / f"pg_{kind}.conf"
 
 
-def is_operators(instance: Instance, kind: str) -> bool:
+def is_operators_auth_file(instance: Instance, kind: str) -> bool:
     """Returns whether hba_file or ident_file in the settings names a file of the operator's, and not the agent's."""
     configured = instance.options.parameters.get(f"{kind}_file")
     directory = main(instance).parent

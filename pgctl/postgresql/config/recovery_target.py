@@ -12,7 +12,7 @@ from pgctl.model.values import json_values
 from pgctl.postgresql import files
 from pgctl.primitives import file_versions
 
-ALONE = {
+WITHOUT_WAL_SOURCE = {
     "primary_conninfo": "",
     "primary_slot_name": "",
     "restore_command": "",
@@ -28,18 +28,18 @@ def write(data_dir: Path, to: datetime, recovery: Mapping[str, str]) -> None:
     files.write(_marker_path(data_dir), text)
 
 
-def moment(data_dir: Path) -> str:
+def target_time(data_dir: Path) -> str:
     """Returns the recovery target in ISO 8601; empty if the data are not marked. Raises ServerError."""
     return json_values.text(_read(data_dir).get("to")) or ""
 
 
-def recovery(data_dir: Path) -> dict[str, str]:
+def recovery_settings(data_dir: Path) -> dict[str, str]:
     """Returns the settings by which the server reaches the target. Raises ServerError."""
     settings = json_values.fields(_read(data_dir).get("recovery"))
     return {name: str(value) for name, value in settings.items()}
 
 
-def forget(data_dir: Path) -> bool:
+def remove(data_dir: Path) -> bool:
     """Removes the mark, and returns whether there was one. Raises ServerError."""
     return files.remove_if_there(_marker_path(data_dir))
 
@@ -49,4 +49,4 @@ def _marker_path(data_dir: Path) -> Path:
 
 
 def _read(data_dir: Path) -> Mapping[str, object]:
-    return json_values.fields(json_values.load(files.read_own(_marker_path(data_dir)) or "{}"))
+    return json_values.fields(json_values.load(files.read_versioned(_marker_path(data_dir)) or "{}"))

@@ -34,7 +34,7 @@ _MIN_SIMILARITY = 0.8
 """A suggested name must be this similar, so that a name of another version does not count as misspelt."""
 
 
-def misread(section: Mapping[str, object], *, managed: bool) -> tuple[RejectedParameter, ...]:
+def find_without_server(section: Mapping[str, object], *, managed: bool) -> tuple[RejectedParameter, ...]:
     """Returns the errors that are found without PostgreSQL: nested values and invalid names.
 
     With `managed`, it adds the managed parameters whose value a cluster does not accept, such as one below the minimum.
@@ -86,7 +86,7 @@ def texts(section: Mapping[str, object], without: Collection[str]) -> dict[str, 
     }
 
 
-def read(output: Iterable[str], asked: Mapping[str, str]) -> tuple[RejectedParameter, ...]:
+def parse_messages(output: Iterable[str], asked: Mapping[str, str]) -> tuple[RejectedParameter, ...]:
     """Returns the parameters among `asked` that the server's `output` rejects, each once, with its DETAIL and HINT."""
     name_by_lowercase = {name.lower(): name for name in asked}
     rejected: dict[str, RejectedParameter] = {}

@@ -38,7 +38,7 @@ def written_at(data_dir: Path) -> float | None:
     """
     try:
         text = files.read_text(data_dir / _SETTINGS_FILE)
-        record = files.read_own(data_dir / _TIMESTAMP_FILE)
+        record = files.read_versioned(data_dir / _TIMESTAMP_FILE)
     except ServerError:
         return None
     since, _, digest = (record or "").strip().partition(" ")

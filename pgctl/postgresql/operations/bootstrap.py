@@ -45,12 +45,12 @@ def create_data(instance: Instance, section: BootstrapSection) -> None:
     if method is not None:
         with staging.emptied(data_dir):
             _run_custom_method(instance, section.method, method)
-        files.write(files.unfinished(data_dir), "")
+        files.write(files.unfinished_marker(data_dir), "")
         return
     with files.writing(data_dir):
         staged = staging.prepare(data_dir, tablespaces=[], major=0)
         _run_initdb(instance, section, staged)
-        files.write(files.unfinished(staged), "")
+        files.write(files.unfinished_marker(staged), "")
         staging.put_in_place(staged)
 
 
@@ -133,9 +133,9 @@ def _append_hba(instance: Instance, section: BootstrapSection) -> None:
 
     They are ignored if the operator has set postgresql.pg_hba or hba_file.
     """
-    if instance.options.pg_hba or paths.is_operators(instance, "hba"):
+    if instance.options.pg_hba or paths.is_operators_auth_file(instance, "hba"):
         return
-    path = paths.lines(instance, "hba")
+    path = paths.auth_file(instance, "hba")
     text = files.read_text(path)
     if text is None:
         text = files.read_text(instance.data_dir / "pg_hba.conf") or ""
@@ -155,8 +155,8 @@ def _create_roles(instance: Instance, section: BootstrapSection, host: str) -> N
         if custom_method(section) is not None:
             roles.create_superuser(conn, instance.section.superuser, deadline)
         _run_post_bootstrap(instance, section, host)
-        roles.create_others(conn, instance.section, instance.after(_ROLES_WITHIN))
-    files.remove_if_there(files.unfinished(instance.data_dir))
+        roles.create_replication_and_rewind(conn, instance.section, instance.after(_ROLES_WITHIN))
+    files.remove_if_there(files.unfinished_marker(instance.data_dir))
 
 
 def _run_post_bootstrap(instance: Instance, section: BootstrapSection, host: str) -> None:

@@ -57,7 +57,7 @@ def check_source(instance: Instance, source: Upstream | None, system_identifier:
     try:
         with connection.remote_replication(instance, source, deadline) as conn:
             timeline_history.identify(conn, source, system_identifier, deadline)
-            programs.of_server(instance, version.major_of(conn.server_version))
+            programs.with_binaries_to_clone(instance, version.major_of(conn.server_version))
     except NotBegun:
         raise
     except ServerError as error:
@@ -193,7 +193,7 @@ def _with_source_binaries(instance: Instance, source: Upstream | None) -> Instan
     except ServerError as error:
         log.info("the version of %s is not known: %s", source.name, error)
         return instance
-    return programs.of_server(instance, major)
+    return programs.with_binaries_to_clone(instance, major)
 
 
 def _try_method(instance: Instance, method: str, source: Upstream | None, in_haste: bool) -> None:
@@ -219,7 +219,7 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, in_has
                 detail=f'there is no global/pg_control in "{instance.data_dir}"',
             )
         # Without the signal a clone that an operator starts would open as a second primary.
-        config_files.signals(instance, standby=True)
+        config_files.write_signal_files(instance, standby=True)
         files.remove_if_there(instance.start_log)
         settings_copy.remove(instance.data_dir)
     except ServerError:
@@ -314,14 +314,14 @@ def check_source_readable(instance: Instance, source: Upstream) -> None:
 def _replication_role(instance: Instance, source: Upstream) -> Credentials:
     """Returns the replication role, with the password that the source accepts now. Raises ServerError."""
     deadline = instance.after(_ANSWER_WITHIN)
-    return connection.accepted(instance, source, instance.section.replication, deadline)
+    return connection.with_accepted_password(instance, source, instance.section.replication, deadline)
 
 
 def _tablespace_locations(instance: Instance, source: Upstream, mappings: dict[Path, Path]) -> dict[Path, Path]:
     """Maps each tablespace's location on the source to its local one. Returns only `mappings` if the query fails."""
     sql = "SELECT pg_tablespace_location(oid) FROM pg_tablespace"
     try:
-        rows = connection.ask(instance, source, sql, None, instance.after(_ANSWER_WITHIN))
+        rows = connection.query_remote(instance, source, sql, None, instance.after(_ANSWER_WITHIN))
     except ServerError as error:
         log.info("the tablespaces of %s are not known: %s", source.name, error)
         return mappings

@@ -129,7 +129,7 @@ def switch_off(instance: Instance, host: str) -> None:
             server.rows(_STOP_CRON_JOBS, database)
     schedulers = [library for library in server.preloaded_libraries() if library in _SCHEDULER_PARAMETERS]
     _override_parameters(instance, dict(_SCHEDULER_PARAMETERS[library] for library in schedulers))
-    files.write(files.beside(instance.data_dir, outside_links.REPORT_SUFFIX), report)
+    files.write(files.sibling_path(instance.data_dir, outside_links.REPORT_SUFFIX), report)
     for line in report.splitlines():
         log.info("%s", line.strip())
     files.remove_if_there(mark)

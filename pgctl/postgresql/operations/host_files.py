@@ -74,7 +74,7 @@ def restore(instance: Instance) -> None:
 
 
 def _saved_directory(instance: Instance) -> Path:
-    sibling = files.beside(instance.data_dir, "host-files")
+    sibling = files.sibling_path(instance.data_dir, "host-files")
     return sibling if os.access(sibling.parent, os.W_OK) else instance.pgpass.parent / f".{instance.name}.host-files"
 
 
@@ -90,7 +90,9 @@ def _keys_and_certificates(instance: Instance) -> list[Path]:
 
 def _operator_config_files(instance: Instance) -> list[Path]:
     """Returns the configuration files that the operator has named, and that the agent does not write."""
-    config_paths = [paths.lines(instance, kind) for kind in ("hba", "ident") if paths.is_operators(instance, kind)]
+    config_paths = [
+        paths.auth_file(instance, kind) for kind in ("hba", "ident") if paths.is_operators_auth_file(instance, kind)
+    ]
     if instance.options.custom_conf:
         config_paths.append(paths.main(instance).parent / paths.included(instance))
     return config_paths

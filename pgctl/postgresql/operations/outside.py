@@ -93,11 +93,11 @@ def _is_same_directory(tablespace: str, inode: int) -> bool:
 
 
 def _record_path(data_dir: Path) -> Path:
-    return files.beside(data_dir, "places")
+    return files.sibling_path(data_dir, "places")
 
 
 def _read_record(path: Path) -> Locations:
-    document = json_values.fields(json_values.load(files.read_own(path) or ""))
+    document = json_values.fields(json_values.load(files.read_versioned(path) or ""))
     pairs = json_values.fields(document.get("tablespaces")).items()
     tablespaces = tuple((path, inode) for path, inode in pairs if isinstance(inode, int))
     return Locations(str(document.get("wal", "")), str(document.get("cluster", "")), tablespaces)
@@ -132,7 +132,7 @@ def _directories_in_use(data_dir: Path) -> frozenset[Path]:
     """
     directories: set[Path] = set()
     servers = (process for process in Path("/proc").glob("[0-9]*/cwd") if os.path.exists(process / "postmaster.pid"))
-    for other_data_dir in (*servers, *files.all_beside(data_dir, "*")):
+    for other_data_dir in (*servers, *files.sibling_directories(data_dir, "*")):
         with suppress(OSError):
             directories |= {path for _, path in remove_data.linked_directories(other_data_dir.resolve())}
     return frozenset(directories)
@@ -140,7 +140,7 @@ def _directories_in_use(data_dir: Path) -> frozenset[Path]:
 
 def _move_tablespace_away(path: Path, now: Wall) -> None:
     """Moves the directory beside its tablespace, or renames it within the tablespace if that is a volume."""
-    suffix = files.dated("left", now)
+    suffix = files.dated_suffix("left", now)
     sibling = path.parent.with_name(f"{path.parent.name}.{suffix}")
     try:
         sibling.mkdir(mode=0o700, exist_ok=True)

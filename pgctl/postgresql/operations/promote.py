@@ -70,7 +70,7 @@ def promote(
     if lsn is not None and _archives_only_as_primary(instance):
         archive_backlog.hold_before_promotion(instance, free_timeline, lsn)
     _write_signal_file(instance)
-    postmasters.send(postmaster, signal.SIGUSR1)
+    postmasters.send_signal(postmaster, signal.SIGUSR1)
     startup_pids = startup_processes(postmaster)
     on_signal()
     _await_end_of_recovery(instance, startup_pids, deadline, held_up)
@@ -94,7 +94,7 @@ def _write_signal_file(instance: Instance) -> None:
     """Writes the promotion's signal file. It need not be durable, as a starting server removes it. Raises ServerError."""
     path = instance.data_dir / _SIGNAL_FILE
     with files.writing(path):
-        path.touch(files.mode_below(instance.data_dir))
+        path.touch(files.default_file_mode(instance.data_dir))
 
 
 def _await_end_of_recovery(

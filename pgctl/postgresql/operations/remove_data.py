@@ -75,7 +75,7 @@ def _remove(data_dir: Path, reason: str, keep: str) -> None:
         if keep:
             real_dir = data_dir.resolve()
             real_dir.mkdir(mode=0o700)
-            (files.beside(real_dir, "failed") / keep).rename(real_dir / keep)
+            (files.sibling_path(real_dir, "failed") / keep).rename(real_dir / keep)
     rewinding.unmark(data_dir)  # the mark of a rewind names the inode of pg_control, which the next one may get too
 
 
@@ -141,7 +141,7 @@ def set_aside(data_dir: Path) -> None:
     if not data_dir.exists():
         return
     real_dir = data_dir.resolve()
-    failed_dir = files.beside(real_dir, "failed")
+    failed_dir = files.sibling_path(real_dir, "failed")
     with explained(f'could not rename "{data_dir}"', hint="Move it away by hand, or make its parent directory writable."):
         if failed_dir.exists():
             remove_linked_files(failed_dir)

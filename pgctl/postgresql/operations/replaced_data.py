@@ -157,7 +157,7 @@ def _make_files_directory(shelter_dir: Path, now: Wall) -> None:
     """Makes a shelter's empty directory for the files. Files that are already there are of unknown origin, and are kept."""
     _remove_if_empty(shelter_dir / _FILES)
     if (shelter_dir / _FILES).exists():
-        (shelter_dir / _FILES).rename(shelter_dir / files.dated(_KEPT_PREFIX, now))
+        (shelter_dir / _FILES).rename(shelter_dir / files.dated_suffix(_KEPT_PREFIX, now))
     (shelter_dir / _FILES).mkdir(mode=0o700)
 
 
@@ -256,7 +256,7 @@ def vacate(data_dir: Path, now: Wall) -> None:
         if record is not None and record.stage is Stage.OBSOLETE:
             _remove_obsolete(data_dir, record)
         elif record is not None and record.stage is Stage.REPLACED:
-            keeping = record._replace(stage=Stage.KEEPING, kept_as=files.dated(_KEPT_PREFIX, now))
+            keeping = record._replace(stage=Stage.KEEPING, kept_as=files.dated_suffix(_KEPT_PREFIX, now))
             _write_record(keeping)
             _keep_permanently(keeping)
 
@@ -304,7 +304,7 @@ def remove(data_dir: Path, permission: Permission | None) -> None:
 
 
 def _remove_obsolete(data_dir: Path, record: Record) -> None:
-    if not rewinding.cut_short(data_dir):
+    if not rewinding.was_interrupted(data_dir):
         rewinding.unmark(data_dir)  # a later pg_control may get the inode that the mark of a rewind names
     try:
         _remove_shelters(record)
@@ -356,7 +356,7 @@ def _write_record(record: Record) -> None:
 def _read_record(data_dir: Path) -> Record | None:
     for shelter_dir in _possible_shelters(data_dir.resolve()):
         if os.path.exists(shelter_dir / _RECORD):
-            document = json_values.fields(json_values.load(files.read_own(shelter_dir / _RECORD) or ""))
+            document = json_values.fields(json_values.load(files.read_versioned(shelter_dir / _RECORD) or ""))
             stored_shelters = json_values.fields(document.get("shelters"))
             shelters = {Path(directory): Path(str(path)) for directory, path in stored_shelters.items()}
             # A base backup of another member may have brought that member's record along.

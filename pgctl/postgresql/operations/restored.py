@@ -147,12 +147,12 @@ def _make_socket_directory(instance: Instance) -> Path:
         hint="TMPDIR must name a directory that this user may write.",
     ):
         directory = Path(tempfile.mkdtemp(prefix=_SOCKET_DIRECTORY_PREFIX))
-    files.write(files.unfinished(instance.data_dir), f"{directory}\n")
+    files.write(files.unfinished_marker(instance.data_dir), f"{directory}\n")
     return directory
 
 
 def _remove_former_socket_directory(instance: Instance) -> None:
-    former = Path((files.read_own(files.unfinished(instance.data_dir)) or "").strip())
+    former = Path((files.read_versioned(files.unfinished_marker(instance.data_dir)) or "").strip())
     if former.name.startswith(_SOCKET_DIRECTORY_PREFIX):
         shutil.rmtree(former, ignore_errors=True)
 
@@ -160,7 +160,7 @@ def _remove_former_socket_directory(instance: Instance) -> None:
 def remove_unfinished_mark(instance: Instance) -> None:
     """Removes the mark of an unfinished bootstrap or recovery, and its socket directory. Raises ServerError."""
     _remove_former_socket_directory(instance)
-    files.remove_if_there(files.unfinished(instance.data_dir))
+    files.remove_if_there(files.unfinished_marker(instance.data_dir))
 
 
 def _describe_replay(instance: Instance) -> str:

@@ -31,9 +31,9 @@ def configured_recovery(instance: Instance) -> RestoredBackup | None:
     data_dir = instance.data_dir
     if not (data_dir / "recovery.signal").exists() or (data_dir / "standby.signal").exists():
         return None
-    if recovery_target.moment(data_dir):
+    if recovery_target.target_time(data_dir):
         return None  # pgctl has begun this point-in-time recovery itself
-    if files.unfinished(data_dir).exists() and not _begun_mark(data_dir).exists():
+    if files.unfinished_marker(data_dir).exists() and not _begun_mark(data_dir).exists():
         return None  # a bootstrap method has restored this backup
     settings = _recovery_settings(instance)
     targets = (f"{name} = '{settings[name]}'" for name in _TARGET_PARAMETERS if name in settings)

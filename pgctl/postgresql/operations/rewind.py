@@ -68,10 +68,10 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     postmasters.remove_empty_locks(instance)
     permissions.restrict(instance)
     rewind_undo.complete_version_files(instance.data_dir)
-    is_untouched = not rewinding.cut_short(instance.data_dir)  # otherwise pg_wal has parts of another server's files
+    is_untouched = not rewinding.was_interrupted(instance.data_dir)  # otherwise pg_wal has parts of another server's files
     if is_untouched:
         archive.archive_ready_segments(instance)
-    config_files.signals(instance, standby=False)
+    config_files.write_signal_files(instance, standby=False)
     try:
         with _own_log_kept(instance):
             if is_untouched:
@@ -82,7 +82,7 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
             rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
             _run_pg_rewind(disk_space.guarded_in_place(instance), source, timeline, conf)
     finally:
-        config_files.signals(instance, standby=True)
+        config_files.write_signal_files(instance, standby=True)
         settings_copy.remove(instance.data_dir)
     _write_wal_on_source(instance, source)
 
@@ -95,7 +95,7 @@ def _write_wal_on_source(instance: Instance, source: Upstream) -> None:
     no synchronous standby. Source: PostgreSQL 15, perform_rewind, RecordTransactionCommit.
     """
     try:
-        connection.ask(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_ANSWER_WITHIN))
+        connection.query_remote(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_ANSWER_WITHIN))
     except ServerError as error:
         log.warning("the rewound server may accept connections only after the next write on %s: %s", source.name, error)
 
@@ -149,13 +149,13 @@ def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: Se
 
     def on_line(line: str) -> None:
         nonlocal has_changed_data
-        if rewinding.BEGINS in line:
+        if rewinding.LAST_LINE_BEFORE_CHANGES in line:
             rewinding.mark(instance.data_dir, timeline)
             has_changed_data = True
         instance.progress(line.strip())
 
     deadline = instance.after(_ANSWER_WITHIN)
-    role = connection.accepted(instance, source, connection.rewind_role(instance), deadline)
+    role = connection.with_accepted_password(instance, source, connection.rewind_role(instance), deadline)
     is_superuser = role.username == instance.section.superuser.username
     options = own_sessions.options(files.known_major(instance.data_dir), superuser=is_superuser)
     with login.files_for([(source.host, source.port)], role) as environment:

@@ -87,7 +87,7 @@ def fetch_wal(instance: Instance, source: Upstream, missing: str) -> bool:
 
 
 def _has_space(instance: Instance, size: int) -> bool:
-    disk = files.disk_room(instance.data_dir)
+    disk = files.disk_space(instance.data_dir)
     return disk is not None and disk.wal_free > size + 4 * LITTLE_WAL
 
 
@@ -101,7 +101,7 @@ def _fetch_segment(instance: Instance, conn: Connection, name: str, size: int) -
         if piece is None:
             return False
         pieces.append(piece)
-    mode = files.mode_below(instance.data_dir)
+    mode = files.default_file_mode(instance.data_dir)
     files.write(instance.wal_dir / "archive_status" / f"{name}.done", "", mode)  # it was archived before it was recycled
     files.write(instance.wal_dir / name, b"".join(pieces), mode)
     return True

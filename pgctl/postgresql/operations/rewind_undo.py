@@ -95,7 +95,7 @@ def prepare(instance: Instance, source: Upstream) -> None:
 def undo(instance: Instance, source: Upstream) -> None:
     """Makes half-rewound data fit for a rewind from `source`, but not for a start. Raises NotBegun, ServerError."""
     data_dir = instance.data_dir
-    origin = _read_origin(data_dir) if rewinding.cut_short(data_dir) else None
+    origin = _read_origin(data_dir) if rewinding.was_interrupted(data_dir) else None
     if origin is None:
         return
     fork = origin.fork_with(_source_history(instance, source))
@@ -147,7 +147,7 @@ def _save_undo_files(instance: Instance, source: TimelineHistory) -> None:
     names = [
         name for name in segments.names(instance) if fork - segment_size < segments.start_of(name, segment_size) <= wal_end
     ]
-    disk = files.disk_room(instance.data_dir)
+    disk = files.disk_space(instance.data_dir)
     needed_bytes = len(names) * segment_size
     if needed_bytes > _MOST_WAL_BYTES or disk is None or disk.free < 4 * (needed_bytes + LITTLE_WAL):
         raise ServerError(f"its {show_bytes(needed_bytes)} of WAL since the fork are too much to keep a copy")
@@ -173,7 +173,7 @@ def _write_sizes_and_origin(data_dir: Path, origin: _Origin) -> None:
 
 
 def _read_origin(data_dir: Path) -> _Origin | None:
-    text = files.read_own(rewinding.undo_directory(data_dir) / _ORIGIN_FILE)
+    text = files.read_versioned(rewinding.undo_directory(data_dir) / _ORIGIN_FILE)
     origin = json_codec.read_stored(_Origin, json_values.fields(json_values.load(text or "")))
     return origin if origin.timeline and origin.segment_size else None
 

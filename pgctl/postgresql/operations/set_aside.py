@@ -22,7 +22,7 @@ DIVERGED = "diverged"
 
 def kept_directories(data_dir: Path) -> list[Path]:
     """Returns the diverged data directories that were set aside, oldest first."""
-    return files.all_beside(data_dir, f"{DIVERGED}-*")
+    return files.sibling_directories(data_dir, f"{DIVERGED}-*")
 
 
 def mark_path(data_dir: Path) -> Path:
@@ -70,8 +70,8 @@ def rename(data_dir: Path, reason: str, now: Wall, name: str = DIVERGED) -> Path
     """
     check(data_dir)
     real_dir = data_dir.resolve()
-    suffix = files.dated(name, now)
-    new_path = files.beside(real_dir, suffix)
+    suffix = files.dated_suffix(name, now)
+    new_path = files.sibling_path(real_dir, suffix)
     hint = "Move it away by hand, or run `pgctl reinit` if you do not need what only this member has."
     with explained(f'could not set the data directory "{data_dir}" aside', hint=hint):
         mode = real_dir.stat().st_mode & 0o777
@@ -106,7 +106,7 @@ def keep_wal(data_dir: Path, wal: Path, now: Wall) -> None:
     if set(os.listdir(wal)) <= remove_data.NEVER_REMOVED:
         return
     _check_count(data_dir)
-    kept_wal = files.beside(data_dir, files.dated(DIVERGED, now)) / "pg_wal"
+    kept_wal = files.sibling_path(data_dir, files.dated_suffix(DIVERGED, now)) / "pg_wal"
     message = f'there is WAL in "{wal}" without its data directory, and it could not be set aside'
     with explained(message, hint="Move it away by hand, or delete it if you do not need it."):
         disk_space.require_for_wal(wal, kept_wal)

@@ -56,7 +56,7 @@ def take_back(data_dir: Path) -> bool:
 
 
 def _listed_directories(data_dir: Path) -> list[Path]:
-    return [Path(path) for path in json.loads(files.read_own(data_dir / _LIST_FILE) or "[]")]
+    return [Path(path) for path in json.loads(files.read_versioned(data_dir / _LIST_FILE) or "[]")]
 
 
 def _tablespace_links(data_dir: Path) -> Iterator[tuple[Path, Path]]:

@@ -96,4 +96,4 @@ def _start(instance: Instance, conf: ServerConfig, deadline: Instant, extra: lis
         start.start(instance, conf, deadline, extra=extra)
     finally:
         if differs_from_files:
-            postmasters.send(postmasters.find(instance), signal.SIGHUP)
+            postmasters.send_signal(postmasters.find(instance), signal.SIGHUP)

@@ -79,7 +79,7 @@ _WALSENDER_TITLE = re.compile(r": walsender (.*?\S+[)\]]|.*)")
 """This takes the user and the client's address from `postgres: walsender replicator 10.0.0.2(41234) streaming 0/3000060`."""
 
 
-def with_replay(state: ServerState, row: Mapping[str, Any], conn: Connection, deadline: Instant) -> ServerState:
+def with_replay_wait(state: ServerState, row: Mapping[str, Any], conn: Connection, deadline: Instant) -> ServerState:
     """Returns the state, completed with what replay waits for: sessions, more WAL, or recovery_min_apply_delay.
 
     `row` is the result of `queries.read_state`. Raises ServerError.
@@ -102,25 +102,25 @@ def end_replay_blockers(conn: Connection, deadline: Instant) -> tuple[str, ...]:
     return tuple(client for client, was_terminated in rows if was_terminated)
 
 
-class Ended(NamedTuple):
+class EndedTransactions(NamedTuple):
     """This describes the transactions that were `terminated`, and those of them that are `stuck`: they did not end."""
 
     terminated: tuple[str, ...] = ()
     stuck: tuple[str, ...] = ()
 
 
-def end_transactions(instance: Instance, conn: Connection, patience: float) -> Ended:
+def end_transactions(instance: Instance, conn: Connection, patience: float) -> EndedTransactions:
     """Waits up to `patience` seconds for the transactions that are open now, and then terminates them.
 
     Transactions that begin meanwhile continue. Raises ServerError.
     """
     overdue = _wait_for_transactions(instance, conn, _read_transactions(instance, conn), patience)
     if instance.cancelled():
-        return Ended()
+        return EndedTransactions()
     for pid_and_start in overdue:
         conn.rows(_TERMINATE, pid_and_start, instance.after(_QUERY_TIMEOUT_S))
     stuck = _wait_for_transactions(instance, conn, overdue, SESSIONS_END_WITHIN)
-    return Ended(terminated=tuple(overdue.values()), stuck=tuple(stuck.values()))
+    return EndedTransactions(terminated=tuple(overdue.values()), stuck=tuple(stuck.values()))
 
 
 _Transactions = dict[tuple[int, str], str]
@@ -235,6 +235,6 @@ class LastWalWatch:
         archiver_has_time = bool(archivers) and now < self._checkpoint_seen_at + _END_ARCHIVE_COMMAND_AFTER_S
         walsenders_have_time = bool(clients) and now < self._first_call_at + self._patience
         if (archivers or clients) and not archiver_has_time and not walsenders_have_time:
-            postmasters.send(postmaster, signal.SIGQUIT)  # it passes this on to the archiver's command
+            postmasters.send_signal(postmaster, signal.SIGQUIT)  # it passes this on to the archiver's command
             ended += [f"a receiver of WAL ({client})" for client in clients]
         return tuple(ended)

@@ -50,7 +50,7 @@ def _overridden_auth_files(
     for kind in ("hba", "ident"):
         key = f"pg_{kind}"
         role_key = f"{key}_{parameters.role_of(conf)}"
-        if key in patch and paths.is_operators(patched_instance, kind):
+        if key in patch and paths.is_operators_auth_file(patched_instance, kind):
             yield OverriddenSetting(f"postgresql.{key}", f"{kind}_file names a file that the agent does not write")
         elif key in patch and patched_instance.options.section.get(role_key):
             yield OverriddenSetting(f"postgresql.{key}", f"postgresql.{role_key} replaces it")
@@ -65,7 +65,7 @@ def _overridden_parameters(
 ) -> Iterator[OverriddenSetting]:
     cluster_values = _parameters_to_write(instance, conf, nothing(), section)
     member_values = _parameters_to_write(instance, conf, instance.section.local, section)
-    alter_system_values = altered(instance, conf)
+    alter_system_values = effective_alter_system(instance, conf)
     for key in ("parameters", f"parameters_{parameters.role_of(conf)}", "recovery_conf"):
         for name, requested in _patched_parameters(key, json_values.fields(patch.get(key))):
             parameter = definitions.get(name, Definition(name))
@@ -84,7 +84,7 @@ def _overridden_parameters(
                 yield OverriddenSetting(name, f"{_overriding_key(conf, section, key, name) or 'the agent'} {sets_it}")
 
 
-def altered(instance: Instance, conf: ServerConfig) -> dict[str, str]:
+def effective_alter_system(instance: Instance, conf: ServerConfig) -> dict[str, str]:
     """Returns the values of ALTER SYSTEM that take effect.
 
     The command line overrides the others, or the agent removes them.
@@ -95,7 +95,7 @@ def altered(instance: Instance, conf: ServerConfig) -> dict[str, str]:
     return {name: value for name, value in values.items() if name not in command_line and name not in removed}
 
 
-def altered_in_vain(instance: Instance) -> dict[str, str]:
+def ineffective_alter_system(instance: Instance) -> dict[str, str]:
     """Returns the values of ALTER SYSTEM that have no effect, because the command line sets a different value."""
     command_line = parameters.managed(instance, files.known_major(instance.data_dir))
     values = own_file.values(instance.data_dir / "postgresql.auto.conf")
@@ -109,7 +109,9 @@ def _parameters_to_write(
     """Returns the parameters that the agent would write with these two sections."""
     patched_instance = replace(instance, options=pg_options.merge(local, section))
     major = files.known_major(instance.data_dir)
-    return parameters.wanted(patched_instance, conf, major) | config_text.recovery_settings(patched_instance, conf, major)
+    return parameters.for_main_file(patched_instance, conf, major) | config_text.recovery_settings(
+        patched_instance, conf, major
+    )
 
 
 def _patched_parameters(key: str, values: Mapping[str, object]) -> Iterator[tuple[str, str | None]]:

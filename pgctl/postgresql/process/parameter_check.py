@@ -39,11 +39,11 @@ _accepted_hashes: deque[int] = deque(maxlen=8)
 """Hashes of the accepted texts. A text is checked again after the program was replaced, or a start has failed."""
 
 
-def accepted(instance: Instance) -> tuple[Options, tuple[RejectedParameter, ...]]:
+def check_options(instance: Instance) -> tuple[Options, tuple[RejectedParameter, ...]]:
     """Returns the options without the rejected parameters, and those parameters. Raises ServerError if the check fails."""
     until = instance.after(_TIMEOUT)
     rejected_by_section = {
-        name: rejected(instance, section, until, managed=name == "parameters")
+        name: check_section(instance, section, until, managed=name == "parameters")
         for name, section in rejections.sections(instance.options).items()
     }
     options = rejections.apply(instance.options, rejected_by_section)
@@ -84,7 +84,7 @@ def _last_output_line(instance: Instance, until: Instant, program: str, *argumen
     return result.lines[-1] if result.ok and result.lines else ""
 
 
-def in_force(instance: Instance, name: str, until: Instant) -> str | None:
+def effective_value(instance: Instance, name: str, until: Instant) -> str | None:
     """Returns the value that these binaries would use for a parameter on the data here; None if they do not know it."""
     if (configured := instance.options.parameters.get(name)) is not None:
         return str(configured) if name in _known_parameter_names(instance, until) else None
@@ -92,20 +92,20 @@ def in_force(instance: Instance, name: str, until: Instant) -> str | None:
     return _last_output_line(instance, until, "postgres", "-C", name, "-D", str(instance.data_dir), config_argument) or None
 
 
-def rejected(
+def check_section(
     instance: Instance, section: Mapping[str, object], until: Instant, *, managed: bool = False
 ) -> tuple[RejectedParameter, ...]:
     """Returns the parameters of the section that the server rejects.
 
     `managed` adds a cluster's limits. Raises ServerError.
     """
-    misread = rejections.misread(section, managed=managed)
-    texts = rejections.texts(section, {parameter.name for parameter in misread})
+    found_without_server = rejections.find_without_server(section, managed=managed)
+    texts = rejections.texts(section, {parameter.name for parameter in found_without_server})
     lines = [Line(config_text.assignments({name: value}).strip(), name=name, value=value) for name, value in texts.items()]
-    return suggest(instance, (*misread, *faults(instance, lines, until).values()), until)
+    return add_suggestions(instance, (*found_without_server, *find_rejected_lines(instance, lines, until).values()), until)
 
 
-def faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
+def find_rejected_lines(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
     """Returns the lines that the server rejects, by index. Raises ServerError.
 
     One error can hide others, so the rejected lines are replaced or left out, and the server is asked again until it accepts
@@ -113,9 +113,9 @@ def faults(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[in
     """
     rejected_lines = {index: line.rejected(line.fault) for index, line in enumerate(lines) if line.fault}
     replacements = dict.fromkeys(rejected_lines, "")
-    while output := read(instance, own_file.text(lines, replacements), until):
+    while output := check_text(instance, own_file.text(lines, replacements), until):
         remaining_indexes = [index for index in range(len(lines)) if replacements.get(index) != ""]
-        newly_rejected = own_file.faults(output, lines, remaining_indexes) or _check_lines_singly(
+        newly_rejected = own_file.rejected_lines(output, lines, remaining_indexes) or _check_lines_singly(
             instance, lines, remaining_indexes, until
         )
         if not newly_rejected:
@@ -134,13 +134,13 @@ def _check_lines_singly(
     rejected_lines = {}
     for index in indexes:
         line = lines[index]
-        if line.name and (output := read(instance, line.text, until)):
+        if line.name and (output := check_text(instance, line.text, until)):
             message = output[0].partition(":")[2].strip()
             rejected_lines[index] = line.rejected("not a valid value; " + message)
     return rejected_lines
 
 
-def read(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
+def check_text(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
     """PostgreSQL's messages about a configuration file with this text; empty if it is valid. Raises ServerError."""
     program = instance.program("postgres")
     text_hash = hash((program, programs.stamp(program), text))
@@ -157,14 +157,16 @@ def read(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
     return tuple(line for line in result.lines if "skipping missing configuration file" not in line)
 
 
-def forget() -> None:
+def clear_cache() -> None:
     """Clears the cache of accepted texts: a locale, for example, may have been removed meanwhile."""
     _accepted_hashes.clear()
 
 
-def suggest(instance: Instance, rejected: Iterable[RejectedParameter], until: Instant) -> tuple[RejectedParameter, ...]:
+def add_suggestions(
+    instance: Instance, rejected_parameters: Iterable[RejectedParameter], until: Instant
+) -> tuple[RejectedParameter, ...]:
     """Returns the rejected parameters, with the nearest name of this version for each unknown one."""
-    parameters = tuple(rejected)
+    parameters = tuple(rejected_parameters)
     return (
         rejections.with_suggestions(parameters, _known_parameter_names(instance, until))
         if any(parameter.unknown for parameter in parameters)
@@ -189,7 +191,7 @@ def write_files(
 
     Returns whether a file changed, and the rejected lines.
     """
-    config_files.keep_own_file(instance)
+    config_files.move_own_file_to_base(instance)
     settings = config_files.settings(instance, conf, recovery)
     until = instance.after(_TIMEOUT)
     try:
@@ -198,7 +200,7 @@ def write_files(
     except ServerError as error:
         log.warning("could not ask PostgreSQL whether it can take the operator's own configuration: %s", error)
         return config_files.write(instance, conf, recovery), ()
-    changed = config_files.write(instance, conf, recovery, own=own_text)
+    changed = config_files.write(instance, conf, recovery, own_text=own_text)
     return changed or auto_conf_changed, (*rejected_in_own_file, *rejected_in_auto_conf)
 
 
@@ -236,15 +238,15 @@ def _check_own_file(
     rejected_lines = _rejected_lines_and_libraries(instance, lines, until)
     if not rejected_lines:
         return None, ()
-    rejected = suggest(instance, (rejected_lines[index] for index in sorted(rejected_lines)), until)
+    with_suggestions = add_suggestions(instance, (rejected_lines[index] for index in sorted(rejected_lines)), until)
     return own_file.text(
         lines, {index: own_file.replacement(parameter) for index, parameter in rejected_lines.items()}
-    ), rejected
+    ), with_suggestions
 
 
 def _rejected_lines_and_libraries(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:
     """Returns the lines that the server rejects, and those that name a missing library, by index. Raises ServerError."""
-    rejected_lines = faults(instance, lines, until)
+    rejected_lines = find_rejected_lines(instance, lines, until)
     effective_index = {line.name: index for index, line in enumerate(lines) if line.name and index not in rejected_lines}
     options = Options(parameters={name: lines[index].value for name, index in effective_index.items()})
     for parameter in missing_libraries(replace(instance, options=options), until):

@@ -79,7 +79,7 @@ def read_pid_file(path: Path, sign: int = 1) -> PidFile | None:
     return PidFile(pid, data_dir=lines[1], start_time=start_time, status=status) if pid > 0 else None
 
 
-def single_user(instance: Instance) -> bool:
+def has_single_user_server(instance: Instance) -> bool:
     """Returns whether a single-user server, such as pg_rewind's, runs on the data directory."""
     pid_file = read_pid_file(instance.pid_file, sign=-1)
     return pid_file is not None and verify(instance, pid_file) is not None
@@ -223,20 +223,20 @@ def has_died(postmaster: Postmaster) -> bool:
 
     Its children notice its death while the kernel still lists it. It has no memory then, and so no title.
     """
-    if not title(postmaster.pid) and (fd := open_fd(postmaster)) is not None:
+    if not title(postmaster.pid) and (fd := open_pidfd(postmaster)) is not None:
         exited(fd, _EXITS_WITHIN_MS)
         os.close(fd)
     return not is_alive(postmaster)
 
 
-def serves(pid_file: Path, postmaster: Postmaster) -> bool:
+def accepts_connections(pid_file: Path, postmaster: Postmaster) -> bool:
     """Returns whether this postmaster still runs and accepts connections, by postmaster.pid. Takes microseconds."""
     content = read_pid_file(pid_file)
     return content is not None and content.pid == postmaster.pid and content.status == "ready" and is_alive(postmaster)
 
 
-class ServesLately:
-    """This caches the result of `serves` for 10 ms, as load balancers may ask a thousand times a second.
+class CachedReadiness:
+    """This caches the result of `accepts_connections` for 10 ms, as load balancers may ask a thousand times a second.
 
     Another thread reads postmaster.pid, so that a disk that hangs does not stop the REST API. While that read hangs, a
     postmaster that is alive counts as serving.
@@ -261,14 +261,14 @@ class ServesLately:
     def _read(self, postmaster: Postmaster) -> bool:
         if self._reading is None or self._reading.ended.is_set():
             with suppress(RuntimeError):  # no thread can be started
-                reading = Call(partial(serves, self._pid_file, postmaster), "postmaster.pid")
+                reading = Call(partial(accepts_connections, self._pid_file, postmaster), "postmaster.pid")
                 self._reading = reading
                 if reading.ended.wait(_PID_FILE_TIMEOUT_S):
                     return reading.result()
         return is_alive(postmaster)
 
 
-def open_fd(postmaster: Postmaster | None) -> int | None:
+def open_pidfd(postmaster: Postmaster | None) -> int | None:
     """Returns a pidfd of this very process, readable when it exits; None when it is gone. The caller closes it."""
     if postmaster is None:
         return None
@@ -297,7 +297,7 @@ class ExitWatch:
         self.watched = postmaster, child
         self._epoll = select.epoll()
         self._pidfds: list[int] = []
-        if (postmaster_fd := open_fd(postmaster)) is not None:
+        if (postmaster_fd := open_pidfd(postmaster)) is not None:
             self._pidfds.append(postmaster_fd)
             if child is not None:
                 self._pidfds += _pidfds([child])
@@ -323,9 +323,9 @@ def _send(fd: int, number: signal.Signals) -> None:
         linux.pidfd_send_signal(fd, number)
 
 
-def send(postmaster: Postmaster | None, number: signal.Signals) -> None:
+def send_signal(postmaster: Postmaster | None, number: signal.Signals) -> None:
     """Signals the postmaster, if there is one."""
-    if (fd := open_fd(postmaster)) is not None:
+    if (fd := open_pidfd(postmaster)) is not None:
         _send(fd, number)
         os.close(fd)
 
@@ -349,14 +349,14 @@ def stop(
     At the deadline, or once `has_stalled` holds, an immediate stop follows, and then SIGKILL.
     """
     postmaster = postmaster or find(instance)
-    if postmaster is None or (fd := open_fd(postmaster)) is None:
+    if postmaster is None or (fd := open_pidfd(postmaster)) is None:
         on_closed()
         return
     is_closed = False
 
     def watch() -> None:
         nonlocal is_closed
-        if not is_closed and not serves(instance.pid_file, postmaster):
+        if not is_closed and not accepts_connections(instance.pid_file, postmaster):
             is_closed = True
             on_closed()
         meanwhile()
@@ -389,14 +389,14 @@ def drain(instance: Instance) -> None:
     libpq tries the next host of its list if a server refuses it, but fails if the server ends the connection in the middle
     of the login. So the stop of a standby would be an error for a client that only looks for the primary.
     """
-    if (postmaster := find(instance)) is None or (fd := open_fd(postmaster)) is None:
+    if (postmaster := find(instance)) is None or (fd := open_pidfd(postmaster)) is None:
         return
     began_at = instance.clock.now()
     until = instance.after(_LOGIN_WITHIN)
     try:
         _send(fd, SIGNALS[StopMode.SMART])
         while instance.clock.now() < until and not exited(fd, _POLL_INTERVAL_MS):
-            refuses_logins = not serves(instance.pid_file, postmaster)
+            refuses_logins = not accepts_connections(instance.pid_file, postmaster)
             if refuses_logins and not started_since(postmaster, Instant(began_at - _LOGIN_WITHIN)):
                 return
     finally:
@@ -447,7 +447,7 @@ def kill_tree(instance: Instance, postmaster: Postmaster | None) -> None:
 
     SIGSTOP comes first, so that the postmaster starts no more children.
     """
-    if postmaster is not None and (fd := open_fd(postmaster)) is not None:
+    if postmaster is not None and (fd := open_pidfd(postmaster)) is not None:
         _send(fd, signal.SIGSTOP)
         _kill_all(instance, [fd, *_pidfds(children(postmaster.pid))])
 

@@ -59,7 +59,7 @@ def _phase_and_postmaster(instance: Instance) -> tuple[Phase, Postmaster | None]
     pid_file = postmasters.read_pid_file(instance.pid_file)
     if pid_file is None or (postmaster := postmasters.verify(instance, pid_file)) is None:
         return Phase.DOWN, None
-    if pid_file.status == "ready" and not files.unfinished(instance.data_dir).exists():
+    if pid_file.status == "ready" and not files.unfinished_marker(instance.data_dir).exists():
         recovering = any((instance.data_dir / f"{kind}.signal").exists() for kind in ("standby", "recovery"))
         return (Phase.STANDBY if recovering else Phase.PRIMARY), postmaster
     return (Phase.STOPPING if pid_file.status == "stopping" else Phase.STARTING), postmaster
@@ -94,7 +94,7 @@ class Probe:
         self._instance = instance
         self._wal_receiver_pid = None
         state = self._read(instance.after(budget))
-        if not state.running and (postmaster := self.without_data(instance)):
+        if not state.running and (postmaster := self.postmaster_without_data(instance)):
             what_happened = "was replaced" if state.phase is Phase.DOWN else "is gone or cannot be read"
             problem = f'the server still runs, but "{instance.data_dir}/global/pg_control" {what_happened}'
             return ServerState(Phase.HUNG, postmaster=postmaster, problem=problem, lost_data=True)
@@ -126,17 +126,19 @@ class Probe:
         if session is None or self._last_row is None or last.postmaster is None or not is_sound_primary:
             return None
         row = queries.read_replication(session, deadline)
-        if queries.epoch(row) != queries.epoch(self._last_row) or not postmasters.serves(instance.pid_file, last.postmaster):
+        if queries.epoch(row) != queries.epoch(self._last_row) or not postmasters.accepts_connections(
+            instance.pid_file, last.postmaster
+        ):
             return None
         return replace(
             last,
-            lsn=queries.position(row["lsn"]),
+            lsn=queries.parse_lsn(row["lsn"]),
             senders=queries.senders(row["senders"]),
             commits_wait=row["commits_wait"],
             checkpointer_idle=row["checkpointer"] in queries.IDLE_CHECKPOINTER,
         )
 
-    def without_data(self, instance: Instance) -> Postmaster | None:
+    def postmaster_without_data(self, instance: Instance) -> Postmaster | None:
         """Returns the postmaster if it still runs after its data directory was removed, moved, replaced or damaged.
 
         Such a server may still accept writes. Any thread may call this.
@@ -160,7 +162,7 @@ class Probe:
             files.is_empty(data_dir)
         except OSError as error:
             return f'"{data_dir}" cannot be read: {error.strerror}'
-        if rewinding.cut_short(data_dir):  # pg_rewind 13 empties pg_control first
+        if rewinding.was_interrupted(data_dir):  # pg_rewind 13 empties pg_control first
             return f'an interrupted rewind left "{data_dir}" without its pg_control; reinitialize the member to replace it'
         return f'"{data_dir}" is not empty, but holds no global/pg_control; reinitialize the member to replace it'
 
@@ -224,7 +226,7 @@ class Probe:
                 ages = wraparound.read(conn, row["ages"], int(row["version"]), deadline)
                 subscriptions = observations.async_subscriptions(conn, deadline) if row["may_subscribe"] else ()
                 state = replace(self._state_from_row(postmaster, row), wraparound=ages, async_subscriptions=subscriptions)
-                self._last_state = holdups.with_replay(state, row, conn, deadline)
+                self._last_state = holdups.with_replay_wait(state, row, conn, deadline)
                 self._last_row = row
                 return self._last_state
             except (NoAnswer, SessionRefused) as error:
@@ -295,7 +297,7 @@ class Probe:
             next_record_end=waldump.next_record_end(self._instance, replay_end) if replay_end else None,
             detached=row["detached"],
             apply_delay=float(row["apply_delay"]) if in_recovery else 0.0,
-            upstream_lsn=queries.position(upstream_lsn),
+            upstream_lsn=queries.parse_lsn(upstream_lsn),
             senders=queries.senders(row["senders"]),
             slots=queries.slots(row["slots"]),
             sync_names=settings.get("synchronous_standby_names") or "",
@@ -308,7 +310,7 @@ class Probe:
             ),
             waits_for_disk=row["waits_for_disk"],
             checkpoint_timeline=row["checkpoint_timeline"],
-            redo_lsn=queries.position(row["redo"]),
+            redo_lsn=queries.parse_lsn(row["redo"]),
             archive_failure=row["archive_failure"] or "",
             archived_at=row["archived_at"],
             can_rewind=self._can_rewind(logs_hint_bits),

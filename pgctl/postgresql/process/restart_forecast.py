@@ -77,4 +77,6 @@ def _values_in_files(instance: Instance, conf: ServerConfig, dynamic: Mapping[st
     """Returns what the server's files would set with this section. The host's own section and ALTER SYSTEM override it."""
     patched_instance = replace(instance, options=pg_options.merge(instance.section.local, dynamic))
     own_file_values = own_file.values(paths.own_file_path(patched_instance))
-    return own_file_values | config_files.settings(patched_instance, conf) | overridden.altered(instance, conf)
+    return (
+        own_file_values | config_files.settings(patched_instance, conf) | overridden.effective_alter_system(instance, conf)
+    )

@@ -13,7 +13,7 @@ from pgctl.model.wal.timelines import Parting
 from pgctl.postgresql import files
 from pgctl.primitives.errors import ServerError
 
-BEGINS = "need to copy"
+LAST_LINE_BEFORE_CHANGES = "need to copy"
 """Part of pg_rewind's last line before it changes anything."""
 
 
@@ -30,14 +30,14 @@ def unmark(data_dir: Path) -> None:
 
 def undo_directory(data_dir: Path) -> Path:
     """Returns the directory in which `operations.rewind_undo` keeps what it needs to undo an interrupted rewind."""
-    return files.beside(data_dir, "before-rewind")
+    return files.sibling_path(data_dir, "before-rewind")
 
 
 def remove_undo_files(data_dir: Path) -> None:
     shutil.rmtree(undo_directory(data_dir), ignore_errors=True)
 
 
-def cut_short(data_dir: Path) -> bool:
+def was_interrupted(data_dir: Path) -> bool:
     """Returns whether pg_rewind began to change these data and did not finish."""
     return _read_marker(data_dir)[:1] == [_control_file_inode(data_dir)]
 
@@ -53,7 +53,7 @@ def parting(data_dir: Path, timeline: int) -> Parting:
 
 def check(data_dir: Path) -> None:
     """Raises ServerError if the data must not be started."""
-    if cut_short(data_dir):
+    if was_interrupted(data_dir):
         raise ServerError(
             "a rewind of the data was cut short, and they are not whole",
             detail=f'"{_marker_path(data_dir)}" says so',
@@ -62,7 +62,7 @@ def check(data_dir: Path) -> None:
 
 
 def _marker_path(data_dir: Path) -> Path:
-    return files.beside(data_dir, "rewinding")
+    return files.sibling_path(data_dir, "rewinding")
 
 
 def _read_marker(data_dir: Path) -> list[str]:
@@ -70,7 +70,7 @@ def _read_marker(data_dir: Path) -> list[str]:
 
     There are none without a mark.
     """
-    return (files.read_own(_marker_path(data_dir)) or "").split()
+    return (files.read_versioned(_marker_path(data_dir)) or "").split()
 
 
 def _control_file_inode(data_dir: Path) -> str:

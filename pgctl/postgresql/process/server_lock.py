@@ -52,7 +52,7 @@ def check(data_dir: Path) -> None:
 
 
 @contextmanager
-def taken(data_dir: Path) -> Iterator[tuple[int, ...]]:
+def acquire(data_dir: Path) -> Iterator[tuple[int, ...]]:
     """Takes the lock, and yields the descriptors that a new server must inherit: one, or none if locking is impossible.
 
     Raises ServerError if a server runs in this directory from another PID namespace.
@@ -74,13 +74,13 @@ def keep_for_running_server(instance: Instance) -> None:
 
     A small process holds the lock, and ends when the postmaster does.
     """
-    if (pidfd := postmasters.open_fd(postmasters.find(instance))) is None:
+    if (pidfd := postmasters.open_pidfd(postmasters.find(instance))) is None:
         return
     try:
         with _open_directory(instance.data_dir) as directory:
             if _is_locked(directory, start=_pid_namespace(), length=1):
                 return
-        with taken(instance.data_dir) as lock_fds:
+        with acquire(instance.data_dir) as lock_fds:
             command = [sys.executable, "-I", "-S", "-c", _KEEPER_SCRIPT, str(pidfd)]
             until = instance.after(_FORK_TIMEOUT_S)
             run.detach(

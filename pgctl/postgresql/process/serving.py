@@ -20,11 +20,11 @@ from pgctl.postgresql.sql.connection import NoAnswer, SessionRefused
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 
-FILE = ".pgctl-probe"
+PROBE_FILE = ".pgctl-probe"
 """Hidden, so that pg_ls_waldir() does not count it."""
 LOGIN_WITHIN = 6.0
 """Seconds for the logins of one probe."""
-ELSEWHERE = "template1"
+OTHER_DATABASE = "template1"
 """The database that shows whether an error is that of the agent's database alone."""
 
 _SOCKET_LOGIN_TIMEOUT_S = 1.0
@@ -91,7 +91,7 @@ def _log_in_as_usual(instance: Instance, postmaster: Postmaster, since: Instant,
     """Logs in as the agent always does. If the agent's database seems broken, a second database decides."""
     try:
         result = _try_session(instance, deadline)
-        return result if result.cause is None else _try_session(instance, deadline, ELSEWHERE)
+        return result if result.cause is None else _try_session(instance, deadline, OTHER_DATABASE)
     except NoAnswer:
         if _logins_wait_for_lock(postmaster):
             return LoginProbe(detail=_CATALOG_LOCKED, locked=True)
@@ -115,7 +115,7 @@ def _try_session(instance: Instance, deadline: Instant, database: str = "") -> L
     return LoginProbe()
 
 
-def only_busy(instance: Instance, backend: int | None) -> bool:
+def is_only_busy(instance: Instance, backend: int | None) -> bool:
     """Returns whether a server that did not answer in time is only busy, and not hung.
 
     It is busy if the agent's `backend` or new sessions wait for a lock, or if a recently started process is runnable.
@@ -133,14 +133,14 @@ def _logins_wait_for_lock(postmaster: Postmaster) -> bool:
     return any(map(_LOGIN_WAITING_TITLE.search, postmasters.titles(postmaster).values()))
 
 
-def write(directory: Path) -> str | None:
+def write_block(directory: Path) -> str | None:
     """Overwrites one block and waits for the disk, as a commit does. That may never end.
 
     Returns the error of a disk that is broken. Any other error, as of a full disk, says nothing: WAL is written into files
     that exist.
     """
     try:
-        file = os.open(directory / FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, files.mode_below(directory))
+        file = os.open(directory / PROBE_FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, files.default_file_mode(directory))
         try:
             os.write(file, _BLOCK)
             os.fdatasync(file)

@@ -96,7 +96,7 @@ def _start_and_wait(
     deadline: Instant,
     recovering: Recovering,
 ) -> None:
-    if postmasters.single_user(instance):
+    if postmasters.has_single_user_server(instance):
         raise ServerError("a single-user server uses the data directory", hint="End that server first.")
     postmasters.end_orphans(instance)
     postmasters.remove_empty_locks(instance)
@@ -108,7 +108,7 @@ def _start_and_wait(
         extra_variables["PGKRBSRVNAME"] = instance.options.krbsrvname
     old_pid_file = postmasters.read_pid_file(instance.pid_file)
     until = instance.after(_FORK_TIMEOUT)
-    with server_lock.taken(instance.data_dir) as lock_fds:
+    with server_lock.acquire(instance.data_dir) as lock_fds:
         pid = run.detach(
             command_line,
             instance.start_log,
@@ -117,8 +117,8 @@ def _start_and_wait(
             until=until,
             inherited=lock_fds,
         )
-    if not ready(instance, pid, old_pid_file, deadline, recovering):
-        raise failure(instance, tail, pid)
+    if not wait_until_ready(instance, pid, old_pid_file, deadline, recovering):
+        raise explain_failure(instance, tail, pid)
 
 
 def _make_directories(instance: Instance) -> None:
@@ -128,7 +128,7 @@ def _make_directories(instance: Instance) -> None:
             path.mkdir(mode=0o700 if path == instance.start_log.parent else 0o755, parents=True, exist_ok=True)
 
 
-def ready(
+def wait_until_ready(
     instance: Instance, pid: int, stale: postmasters.PidFile | None, deadline: Instant, recovering: Recovering
 ) -> bool:
     """Waits for the server. Returns True when it is ready, and False when its process has exited. Raises ServerError.
@@ -163,7 +163,7 @@ def ready(
         os.close(fd)
 
 
-def failure(instance: Instance, tail: Tail, pid: int) -> ServerError:
+def explain_failure(instance: Instance, tail: Tail, pid: int) -> ServerError:
     """Returns why the postmaster with this pid has exited during its start, from what is new in the log."""
     section = instance.section
     return start_errors.explain(tail.read(instance), port=section.port, data_dir=section.data_dir, postmaster=pid)

@@ -50,7 +50,7 @@ def phase_by_answer(instance: Instance, attempt: Attempt, phase_by_files: Phase,
     error = attempt.error
     if isinstance(error, NoAnswer):
         has_written = phase_by_files is Phase.PRIMARY and (segments.last_write(instance) or 0) > attempt.began
-        return phase_by_files if has_written or serving.only_busy(instance, attempt.backend) else Phase.HUNG
+        return phase_by_files if has_written or serving.is_only_busy(instance, attempt.backend) else Phase.HUNG
     if isinstance(error, QueryFailed):
         return phase_by_files
     if isinstance(error, SessionRefused):
@@ -65,7 +65,7 @@ def phase_by_answer(instance: Instance, attempt: Attempt, phase_by_files: Phase,
 def _can_use_other_database(instance: Instance, deadline: Instant) -> bool:
     """Returns whether another database than the agent's can be used. The session there ends at once, to disturb nothing."""
     try:
-        connection.local(instance, "heartbeat", deadline, database=serving.ELSEWHERE).close()
+        connection.local(instance, "heartbeat", deadline, database=serving.OTHER_DATABASE).close()
     except ServerError:
         return False
     return True

@@ -110,7 +110,9 @@ class Configuration:
             self._overrides_cache = local, dynamic, overrides
         return overrides
 
-    def rejected_of(self, document: Mapping[str, object], *, with_own: bool = False) -> tuple[RejectedParameter, ...]:
+    def rejected_in_section(
+        self, document: Mapping[str, object], *, with_own: bool = False
+    ) -> tuple[RejectedParameter, ...]:
         """Returns the parameters of a cluster-wide `postgresql` section that the server would reject.
 
         `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
@@ -121,7 +123,7 @@ class Configuration:
         configured_names = {name for section in rejections.sections(options).values() for name in section}
         includes = rejections.includes(pg_options.merge(nothing(), document))
         options = rejections.apply(options, dict.fromkeys(rejections.sections(options), includes))
-        _, rejected_by_server = parameter_check.accepted(replace(self.bare, options=options))
+        _, rejected_by_server = parameter_check.check_options(replace(self.bare, options=options))
         rejected = [parameter for parameter in rejected_by_server if parameter.name in configured_names]
         harmful = () if with_own else self._harmful_settings(options)
         return (*includes, *rejected, *harmful)
@@ -152,7 +154,7 @@ class Configuration:
         if was_fully_accepted and not again:
             return
         try:
-            accepted, rejected = parameter_check.accepted(replace(self.bare, options=configured))
+            accepted, rejected = parameter_check.check_options(replace(self.bare, options=configured))
         except ServerError as error:
             log.warning("could not ask PostgreSQL whether it can take its parameters: %s", error)
             self._checked_and_accepted = (Options(), Options())
@@ -170,18 +172,18 @@ class Configuration:
         self.check_parameters(conf, again=not reload)
         return self._write_files(conf)
 
-    def look_for_start_fault(self, conf: ServerConfig) -> None:
+    def check_start_after_reload(self, conf: ServerConfig) -> None:
         """Checks after a reload whether the server could start again, if its files have changed or the last check failed.
 
         A new upstream or synchronous standby does not count as a change, as the server should not be kept busy then.
         """
         instance = self.instance(conf)
-        text = config_files.apart_from_upstream(instance)
+        text = config_files.text_without_upstream(instance)
         if text != self._last_tried_text or self.start_error:
             self._last_tried_text = text
             self._fallback_reason = None
             if self._check_start(conf):
-                config_files.keep_hba(instance)
+                config_files.save_accepted_hba(instance)
 
     def watch_files(self, conf: ServerConfig, *, force: bool) -> bool:
         """Repeats the dry run if a file has changed, or with `force`. Returns whether the result differs from the last one.
@@ -216,7 +218,7 @@ class Configuration:
 
     def _note_ineffective_alter_system(self, instance: Instance) -> None:
         """Reports the values of ALTER SYSTEM that have no effect, and logs each once. Raises ServerError."""
-        values = overridden.altered_in_vain(instance)
+        values = overridden.ineffective_alter_system(instance)
         for name in self._ineffective_alter_system.keys() - values.keys():
             self.bare.failures.clear(Subject.PARAMETER, name)
         for name, value in values.items() - self._ineffective_alter_system.items():
@@ -237,14 +239,14 @@ class Configuration:
             failures.note(Subject.FILES, "server", error)
         self._start_error = message
 
-    def started(self, conf: ServerConfig, fault: str | None = None) -> None:
-        """Notes that the server has started. `fault` says why it had to use other files than the current ones."""
+    def note_started(self, conf: ServerConfig, fallback_reason: str | None = None) -> None:
+        """Notes that the server has started. `fallback_reason` says why it had to use other files than the current ones."""
         instance = self.instance(conf)
-        self._last_tried_text = config_files.apart_from_upstream(instance)
-        self._fallback_reason = fault
+        self._last_tried_text = config_files.text_without_upstream(instance)
+        self._fallback_reason = fallback_reason
         self._note_start_error(None)
-        if fault is None:
-            config_files.keep_hba(instance)
+        if fallback_reason is None:
+            config_files.save_accepted_hba(instance)
 
     def check_restart(self, conf: ServerConfig) -> None:
         """Writes `conf`. Raises ServerError if the running server could not start again with it."""

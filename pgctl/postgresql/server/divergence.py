@@ -22,7 +22,7 @@ def upstream_history(instance: Instance, upstream: Upstream, replayed: Lsn | Non
     `replayed` is the replay position of a local standby that receives nothing.
     """
     history = timeline_histories.remote(instance, upstream, controldata.identifier(instance), deadline)
-    if rewinding.cut_short(instance.data_dir):
+    if rewinding.was_interrupted(instance.data_dir):
         return history._replace(parted=rewind_undo.parting(instance.data_dir, history))
     control = controldata.read(instance)
     by_reset = _parting_by_reset(instance, upstream, control, deadline)

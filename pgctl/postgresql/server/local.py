@@ -111,7 +111,7 @@ class Server:
             name,
             clock,
             environment,
-            find_programs=programs.of_data,
+            find_programs=programs.bin_dir_of_data,
             clone_methods=clone_methods or {},
             failures=self.failures,
         )
@@ -218,7 +218,7 @@ class Server:
         `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
         fails.
         """
-        return self._configuration.rejected_of(document, with_own=with_own)
+        return self._configuration.rejected_in_section(document, with_own=with_own)
 
     def end_client_sessions(self, closing: Closing) -> Sessions:
         """Ends the sessions of a standby's clients that `closing` selects. Any thread may call it. Raises ServerError."""
@@ -250,13 +250,13 @@ class Server:
                 physical_slots.try_create_on_upstream(self.configured(conf), conf.upstream)
             self.reload()
         if reload:
-            self._configuration.look_for_start_fault(conf)
+            self._configuration.check_start_after_reload(conf)
         return changed
 
     def reload(self) -> None:
         """Makes the postmaster read its files again, and calls on_reload. Does nothing without a postmaster."""
         if (postmaster := postmasters.find(self._instance)) is not None:
-            postmasters.send(postmaster, signal.SIGHUP)
+            postmasters.send_signal(postmaster, signal.SIGHUP)
             self._callbacks.reloaded(self._configuration.options())
 
     def change_slots(self, plan: SlotPlan) -> None:
@@ -315,7 +315,7 @@ class Server:
         with self._session("holdups", deadline) as conn:
             return holdups.end_replay_blockers(conn, deadline)
 
-    def end_transactions(self, patience: float) -> holdups.Ended:
+    def end_transactions(self, patience: float) -> holdups.EndedTransactions:
         """Terminates the transactions that are open now and outlast `patience` seconds, before a stop.
 
         Raises ServerError.
@@ -406,7 +406,7 @@ class Server:
             slot_copy.copy_missing(self.configured(conf), conf)
             self._start_with_usable_hba(conf, deadline)
         except ServerError as error:
-            parameter_check.forget()
+            parameter_check.clear_cache()
             self._state.problem = str(error)
             raise
 
@@ -426,22 +426,22 @@ class Server:
         self._state.problem = ""
         instance = self._instance
         postmaster = postmasters.find(self._instance)
-        if postmaster is None or not start.ready(instance, postmaster.pid, None, deadline, None):
-            raise start.failure(instance, Tail(), postmaster.pid if postmaster else 0)
+        if postmaster is None or not start.wait_until_ready(instance, postmaster.pid, None, deadline, None):
+            raise start.explain_failure(instance, Tail(), postmaster.pid if postmaster else 0)
 
     def _start_with_usable_hba(self, conf: ServerConfig, deadline: Instant) -> None:
         """Starts the server. If it rejects pg_hba.conf, tries again with the last accepted one. Raises ServerError."""
         instance = self.configured(conf)
         try:
             fallback.start_or_fall_back(instance, conf, deadline, insist=self._retries_failed_change)
-            self._configuration.started(conf)
+            self._configuration.note_started(conf)
         except start_errors.HbaError as error:
             if not config_files.restore_hba(instance):
                 raise
             log.error("%s; the server starts with the last pg_hba.conf that it took", error)
             fallback.start_or_fall_back(instance, conf, deadline, insist=self._retries_failed_change)
             reason = f"the last pg_hba.conf is in effect, as the current one has an error: {error.detail}"
-            self._configuration.started(conf, reason)
+            self._configuration.note_started(conf, reason)
 
     def checkpoint(self, *, deadline: Instant) -> bool:
         """Runs a checkpoint while writes continue, so that the shutdown checkpoint is short.
@@ -477,7 +477,7 @@ class Server:
         if mode is not StopMode.IMMEDIATE and self.is_running():
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
         before_signal()
-        if postmaster := self._state.probe.without_data(self._instance):
+        if postmaster := self._state.probe.postmaster_without_data(self._instance):
             postmasters.stop(self._instance, StopMode.IMMEDIATE, deadline, postmaster=postmaster, on_closed=on_closed)
             return None
         if not self.is_running():
@@ -562,7 +562,7 @@ class Server:
             if not point_of_no_return():
                 return False
             files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
-            if recovery_target.forget(self._instance.data_dir):
+            if recovery_target.remove(self._instance.data_dir):
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
@@ -588,7 +588,7 @@ class Server:
 
         Raises ServerError; the data directory is then stopped and renamed to `<data_dir>.failed`.
         """
-        is_resumed = files.unfinished(self._instance.data_dir).exists()
+        is_resumed = files.unfinished_marker(self._instance.data_dir).exists()
         has_custom_method = bootstrap.custom_method(section) is not None
         if not is_resumed:
             self.require(Operation.BOOTSTRAP)

@@ -84,7 +84,7 @@ class NotesReader:
             settings_written_at=settings_copy.written_at(data_dir),
             last_promotion=dcs_copies.read_promotion(data_dir),
             names=dcs_copies.read_names(data_dir, instance.scope),
-            restored_to=recovery_target.moment(data_dir),
+            restored_to=recovery_target.target_time(data_dir),
             last_run=last_run.read(instance),
             is_marked_to_set_aside=set_aside.mark_path(data_dir).exists(),
             kept_data=self._kept_data.read(instance),

@@ -77,7 +77,7 @@ class StateReader:
             overrides=configuration.overrides,
             standby_signal=has_data and (data_dir / "standby.signal").exists(),
             held_back=has_data and (data_dir / resets.HELD_BACK).exists(),
-            unfinished=has_data and files.unfinished(data_dir).exists(),
+            unfinished=has_data and files.unfinished_marker(data_dir).exists(),
             replace_diverged=instance.options.replace_diverged or not has_data,
             replace_unrewound=instance.options.replace_unrewound or not has_data,
             kept_settings=notes.settings,
@@ -91,7 +91,7 @@ class StateReader:
             replaced_data=notes.replaced_data,
             last_backup=self.last_backup,
             archive_failing_since=self._archive_failing_since,
-            disk=files.disk_room(data_dir),
+            disk=files.disk_space(data_dir),
             problem=probed.problem or (self.problem if probed.phase is Phase.DOWN else ""),
         )
         state = _with_failed_start(instance, state, notes.last_run) if has_data else state
@@ -126,7 +126,7 @@ class StateReader:
             return
         try:
             configured = last_run.configured(instance)
-            rows = session.rows(queries.AT_START, None, deadline)
+            rows = session.rows(queries.POSTMASTER_PARAMETERS, None, deadline)
         except ServerError as error:
             log.debug("could not read the parameters that the server runs with: %s", error)
             return

@@ -61,7 +61,9 @@ def missing_slots(instance: Instance, conf: ServerConfig) -> tuple[str, ...]:
 def read_slot_files(instance: Instance, leader: Upstream, names: Iterable[str]) -> tuple[SlotFile, ...]:
     """Returns the files of those of the leader's logical slots whose WAL this standby has. Raises ServerError."""
     try:
-        rows = connection.ask(instance, leader, _READ_SLOTS, [_LARGEST_SLOT_FILE, list(names)], instance.after(_WITHIN))
+        rows = connection.query_remote(
+            instance, leader, _READ_SLOTS, [_LARGEST_SLOT_FILE, list(names)], instance.after(_WITHIN)
+        )
     except ServerError as error:
         raise ServerError(f"could not read the logical slots of {leader.name}", detail=str(error), hint=_HINT) from error
     copyable = []
@@ -105,12 +107,12 @@ def ensure_snapshot(instance: Instance, leader: Upstream, name: str, restart_lsn
     relative = f"pg_logical/snapshots/{restart_lsn >> 32:X}-{restart_lsn & 0xFFFFFFFF:X}.snap"
     if (instance.data_dir / relative).exists():
         return True
-    ((content, leader_restart_lsn),) = connection.ask(
+    ((content, leader_restart_lsn),) = connection.query_remote(
         instance, leader, _READ_SNAPSHOT, [relative, _LARGEST_SNAPSHOT, name], instance.after(_WITHIN)
     )
     if content is None:
         return leader_restart_lsn is not None and lsns.parse(leader_restart_lsn) == restart_lsn
-    files.write(instance.data_dir / relative, bytes(content), files.mode_below(instance.data_dir))
+    files.write(instance.data_dir / relative, bytes(content), files.default_file_mode(instance.data_dir))
     return True
 
 
@@ -121,7 +123,7 @@ def _slots_directory(instance: Instance) -> Path:
 def _write_slot_file(instance: Instance, slot_file: SlotFile) -> None:
     """Creates the slot's directory under a temporary name, and then renames it. Raises ServerError."""
     directory = _slots_directory(instance)
-    mode = files.mode_below(instance.data_dir)
+    mode = files.default_file_mode(instance.data_dir)
     temporary = directory / f"{slot_file.name}.tmp"
     with files.writing(directory):
         temporary.mkdir(mode=0o700 if mode == 0o600 else 0o750, exist_ok=True)

@@ -54,7 +54,7 @@ def free_wal(instance: Instance, expendable: Collection[str]) -> None:
 
 
 def _is_full(instance: Instance) -> bool:
-    disk = files.disk_room(instance.data_dir)
+    disk = files.disk_space(instance.data_dir)
     return disk is not None and disk.wal_free < _MIN_FREE_BYTES
 
 

@@ -105,7 +105,7 @@ def _read_leader_slots(
 ) -> tuple[Slot, ...]:
     """Returns the leader's slots of these names, except the `copied` ones that lack their snapshot. Adds to `failures`."""
     try:
-        rows = connection.ask(instance, leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
+        rows = connection.query_remote(instance, leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
         lacking = _slots_without_snapshot(instance, leader, copied)
         slots = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in lacking)
     except ServerError as error:
@@ -188,7 +188,7 @@ def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> No
     conn, deadline = _connect_local(instance, slot.database, _CREATE_WITHIN)
     sql = _CREATE_FAILOVER if slot.failover else _CREATE
     request = partial(_request_running_transactions, instance, leader)
-    with conn, connection.accepting(DUPLICATE):
+    with conn, connection.ignoring_sqlstates(DUPLICATE):
         conn.rows(sql, [slot.name, slot.plugin], deadline, every=_REQUEST_EVERY, meanwhile=request)
         if leader is not None:
             conn.rows(_DROP_IF_PROMOTED, [slot.name], instance.after(_ASK_WITHIN))

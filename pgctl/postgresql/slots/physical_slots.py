@@ -85,7 +85,7 @@ def create_on_upstream(instance: Instance, upstream: Upstream, deadline: Instant
 
     Raises ServerError.
     """
-    with connection.remote_replication(instance, upstream, deadline) as conn, connection.accepting(DUPLICATE):
+    with connection.remote_replication(instance, upstream, deadline) as conn, connection.ignoring_sqlstates(DUPLICATE):
         conn.rows(f"CREATE_REPLICATION_SLOT {quoted(upstream.slot or '')} PHYSICAL RESERVE_WAL", None, deadline)
 
 
@@ -103,7 +103,7 @@ def try_create_on_upstream(instance: Instance, upstream: Upstream | None) -> Non
 
 
 def _create(conn: Connection, name: str, deadline: Instant) -> None:
-    with connection.accepting(DUPLICATE):  # the standby created it first, see `create_on_upstream`
+    with connection.ignoring_sqlstates(DUPLICATE):  # the standby created it first, see `create_on_upstream`
         conn.rows(_CREATE, [name, name], deadline)
 
 

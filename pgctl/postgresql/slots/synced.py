@@ -79,7 +79,7 @@ def _synchronize(instance: Instance, conn: Connection, names: list[str]) -> None
 def _restore_from_copy(instance: Instance, holder: Connection, copy: str, name: str) -> None:
     """Creates the slot again from its copy, unless there is one of that name."""
     if not _read_slots(instance, holder, [name]):
-        with connection.accepting(DUPLICATE):
+        with connection.ignoring_sqlstates(DUPLICATE):
             holder.rows(_COPY, [copy, name, False], instance.after(_WITHIN))
 
 

@@ -104,7 +104,7 @@ class NoAnswer(ServerError):
 
 
 @contextmanager
-def accepting(*sqlstates: str) -> Iterator[None]:
+def ignoring_sqlstates(*sqlstates: str) -> Iterator[None]:
     """Suppresses a QueryFailed with one of these SQLSTATEs."""
     try:
         yield
@@ -183,7 +183,7 @@ def remote(instance: Instance, upstream: Upstream, role: Credentials, deadline: 
     )
 
 
-def ask(
+def query_remote(
     instance: Instance, upstream: Upstream, sql: str, parameters: Sequence[object] | None, deadline: Instant
 ) -> list[Row]:
     """Runs one statement on another server as the rewind role, and returns its rows. Raises ServerError."""
@@ -191,7 +191,7 @@ def ask(
         return conn.rows(sql, parameters, deadline)
 
 
-def accepted(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant) -> Credentials:
+def with_accepted_password(instance: Instance, upstream: Upstream, role: Credentials, deadline: Instant) -> Credentials:
     """Returns `role` with the one of its two passwords that another server accepts now, for programs that take only one.
 
     Raises ServerError if the server cannot be asked.
@@ -423,7 +423,7 @@ class Connection:
         Its parameters are written as $1, $2 and so on.
         """
         if name not in self._prepared:
-            with accepting(_PREPARED_ALREADY):  # a timeout may have hit the last attempt after its work was done
+            with ignoring_sqlstates(_PREPARED_ALREADY):  # a timeout may have hit the last attempt after its work was done
                 self.rows(f"PREPARE {name} AS {sql}", None, deadline)
             self._prepared.add(name)
         arguments = f"({', '.join('%s' for _ in parameters)})" if parameters else ""

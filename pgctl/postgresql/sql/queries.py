@@ -42,7 +42,7 @@ _IS_PENDING_RESTART = """pending_restart AND (source = 'configuration file'
                                     OR lower(s.name) IN (SELECT lower(f.name) FROM pg_file_settings f))"""
 """pending_restart alone is not enough: it stays set on a parameter that was added to the files and removed again."""
 
-AT_START = f"""
+POSTMASTER_PARAMETERS = f"""
 SELECT lower(name), setting, source, CASE WHEN {_IS_PENDING_RESTART} THEN 'differs' END
 FROM pg_settings s WHERE context = 'postmaster' ORDER BY name"""
 """The parameters that only a start sets, also those of extensions."""
@@ -141,13 +141,13 @@ def read_positions(conn: connection.Connection, deadline: Instant) -> Positions:
 
 def positions(state: Mapping[str, Any]) -> Positions:
     """Returns the WAL positions in a result of `_STATE_QUERY`."""
-    replayed = position(state["replayed"])
-    received = position(state["received"])
+    replayed = parse_lsn(state["replayed"])
+    received = parse_lsn(state["received"])
     furthest = max(filter(None, (received, replayed)), default=None)
     return Positions(
         phase=Phase.STANDBY if state["recovery"] else Phase.PRIMARY,
         start_time=state["started"],
-        lsn=furthest if state["recovery"] else position(state["lsn"]),
+        lsn=furthest if state["recovery"] else parse_lsn(state["lsn"]),
         receive_lsn=received,
         replay_lsn=replayed,
         replay_timestamp=state["replayed_at"],
@@ -181,7 +181,7 @@ def epoch(state: Mapping[str, Any]) -> object:
     return tuple(state[name] for name in ("started", "recovery", "checkpoint_timeline", "reloaded", "commit_levels"))
 
 
-def position(text: str | None) -> Lsn | None:
+def parse_lsn(text: str | None) -> Lsn | None:
     """Parses a pg_lsn column. Returns None for NULL, and for 0/0, with which PostgreSQL means none."""
     if not text:
         return None
@@ -199,7 +199,7 @@ def local_commits(state: Mapping[str, Any]) -> str:
 
 def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:
     """Converts the rows of pg_stat_replication. The last three columns are the write, flush and replay LSNs."""
-    return tuple(WalSender(*row[:6], *map(position, row[6:])) for row in rows or ())
+    return tuple(WalSender(*row[:6], *map(parse_lsn, row[6:])) for row in rows or ())
 
 
 def slots(rows: list[Mapping[str, Any]] | None) -> tuple[Slot, ...]:
@@ -210,8 +210,8 @@ def slots(rows: list[Mapping[str, Any]] | None) -> tuple[Slot, ...]:
             row,
             name=row["slot_name"],
             type=row["slot_type"],
-            restart_lsn=position(row["restart_lsn"]),
-            confirmed_flush_lsn=position(row["confirmed_flush_lsn"]),
+            restart_lsn=parse_lsn(row["restart_lsn"]),
+            confirmed_flush_lsn=parse_lsn(row["confirmed_flush_lsn"]),
             has_xmin=row["xmin"] is not None or row["catalog_xmin"] is not None,
             catalog_xmin=json_values.integer(row["catalog_xmin"]),
         )

@@ -24,7 +24,7 @@ def create_superuser(conn: Connection, role: Credentials, deadline: Instant) -> 
         _create_or_alter(conn, role, "SUPERUSER", deadline)
 
 
-def create_others(conn: Connection, section: PostgresSection, deadline: Instant) -> None:
+def create_replication_and_rewind(conn: Connection, section: PostgresSection, deadline: Instant) -> None:
     """Creates the replication role, and the rewind role with its grants. Raises ServerError."""
     superuser_name = section.superuser.username
     if section.replication.username and section.replication.username != superuser_name:

@@ -40,7 +40,7 @@ class Backlog(NamedTuple):
 
 def read(data_dir: Path) -> Backlog:
     """Reads the stored backlog, which is empty if there is no file. Raises ServerError."""
-    document = json_values.fields(json_values.load(files.read_own(_file(data_dir)) or "{}"))
+    document = json_values.fields(json_values.load(files.read_versioned(_file(data_dir)) or "{}"))
 
     def segment_name(key: str) -> str:
         name = str(document.get(key))

@@ -99,7 +99,7 @@ def _local_reset_position(instance: Instance) -> Lsn | None:
 
 def _remote_reset_position(instance: Instance, upstream: Upstream, deadline: Instant) -> int | None:
     """Returns the position of the last reset that another server knows of. Raises ServerError."""
-    ((noted, head),) = connection.ask(instance, upstream, _READ_RECORD_AND_OLDEST_SEGMENT, None, deadline)
+    ((noted, head),) = connection.query_remote(instance, upstream, _READ_RECORD_AND_OLDEST_SEGMENT, None, deadline)
     noted_position = json_values.position(json_values.fields(json_values.load(noted or "")).get("lsn"))
     return _reset_position(bytes.fromhex(head or "")) or noted_position
 

@@ -104,7 +104,7 @@ def _passed_switch_point(instance: Instance, own_history: TimelineHistory, repla
 
 def _is_ahead_of_primary(instance: Instance, upstream: Upstream, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
     """Returns whether `upstream` is a primary on this timeline whose WAL ends before `replayed`. Raises ServerError."""
-    rows = connection.ask(instance, upstream, _FLUSHED, None, deadline)
+    rows = connection.query_remote(instance, upstream, _FLUSHED, None, deadline)
     return any(int(segment[:8], 16) == timeline and lsns.parse(flushed) < replayed for segment, flushed in rows)
 
 
@@ -120,7 +120,7 @@ def _record_differs(instance: Instance, upstream: Upstream, timeline: int, recor
     if not local_bytes:
         return False
     file_range = [f"pg_wal/{name}", offset, len(local_bytes)]
-    ((remote_hex,),) = connection.ask(instance, upstream, _READ, file_range * 2, deadline)
+    ((remote_hex,),) = connection.query_remote(instance, upstream, _READ, file_range * 2, deadline)
     return bool(remote_hex) and remote_hex != local_bytes.hex()
 
 

@@ -61,7 +61,7 @@ def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
 
 def read_start(instance: Instance) -> Published:
     """Returns where the local data end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
-    text = files.read_own(instance.data_dir / place.BEGINNING)
+    text = files.read_versioned(instance.data_dir / place.BEGINNING)
     if text is None:
         raise ServerError("it is not known where the data here end")
     position, databases, _ = json.loads(text)

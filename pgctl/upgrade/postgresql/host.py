@@ -34,7 +34,7 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
     with connection.local(instance, "upgrade", until) as conn:
         ((running, is_standby, size),) = conn.rows(_STATE, None, until)
         wanted = major or running // 10000
-        room = files.disk_room(instance.data_dir)
+        room = files.disk_space(instance.data_dir)
         data_dir = instance.data_dir
         kept = tuple(map(str, place.former_data_dirs(data_dir)))
         why_not_replaceable = place.why_not_replaceable(data_dir, major)
@@ -42,7 +42,7 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
         if wanted == running // 10000:
             restart = _report_for_restart(old, running, pid, base_report, until)
             return replace(restart, rejected=_rejected_plugins(old, conn, until)) if restart.restart_changes else restart
-        looked_in = programs.places(old.section.bin_dir, running // 10000, wanted)
+        looked_in = programs.candidate_directories(old.section.bin_dir, running // 10000, wanted)
         binaries = programs.find(old, looked_in, wanted, until)
         if binaries is None:
             return replace(base_report, looked_in=looked_in)
@@ -81,13 +81,13 @@ def _pgbackrest_version(instance: Instance, settings: Mapping[str, str], until: 
 def _rejected_parameters(new: Instance, settings: Mapping[str, str], until: Instant) -> tuple[RejectedParameter, ...]:
     """The parameters in the running server's files that the new version would reject."""
     libraries = parameter_check.missing_libraries(replace(new, options=Options(parameters=settings)), until)
-    return (*parameter_check.rejected(new, settings, until), *libraries)
+    return (*parameter_check.check_section(new, settings, until), *libraries)
 
 
 def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
     """Rejects the plugin setting if these binaries would not load a local slot's plugin. The reason lists those plugins."""
     used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS, None, until)]
-    trusted = parameter_check.in_force(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
+    trusted = parameter_check.effective_value(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
     missing = [plugin for plugin in used if trusted is not None and plugin not in re.split(r'[\s,"]+', trusted)]
     return (RejectedParameter(PLUGINS, trusted or "", ", ".join(missing)),) if missing else ()
 

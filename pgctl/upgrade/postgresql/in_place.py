@@ -80,7 +80,7 @@ class DataUpgrade:
             )
         with connection.local(instance, "upgrade", until) as conn:
             settings = {name: str(conn.row(f"SHOW {name}", None, until)[0]) for name in (_PRELOAD, _LOCKS)}
-            if trusted := parameter_check.in_force(programs.with_major(instance, major), PLUGINS, until):
+            if trusted := parameter_check.effective_value(programs.with_major(instance, major), PLUGINS, until):
                 settings[PLUGINS] = trusted  # without it the new version would not load the plugins of slots
             initdb_options = [f"--waldir={wal}"] if wal else []
             initdb_options += ["--allow-group-access"] if instance.data_dir.stat().st_mode & stat.S_IRGRP else []
@@ -129,7 +129,7 @@ class DataUpgrade:
         """Runs pg_upgrade. Returns the instance with the new data in its final place."""
         instance = self.instance
         work = place.work_dir(self.instance.data_dir)
-        old_server = json.loads(files.read_own(work / place.OLD_SERVER) or "{}")
+        old_server = json.loads(files.read_versioned(work / place.OLD_SERVER) or "{}")
         major = files.known_major(work / "data")
         old = instance.with_programs(programs.directory(instance))
         new = programs.with_major(instance, major).at(work / "data")
@@ -168,7 +168,7 @@ class DataUpgrade:
         name = f"{timeline:08X}.history"
         ancestors = files.read_text(self.instance.wal_dir / f"{former:08X}.history") or ""
         end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\t{resets.UPGRADED} {files.known_major(new.data_dir)}\n"
-        files.write(wal / name, ancestors + end, files.mode_below(new.data_dir))
+        files.write(wal / name, ancestors + end, files.default_file_mode(new.data_dir))
         (wal / "archive_status" / f"{name}.ready").touch(mode=0o600)
 
     def remove_former(self) -> list[Path]:

@@ -151,7 +151,7 @@ class LiveUpgrade:
         place.settle(instance)
         with self._connect_remote(source, until)("") as conn:
             needed = int(conn.row(_TOTAL_SIZE, None, until)[0])
-            room = files.disk_room(data_dir)
+            room = files.disk_space(data_dir)
         if room is not None and room.free < needed:  # a full disk would stop the running server
             detail = f"the copy takes {show_bytes(needed)}, and {show_bytes(room.free)} are left"
             raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
@@ -235,6 +235,6 @@ class LiveUpgrade:
 
     def _conninfo(self, source: Upstream, until: Instant, database: str) -> str:
         """Returns the connection string, with the password that the server accepts now. Only superusers can read it."""
-        role = connection.accepted(self.instance, source, self.instance.section.replication, until)
+        role = connection.with_accepted_password(self.instance, source, self.instance.section.replication, until)
         keywords = {**role.options, "host": source.host, "port": source.port, "dbname": database}
         return conninfo.text({**keywords, "user": role.username, "password": role.password})

@@ -45,7 +45,7 @@ BEGINNING = "pgctl.upgrade.json"
 
 def work_dir(data_dir: Path) -> Path:
     """Returns the directory of the upgrade. `data` in it is the new data directory."""
-    return files.beside(data_dir, "upgrade")
+    return files.sibling_path(data_dir, "upgrade")
 
 
 def new_data(data_dir: Path) -> Path:
@@ -153,7 +153,7 @@ def exchange(data_dir: Path, now: Wall) -> Path:
     """
     resolved_dir = data_dir.resolve()
     work = work_dir(data_dir)
-    kept_at = files.beside(resolved_dir, files.dated(f"pg{files.known_major(resolved_dir)}", now))
+    kept_at = files.sibling_path(resolved_dir, files.dated_suffix(f"pg{files.known_major(resolved_dir)}", now))
     with files.writing(resolved_dir.parent):
         mark(data_dir, _COMPLETE)
         resolved_dir.rename(kept_at)
@@ -181,7 +181,7 @@ def settle(instance: Instance, *, keep_copy: bool = False) -> str:
     if not work.is_dir() or (keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE).exists()):
         return ""
     for name in (IDENTIFIER, BEGUN, _COMPLETE, COPY, OLD_SERVER):
-        files.read_own(work / name)  # what a later release has begun is not for this one to repair
+        files.read_versioned(work / name)  # what a later release has begun is not for this one to repair
     begun = (work / BEGUN).exists()
     with files.writing(resolved_dir.parent):
         if begun:
@@ -235,7 +235,7 @@ def discard(data_dir: Path) -> None:
 
 def former_data_dirs(data_dir: Path) -> list[Path]:
     """Returns the data directories that are kept of former versions, oldest first."""
-    return [path for path in files.all_beside(data_dir, "pg[0-9][0-9]-*") if (path / "PG_VERSION").is_file()]
+    return [path for path in files.sibling_directories(data_dir, "pg[0-9][0-9]-*") if (path / "PG_VERSION").is_file()]
 
 
 def remove(path: Path) -> None:

@@ -17,7 +17,7 @@ from pgctl.model.features.upgrade import SLOTS
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.slots import physical_slots
-from pgctl.postgresql.sql.connection import Connection, QueryFailed, accepting
+from pgctl.postgresql.sql.connection import Connection, QueryFailed, ignoring_sqlstates
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
@@ -142,7 +142,7 @@ def _create_publication(conn: Connection, clock: Clock, until: Instant) -> None:
     tables: dict[str, bool] = dict(conn.rows(_TABLES, None, until))
     for table in filter(tables.get, tables):
         try:
-            with accepting(_NO_TABLE):
+            with ignoring_sqlstates(_NO_TABLE):
                 conn.rows(f"ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}", None, until)
         except QueryFailed as error:
             hint = "If DDL or VACUUM holds a lock on it, try again after that."
@@ -175,7 +175,7 @@ def _create_slot(conn: Connection, database: str, connect: Connect, until: Insta
 def _drop_slot(conn: Connection, slot: str, until: Instant) -> None:
     """Tries until `until`, as the slot's consumer may reconnect at once."""
     while True:
-        with accepting(_IN_USE):
+        with ignoring_sqlstates(_IN_USE):
             conn.rows(_END_CONSUMER, [slot], until)
             conn.rows(_DROP_SLOT, [slot], until)
             return

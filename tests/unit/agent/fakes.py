@@ -45,7 +45,7 @@ from pgctl.model.stored.failsafe import Promise
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql.failures import Failures
-from pgctl.postgresql.process.holdups import Ended
+from pgctl.postgresql.process.holdups import EndedTransactions
 from pgctl.postgresql.server import Server
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import ConfigError, ServerError
@@ -338,8 +338,8 @@ class FakeServer(Server):
     def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
         return lambda: self.holdups
 
-    def end_transactions(self, patience: float) -> Ended:
-        return Ended()
+    def end_transactions(self, patience: float) -> EndedTransactions:
+        return EndedTransactions()
 
     def watch_last_wal(self, patience: float = 0.0) -> Callable[[], tuple[str, ...]]:
         return lambda: ()

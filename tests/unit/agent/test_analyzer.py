@@ -88,4 +88,4 @@ def test_a_failure_is_retried_ever_less_often(agent):
     agent.work = work
     agent.see(leading(), 100)
     assert [at for at, _ in agent.attempts] == [5, 15, 35, 75]
-    assert [quote.subject for quote in agent.failures.standing()] == ["optional task"]
+    assert [quote.subject for quote in agent.failures.published()] == ["optional task"]

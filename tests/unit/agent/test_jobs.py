@@ -30,7 +30,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.poolers import Pooler
 from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import Switch, TimelineHistory
-from pgctl.postgresql.process.holdups import Ended
+from pgctl.postgresql.process.holdups import EndedTransactions
 from pgctl.primitives.errors import NotBegun, ServerError, StillEnding, StillStarting
 from pgctl.primitives.units import Seconds
 from tests.permissions import FOR_PRESENT_DATA
@@ -296,7 +296,7 @@ def test_the_archiver_is_ended_only_for_a_server_that_starts_again(runner: JobRu
 @pytest.mark.parametrize("holdup", ["checkpoint", "pid 7"])
 def test_a_planned_stop_of_a_primary_is_called_off_if_it_would_take_long(runner: JobRunner, job: Job, stops, holdup) -> None:
     runner.server.checkpoint = lambda deadline: holdup != "checkpoint"
-    runner.server.end_transactions = lambda patience: Ended(("pid 7",), ("pid 7",))
+    runner.server.end_transactions = lambda patience: EndedTransactions(("pid 7",), ("pid 7",))
     found = runner.outcome(job)
     assert (found.ok, found.not_begun, found.cut_off is not None) == (stops, not stops, stops)
     assert stops or holdup in found.message
@@ -408,9 +408,9 @@ def test_a_job_that_is_interrupted_while_the_primary_serves_leaves_it_running(ru
 def test_a_failure_is_published_without_secrets_until_a_job_succeeds(runner: JobRunner) -> None:
     runner.server.fails["clone"] = [ServerError("it broke", detail="password=hush", hint="Mend it.")]
     assert "hush" not in runner.outcome(Clone(source=SOURCE)).message
-    (quote,) = runner.server.failures.standing()
+    (quote,) = runner.server.failures.published()
     assert (quote.work, quote.message, quote.hint) == ("clone", "it broke: password=(hidden)", "Mend it.")
-    assert runner.outcome(Clone(source=SOURCE)).ok and not runner.server.failures.standing()
+    assert runner.outcome(Clone(source=SOURCE)).ok and not runner.server.failures.published()
 
 
 @pytest.mark.parametrize(("origin", "left"), [({}, []), ({"request_id": 1}, ["request"]), ({"by": "ann"}, ["request"])])
@@ -424,8 +424,8 @@ def test_the_failure_of_a_request_outlasts_the_success_of_other_work(runner, ori
     runner.server.fails["start"] = [ServerError("it broke")]
     assert not succeeds(Restart(**origin))
     assert succeeds(StartStandby())
-    assert [error.subject for error in runner.server.failures.standing()] == left
-    assert succeeds(Restart()) and not runner.server.failures.standing()
+    assert [error.subject for error in runner.server.failures.published()] == left
+    assert succeeds(Restart()) and not runner.server.failures.published()
 
 
 def test_the_only_copy_is_set_aside_even_on_request_unless_its_loss_is_accepted(runner):

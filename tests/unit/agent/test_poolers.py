@@ -104,9 +104,9 @@ def test_a_pooler_that_cannot_be_resumed_is_a_failure_until_it_is(server: FakeSe
     server.failures = Failures(clock)
     server.resume_pooler = lambda pooler: clock.sleep(1) or "login refused"
     worker.tell("on_start", "primary")
-    assert eventually(lambda: [quote.message for quote in server.failures.standing()] == ["login refused"])
+    assert eventually(lambda: [quote.message for quote in server.failures.published()] == ["login refused"])
     server.resume_pooler = lambda pooler: None
-    assert eventually(lambda: not server.failures.standing())
+    assert eventually(lambda: not server.failures.published())
 
 
 @pytest.mark.parametrize("role", ["standby_leader", "replica", "primary"])

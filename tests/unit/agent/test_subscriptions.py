@@ -32,4 +32,4 @@ def test_the_server_decides_and_the_log_supplies_the_words(samples, fails):
         watch.note_logged("duplicate key")
         clock.sleep(6)
         watch.compare(sample, clock.now())
-    assert [quote.message.endswith("duplicate key") for quote in failures.standing()] == [True] * fails
+    assert [quote.message.endswith("duplicate key") for quote in failures.published()] == [True] * fails

@@ -116,33 +116,33 @@ def test_tasks_that_hang_delay_no_other_and_do_not_run_twice():
 def test_only_a_lasting_failure_is_published_and_a_success_ends_it():
     tasks = Timed(*[ServerError("password=hush is wrong")] * 8, every=10)
     tasks.see(True, 55)
-    assert not tasks.failures.standing() and "hush" not in tasks.explained()
+    assert not tasks.failures.published() and "hush" not in tasks.explained()
     tasks.see(True, 20)
-    (quote,) = tasks.failures.standing()
+    (quote,) = tasks.failures.published()
     assert (quote.work, quote.message, quote.times) == ("sweep", "password=(hidden) is wrong", 8)
     tasks.see(True, 10)
-    assert not tasks.failures.standing()
+    assert not tasks.failures.published()
 
 
 def test_the_failure_of_a_task_that_no_longer_runs_ends():
     tasks = Timed(*[ServerError("no")] * 20, every=10)
     tasks.see(True, 70)
-    assert tasks.failures.standing()
+    assert tasks.failures.published()
     tasks.see(False, 70)
-    assert not tasks.failures.standing()
+    assert not tasks.failures.published()
 
 
 def test_failures_do_not_count_while_a_member_is_missing():
     tasks = Timed(*[ServerError("no")] * 20)
     tasks.start([Task("sweep", tasks._work, 10)], is_cluster_whole=lambda: len(tasks.runs) > 10)
     tasks.see(True, 150)
-    assert len(tasks.runs) == 15 and not tasks.failures.standing()
+    assert len(tasks.runs) == 15 and not tasks.failures.published()
 
 
 def test_postponed_work_has_not_failed_and_is_tried_until_it_is_done():
     tasks = Timed(*[Postponed("the table is locked")] * 5, backoff=Backoff(10, 40))
     tasks.see(True, 120)
-    assert not tasks.failures.standing()
+    assert not tasks.failures.published()
     assert tasks.explained().startswith("sweep postponed") and tasks.explained().endswith(": the table is locked")
     tasks.see(True, 200)
     assert tasks.runs == [0, 10, 30, 70, 110, 150] and "postponed" not in tasks.explained()

@@ -50,10 +50,10 @@ def test_all_files_of_a_standby(instance: Instance) -> None:
     assert config_files.write(replace(instance, options=own), ServerConfig(upstream=UPSTREAM))
     data = instance.data_dir
     main = (data / "postgresql.conf").read_text()
-    assert main.startswith(config_text.HEAD + "include 'postgresql.base.conf'\n")
+    assert main.startswith(config_text.HEADER + "include 'postgresql.base.conf'\n")
     assert f"hba_file = '{data}/pg_hba.conf'" in main and "work_mem = '2MB'" in main
     assert (data / "postgresql.base.conf").read_text() == "shared_buffers = '1MB'\n"
-    assert (data / "pg_hba.conf").read_text() == config_text.HEAD + "local all all trust\n"
+    assert (data / "pg_hba.conf").read_text() == config_text.HEADER + "local all all trust\n"
     assert (data / "standby.signal").read_text() == ""
     assert instance.pgpass.read_text() == "10.0.0.2:5433:*:rep:pw\n"
     assert instance.pgpass.stat().st_mode & 0o777 == (data / "postgresql.conf").stat().st_mode & 0o777 == 0o600
@@ -69,7 +69,7 @@ def test_writing_again_changes_nothing(instance: Instance) -> None:
 def test_whom_it_follows_is_no_matter_for_its_next_start(instance: Instance) -> None:
     def written(options: Options, conf: ServerConfig) -> str:
         assert config_files.write(replace(instance, options=options), conf)
-        return config_files.apart_from_upstream(replace(instance, options=options))
+        return config_files.text_without_upstream(replace(instance, options=options))
 
     follows = written(merged(), ServerConfig(upstream=UPSTREAM))
     assert written(merged(), ServerConfig(upstream=replace(UPSTREAM, host="10.0.0.3", slot="b"))) == follows
@@ -104,7 +104,7 @@ def test_our_own_file_may_be_named_too(instance: Instance) -> None:
         (instance.data_dir / "pg_hba.conf").unlink(missing_ok=True)
         own = merged(pg_hba=["local all all trust"], parameters={"hba_file": named})
         config_files.write(replace(instance, options=own), ServerConfig())
-        assert (instance.data_dir / "pg_hba.conf").read_text() == config_text.HEAD + "local all all trust\n"
+        assert (instance.data_dir / "pg_hba.conf").read_text() == config_text.HEADER + "local all all trust\n"
 
 
 def test_a_relative_socket_directory_is_in_the_data_directory(instance: Instance) -> None:
@@ -181,8 +181,8 @@ def test_an_adopted_servers_own_files_are_the_ones_written(instance: Instance, t
     assert paths.included(replace(instance, options=merged(custom_conf="/etc/mine.conf"))) == "/etc/mine.conf"
     config_files.write(replace(instance, options=merged(custom_conf=str(main))), ServerConfig())
     assert (etc / "postgresql.base.conf").read_text().startswith("hba_file")
-    assert paths.lines(instance, "hba") == etc / "hba"
-    assert paths.lines(instance, "ident") == etc / "pg_ident.conf"
+    assert paths.auth_file(instance, "hba") == etc / "hba"
+    assert paths.auth_file(instance, "ident") == etc / "pg_ident.conf"
     elsewhere = replace(instance, section=replace(instance.section, config_dir=str(tmp_path)))
     assert paths.main(elsewhere) == tmp_path / "postgresql.conf"
     (data / "postmaster.opts").write_text(f'/pg/bin/postgres "-D" "/other/data" "--config-file={main}"\n')

@@ -70,9 +70,9 @@ def test_what_counts_as_empty(tmp_path: Path, names: list[str], empty: bool) -> 
 
 def test_modes_follow_the_data_directory(tmp_path: Path) -> None:
     tmp_path.chmod(0o750)
-    assert files.mode_below(tmp_path) == 0o640
+    assert files.default_file_mode(tmp_path) == 0o640
     tmp_path.chmod(0o700)
-    assert files.mode_below(tmp_path) == files.mode_below(tmp_path / "missing") == 0o600
+    assert files.default_file_mode(tmp_path) == files.default_file_mode(tmp_path / "missing") == 0o600
 
 
 @pytest.fixture
@@ -131,6 +131,6 @@ def test_what_may_be_another_versions_stays(data: Path) -> None:
 
 
 def test_disk_room_needs_a_directory(tmp_path: Path) -> None:
-    found = files.disk_room(tmp_path)
+    found = files.disk_space(tmp_path)
     assert found is not None and 0 < found.free <= found.total == found.wal_total
-    assert files.disk_room(tmp_path / "missing") is None
+    assert files.disk_space(tmp_path / "missing") is None

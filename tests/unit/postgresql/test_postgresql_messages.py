@@ -324,7 +324,7 @@ def test_a_failed_start_quotes_no_client(tmp_path, prefix):
     logs = Logs(tmp_path, prefix)
     own, session = PREFIXES[prefix]
     logs.write("1.log", f"{own}FATAL:  the moon is full\n" + "".join(f"{session}{line}\n" for line in OF_CLIENTS))
-    assert start.failure(logs.instance, logs.tail, 7).detail == "the moon is full"
+    assert start.explain_failure(logs.instance, logs.tail, 7).detail == "the moon is full"
 
 
 @pytest.mark.parametrize("has_space", [True, False])
@@ -351,7 +351,7 @@ def test_a_large_log_is_read_before_it_is_truncated(tmp_path, monkeypatch, has_s
     ],
 )
 def test_a_server_that_logs_to_no_file_also_logs_to_stderr_unless_that_piles_up(configured, expected):
-    assert parameters.readable_log(configured).get("log_destination") == expected
+    assert parameters.readable_log_destination(configured).get("log_destination") == expected
 
 
 @pytest.mark.parametrize("word", ["log", "WAL"])

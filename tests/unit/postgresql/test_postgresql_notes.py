@@ -50,7 +50,7 @@ def test_a_new_file_an_edit_in_place_and_a_kept_copy_show_at_once(cycles):
     (cycles.data_dir / "patroni.dynamic.json").write_text('{"ttl": 120}')
     assert cycles.read(0).settings == {"ttl": 120}
     cycles.at_rest()
-    files.beside(cycles.data_dir, "failed").mkdir()
+    files.sibling_path(cycles.data_dir, "failed").mkdir()
     assert len(cycles.read(0).kept_data) == 1
 
 

@@ -66,8 +66,8 @@ def test_replica_methods_as_a_mapping_are_its_names_with_their_options() -> None
 
 def test_a_roles_own_lines_replace_the_plain_ones() -> None:
     found = pg_options.merge({}, {"pg_hba": ["plain"], "pg_hba_primary": ["own"]})
-    assert pg_options.for_role(found, "pg_hba", "primary") == ("own",)
-    assert pg_options.for_role(found, "pg_hba", "replica") == ("plain",)
+    assert pg_options.auth_lines_for_role(found, "pg_hba", "primary") == ("own",)
+    assert pg_options.auth_lines_for_role(found, "pg_hba", "replica") == ("plain",)
 
 
 @pytest.mark.parametrize(

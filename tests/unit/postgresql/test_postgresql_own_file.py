@@ -44,9 +44,9 @@ def test_a_message_is_matched_to_its_line(tmp_path: Path) -> None:
     main.write_text("work_men = 1\njit = maybe\n")
     lines = tuple(own_file.lines(main))
     unknown = ['LOG:  unrecognized configuration parameter "work_men" in file "/proc/1/fd/3" line 1']
-    assert list(own_file.faults(unknown, lines, [0, 1, 2])) == [0]
+    assert list(own_file.rejected_lines(unknown, lines, [0, 1, 2])) == [0]
     value = ['LOG:  parameter "jit" requires a Boolean value']
-    assert own_file.faults(value, lines, [1, 2])[1].reason == f'requires a Boolean value, in "{main}" line 2'
+    assert own_file.rejected_lines(value, lines, [1, 2])[1].reason == f'requires a Boolean value, in "{main}" line 2'
 
 
 @pytest.mark.parametrize("value", ["cp /archive/%f %p\n", "it's \\n", ""])

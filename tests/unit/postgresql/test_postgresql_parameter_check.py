@@ -29,7 +29,7 @@ class Program:
         self._path.chmod(0o700)
 
     def read(self, text: str) -> tuple[str, ...]:
-        return parameter_check.read(self._instance, text, Instant(CLOCK.now() + 60))
+        return parameter_check.check_text(self._instance, text, Instant(CLOCK.now() + 60))
 
     def runs(self) -> int:
         return len(self._runs.read_text().splitlines())
@@ -37,9 +37,9 @@ class Program:
 
 @pytest.fixture
 def program(tmp_path: Path) -> Iterator[Program]:
-    parameter_check.forget()
+    parameter_check.clear_cache()
     yield Program(tmp_path)
-    parameter_check.forget()
+    parameter_check.clear_cache()
 
 
 def test_what_was_taken_is_not_asked_again(program: Program) -> None:
@@ -49,7 +49,7 @@ def test_what_was_taken_is_not_asked_again(program: Program) -> None:
 
 def test_it_is_asked_again_once_a_start_has_failed_or_the_program_was_replaced(program: Program) -> None:
     program.read("a = 1")
-    parameter_check.forget()
+    parameter_check.clear_cache()
     program.read("a = 1")
     assert program.runs() == 2
     program.says('unrecognized "a"; the file contains errors', 1)

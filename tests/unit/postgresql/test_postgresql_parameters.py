@@ -74,7 +74,9 @@ def test_an_unacceptable_value_gives_the_default(name: str, value: object, used:
     ],
 )
 def test_wal_keep_size(given: dict[str, object], used: str) -> None:
-    found = parameters.wanted(replace(INSTANCE, options=pg_options.merge({}, {"parameters": given})), ServerConfig(), 18)
+    found = parameters.for_main_file(
+        replace(INSTANCE, options=pg_options.merge({}, {"parameters": given})), ServerConfig(), 18
+    )
     assert found["wal_keep_size"] == used
     assert "wal_keep_segments" not in found
     assert "wal_keep_size" not in managed(**given)
@@ -83,19 +85,20 @@ def test_wal_keep_size(given: dict[str, object], used: str) -> None:
 def test_synchronous_names_are_the_clusters_or_the_operators() -> None:
     own = pg_options.merge({"parameters": {"synchronous_standby_names": "mine"}}, {})
     name = "synchronous_standby_names"
-    assert parameters.wanted(replace(INSTANCE, options=own), ServerConfig(), 18)[name] == "mine"
+    assert parameters.for_main_file(replace(INSTANCE, options=own), ServerConfig(), 18)[name] == "mine"
     assert (
-        parameters.wanted(replace(INSTANCE, options=own), ServerConfig(sync_names="ANY 1 (a,b)"), 18)[name] == "ANY 1 (a,b)"
+        parameters.for_main_file(replace(INSTANCE, options=own), ServerConfig(sync_names="ANY 1 (a,b)"), 18)[name]
+        == "ANY 1 (a,b)"
     )
-    assert name not in parameters.wanted(replace(INSTANCE, options=own), ServerConfig(sync_names=""), 18)
+    assert name not in parameters.for_main_file(replace(INSTANCE, options=own), ServerConfig(sync_names=""), 18)
 
 
 def test_role_parameters_apply_to_their_role_and_never_to_managed_ones() -> None:
     given = {"parameters_primary": {"work_mem": "9MB", "max_connections": 7}, "parameters_standby_leader": {"jit": True}}
     found = pg_options.merge({"parameters": {"work_mem": "1MB"}}, given)
-    primary = parameters.wanted(replace(INSTANCE, options=found), ServerConfig(standby=False), 18)
-    replica = parameters.wanted(replace(INSTANCE, options=found), ServerConfig(), 18)
-    leader = parameters.wanted(
+    primary = parameters.for_main_file(replace(INSTANCE, options=found), ServerConfig(standby=False), 18)
+    replica = parameters.for_main_file(replace(INSTANCE, options=found), ServerConfig(), 18)
+    leader = parameters.for_main_file(
         replace(INSTANCE, options=found), ServerConfig(upstream=Upstream("r", "h", 1, remote=True)), 18
     )
     assert (primary["work_mem"], replica["work_mem"], leader["jit"]) == ("9MB", "1MB", "on")
@@ -104,7 +107,7 @@ def test_role_parameters_apply_to_their_role_and_never_to_managed_ones() -> None
 
 def test_recovery_settings_and_paths_are_left_out() -> None:
     given = {"restore_command": "x", "hba_file": "y", "config_file": "z", "search_path": ["a", "b"]}
-    found = parameters.wanted(
+    found = parameters.for_main_file(
         replace(INSTANCE, options=pg_options.merge({"parameters": given}, {})), ServerConfig(hot_standby_feedback=True), 18
     )
     assert not {"restore_command", "hba_file", "config_file"} & set(found)

@@ -103,13 +103,13 @@ def test_the_files_status_is_the_servers_own_word(instance: Instance) -> None:
 
 def test_a_single_user_server_is_seen_while_it_runs(instance: Instance) -> None:
     """After a power cut its pid may be another program's, and the next server is told to ignore the file."""
-    assert not postmasters.single_user(instance)
+    assert not postmasters.has_single_user_server(instance)
     with program(instance.data_dir) as pid:
         note(instance, -pid)
-        assert postmasters.single_user(instance) and not postmasters.stale_lock_environment(instance, ())
+        assert postmasters.has_single_user_server(instance) and not postmasters.stale_lock_environment(instance, ())
     with program(instance.data_dir.parent) as pid:
         note(instance, -pid)
-        assert not postmasters.single_user(instance)
+        assert not postmasters.has_single_user_server(instance)
         assert postmasters.stale_lock_environment(instance, ()) == {"PG_GRANDPARENT_PID": str(pid)}
 
 
@@ -118,12 +118,12 @@ def test_an_exit_is_waited_for(instance: Instance) -> None:
         note(instance, pid)
         found = postmasters.find(instance)
         assert found is not None
-        fd = postmasters.open_fd(found)
+        fd = postmasters.open_pidfd(found)
         assert fd is not None and not postmasters.exited(fd, 10)
         os.kill(pid, 9)
         assert postmasters.exited(fd, 5000)
         os.close(fd)
-        assert postmasters.open_fd(found) is None
+        assert postmasters.open_pidfd(found) is None
 
 
 def test_what_outlived_its_postmaster_is_ended_and_nothing_else(instance: Instance, tmp_path: Path) -> None:
@@ -210,17 +210,17 @@ def test_one_that_ends_or_has_ended_serves_nobody(instance: Instance) -> None:
     with program(instance.data_dir) as pid:
         note(instance, pid)
         found = postmasters.find(instance)
-        assert found is not None and postmasters.serves(instance.pid_file, found)
-        assert not postmasters.serves(instance.pid_file, Postmaster(pid, found.started - 1))
+        assert found is not None and postmasters.accepts_connections(instance.pid_file, found)
+        assert not postmasters.accepts_connections(instance.pid_file, Postmaster(pid, found.started - 1))
         note(instance, pid, status="stopping")
-        assert not postmasters.serves(instance.pid_file, found)
+        assert not postmasters.accepts_connections(instance.pid_file, found)
         note(instance, pid)
-    assert not postmasters.serves(instance.pid_file, found)
+    assert not postmasters.accepts_connections(instance.pid_file, found)
 
 
 def test_a_look_at_it_counts_for_ten_milliseconds(instance: Instance) -> None:
     clock = FakeClock()
-    look = postmasters.ServesLately(instance.pid_file, clock)
+    look = postmasters.CachedReadiness(instance.pid_file, clock)
     with program(instance.data_dir) as pid:
         note(instance, pid)
         found = postmasters.find(instance)
@@ -233,7 +233,7 @@ def test_a_look_at_it_counts_for_ten_milliseconds(instance: Instance) -> None:
 
 def test_a_file_that_hangs_does_not_hold_up_a_health_check(instance: Instance) -> None:
     """A named pipe cannot be opened before it has a writer."""
-    look = postmasters.ServesLately(instance.pid_file, FakeClock())
+    look = postmasters.CachedReadiness(instance.pid_file, FakeClock())
     with program(instance.data_dir) as pid:
         note(instance, pid)
         found = postmasters.find(instance)

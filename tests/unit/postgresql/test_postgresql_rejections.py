@@ -24,7 +24,7 @@ from pgctl.postgresql.config import rejections
 def test_a_message_is_read(output: str, reason: str, used: str) -> None:
     text = 'LOG:  skipping missing configuration file "/y"\n' + output + '\nFATAL:  configuration file "/a" contains errors'
     expected = RejectedParameter("x", "v", reason, used, unknown="unrecognized" in output)
-    assert rejections.read(text.splitlines(), {"x": "v", "y": "1"}) == (expected,)
+    assert rejections.parse_messages(text.splitlines(), {"x": "v", "y": "1"}) == (expected,)
 
 
 def test_an_unknown_name_gets_the_nearest_but_not_a_far_one() -> None:
@@ -43,7 +43,7 @@ def test_what_needs_no_server_to_tell() -> None:
         "search_path": ["a", "b"],
         "work mem": 3,
     }
-    found = rejections.misread(pg_options.merge({}, {"parameters": given}).parameters, managed=True)
+    found = rejections.find_without_server(pg_options.merge({}, {"parameters": given}).parameters, managed=True)
     assert [f"{each}, {each.used}" for each in found] == [
         'log_line_prefix = "db=%d:": YAML took it apart: write the value in quotes, ',
         'work mem = "3": no name that PostgreSQL can read, ',
@@ -54,7 +54,7 @@ def test_what_needs_no_server_to_tell() -> None:
 
 def test_what_may_hold_a_secret_is_not_told() -> None:
     """Members publish what they reject."""
-    (found,) = rejections.misread({"archive_command": {"push --password": "hush"}}, managed=False)
+    (found,) = rejections.find_without_server({"archive_command": {"push --password": "hush"}}, managed=False)
     assert str(found) == "archive_command = (hidden): YAML took it apart: write the value in quotes"
 
 

@@ -105,9 +105,9 @@ def test_half_rewound_data_are_still_marked_when_they_come_back(top):
     rewinding.mark(data, 4)
     replaced_data.shelter(data, None, NOW)
     write_data(top, "new")
-    assert not rewinding.cut_short(data)
+    assert not rewinding.was_interrupted(data)
     replaced_data.put_back(data)
-    assert rewinding.cut_short(data)
+    assert rewinding.was_interrupted(data)
 
 
 def test_a_record_that_came_with_another_members_data_is_ignored(top, tmp_path):

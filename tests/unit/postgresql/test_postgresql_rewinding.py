@@ -46,7 +46,7 @@ def test_a_mark_without_a_timeline_counts(data):
     rewinding.mark(data, 3)
     mark = next(path for path in data.parent.iterdir() if path != data)
     mark.write_text(mark.read_text().split()[0])
-    assert rewinding.cut_short(data)
+    assert rewinding.was_interrupted(data)
     assert rewinding.parting(data, 3) is Parting.HALF_REWOUND
 
 

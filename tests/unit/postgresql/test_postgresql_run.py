@@ -195,7 +195,7 @@ def test_a_callback_is_waited_for_but_not_for_ever(instance: Instance, caplog: p
 )
 def test_pre_promote_says_whether_to_go_on(instance: Instance, command: str, well: bool) -> None:
     failure = Callbacks(instance).run_and_wait(pg_options.merge({"pre_promote": command}, {}), "pre_promote", soon())
-    assert (failure is None) is well and bool(instance.failures.standing()) is not well
+    assert (failure is None) is well and bool(instance.failures.published()) is not well
 
 
 def test_before_stop_has_a_deadline(instance: Instance) -> None:
@@ -212,11 +212,11 @@ def test_a_failed_callback_is_quoted_until_its_script_is_changed(instance: Insta
     callbacks = Callbacks(instance)
     callbacks.run(options, "on_start", "primary")
     assert ended(callbacks, options) and "moving" in capfd.readouterr().out
-    (quote,) = instance.failures.standing()
+    (quote,) = instance.failures.published()
     assert quote.message == "the on_start script failed with status 2: error: token=(hidden) is refused"
     script.write_text("#!/bin/sh\n")
     callbacks.reap(options)
-    assert not instance.failures.standing()
+    assert not instance.failures.published()
 
 
 def test_a_deadline_is_reported_if_the_program_may_not_be_signalled(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -45,7 +45,7 @@ def test_a_file_of_the_last_server_with_the_same_pid_does_not_say_that_this_one_
             if by_itself:
                 instance.pid_file.write_text("\n".join([*rows[:2], "1700000009", *rows[3:]]) + "\n")
             deadline = Instant(instance.clock.now() + 20)
-            return start.ready(instance, server.pid, before, deadline, None)
+            return start.wait_until_ready(instance, server.pid, before, deadline, None)
 
     assert told_ready(by_itself=True)
     assert not told_ready(by_itself=False)

@@ -47,7 +47,7 @@ READ = {
     "promise": (promise, (40.0, "alpha")),
     "store.gz": (keys, {"config": '{"ttl":30}'}),
     "data/recovery.target": (
-        lambda at: (recovery_target.moment(at / "data"), recovery_target.recovery(at / "data")),
+        lambda at: (recovery_target.target_time(at / "data"), recovery_target.recovery_settings(at / "data")),
         ("2026-01-02T03:04:05+00:00", {"recovery_target_lsn": "0/3000000"}),
     ),
     "data/patroni.dynamic.json": (lambda at: settings_copy.read(at / "data"), {"ttl": 30}),
@@ -79,7 +79,7 @@ def test_what_is_written_today_has_the_newest_form(tmp_path):
 LATER = {
     "fence": ("pgfence3", lambda at: Fence(str(at), str(at / "data")).adopt()),
     "promise": ("pgpromi3", promise),
-    "data/recovery.target": (OBJECT, lambda at: recovery_target.moment(at / "data")),
+    "data/recovery.target": (OBJECT, lambda at: recovery_target.target_time(at / "data")),
     "data/bootstrap.unfinished": (LINE, lambda at: restored.remove_unfinished_mark(instance(at))),
     "data/pgctl.tablespaces.json": (OBJECT, lambda at: tablespaces.take_back(at / "data")),
     "data.places": (OBJECT, lambda at: outside.move_orphans_away(at / "data", 0)),

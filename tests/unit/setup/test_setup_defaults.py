@@ -71,9 +71,7 @@ def test_an_adopted_server_brings_its_settings_but_not_its_places_and_secrets():
 def gets_in(lines, role, database, address=OUTSIDE, certificate=False):
     lines = [line.replace("samenet", "192.0.2.0/24") for line in lines]
     return [
-        tls
-        for tls in (True, False)
-        if not hba.keeps_out(lines, ConnectionAttempt(role, database, address, tls, certificate))
+        tls for tls in (True, False) if not hba.refuses(lines, ConnectionAttempt(role, database, address, tls, certificate))
     ]
 
 

@@ -55,7 +55,7 @@ class OwnRepository(programs.PgBackRest):
 def own_repositories(options: Options, data_dir: Path) -> list[OwnRepository]:
     locations = repository.configured_locations(options.section)
     directories = {
-        each: repository.directory_for(each, files.beside(data_dir, repository.DIRECTORY_SUFFIX)) for each in locations
+        each: repository.directory_for(each, files.sibling_path(data_dir, repository.DIRECTORY_SUFFIX)) for each in locations
     }
     repositories = []
     for ordinal, directory in directories.items():

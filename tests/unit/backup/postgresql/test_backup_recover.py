@@ -36,12 +36,12 @@ def test_nothing_is_restored_where_the_running_server_has_its_tablespaces(tmp_pa
 
 
 def test_the_mark_of_an_earlier_moment(tmp_path):
-    assert (recovery_target.moment(tmp_path), recovery_target.recovery(tmp_path)) == ("", {})
+    assert (recovery_target.target_time(tmp_path), recovery_target.recovery_settings(tmp_path)) == ("", {})
     recovery_target.write(tmp_path, TO, {"restore_command": "cp"})
-    assert recovery_target.moment(tmp_path) == TO.isoformat()
-    assert recovery_target.recovery(tmp_path) == {"restore_command": "cp"}
-    assert recovery_target.forget(tmp_path) and not recovery_target.forget(tmp_path)
-    assert recovery_target.moment(tmp_path) == ""
+    assert recovery_target.target_time(tmp_path) == TO.isoformat()
+    assert recovery_target.recovery_settings(tmp_path) == {"restore_command": "cp"}
+    assert recovery_target.remove(tmp_path) and not recovery_target.remove(tmp_path)
+    assert recovery_target.target_time(tmp_path) == ""
 
 
 @pytest.mark.parametrize("moved", [-1, 0, 1, 2])

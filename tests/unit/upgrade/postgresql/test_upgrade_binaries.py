@@ -38,11 +38,11 @@ def install(directory: Path, version: str) -> Path:
 
 def test_programs_are_looked_for_beside_the_present_ones_and_where_packages_put_them() -> None:
     packages = ("/usr/lib/postgresql/17/bin", "/usr/pgsql-17/bin")
-    assert programs.places("/opt/pg15/bin", 15, 17) == ("/opt/pg17/bin", *packages)
-    assert programs.places("/usr/lib/postgresql/15/bin", 15, 17) == packages
-    assert programs.places("/opt/v150/bin", 15, 17) == ("/opt/v150/bin", *packages)
-    assert programs.places("/db15/pg15/bin", 15, 17) == ("/db17/pg17/bin", "/db15/pg17/bin", *packages)
-    assert programs.places("", 15, 17) == packages
+    assert programs.candidate_directories("/opt/pg15/bin", 15, 17) == ("/opt/pg17/bin", *packages)
+    assert programs.candidate_directories("/usr/lib/postgresql/15/bin", 15, 17) == packages
+    assert programs.candidate_directories("/opt/v150/bin", 15, 17) == ("/opt/v150/bin", *packages)
+    assert programs.candidate_directories("/db15/pg15/bin", 15, 17) == ("/db17/pg17/bin", "/db15/pg17/bin", *packages)
+    assert programs.candidate_directories("", 15, 17) == packages
 
 
 @pytest.mark.parametrize(
@@ -150,13 +150,13 @@ def test_pg_upgrade_gets_an_empty_server_like_the_old_one(instance: Instance, tm
 def data_of(instance: Instance, version: str) -> Instance:
     instance.data_dir.mkdir(exist_ok=True)
     (instance.data_dir / "PG_VERSION").write_text(f"{version}\n", encoding="utf-8")
-    return replace(instance, find_programs=programs.of_data)
+    return replace(instance, find_programs=programs.bin_dir_of_data)
 
 
 def test_programs_follow_the_data(instance: Instance, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """The configured ones while they are of its version, else those beside them; said once."""
     old, new = (install(tmp_path / f"pg{major}" / "bin", f"{major}.5") for major in (15, 17))
-    assert replace(instance, find_programs=programs.of_data).program("postgres") == str(old), "without data"
+    assert replace(instance, find_programs=programs.bin_dir_of_data).program("postgres") == str(old), "without data"
     assert data_of(instance, "15").program("postgres") == str(old) and not caplog.records
     upgraded = data_of(instance, "17")
     with caplog.at_level("INFO"):
@@ -190,11 +190,11 @@ def test_of_a_step_that_failed_the_errors_in_its_log_are_told(tmp_path: Path) ->
 def test_a_server_is_not_copied_where_its_version_is_not_installed(instance: Instance, tmp_path: Path) -> None:
     """The copy could not be started, and the former data would be gone."""
     old = install(tmp_path / "pg15" / "bin", "15.5")
-    assert programs.of_server(instance, 15).program("postgres") == str(old)
+    assert programs.with_binaries_to_clone(instance, 15).program("postgres") == str(old)
     with pytest.raises(NotBegun, match="no binaries of PostgreSQL 97"):
-        programs.of_server(instance, 97)  # a version that no package of this machine has
+        programs.with_binaries_to_clone(instance, 97)  # a version that no package of this machine has
     new = install(tmp_path / "pg97" / "bin", "97.5")
-    assert programs.of_server(instance, 97).program("postgres") == str(new)
+    assert programs.with_binaries_to_clone(instance, 97).program("postgres") == str(new)
 
 
 def test_data_that_cannot_change_places_are_refused_before_anything_is_done(
