@@ -1,4 +1,9 @@
-"""What a setup has to know of a host, and what a member needs of one. Values only."""
+"""The values from which a setup is planned: what a host has (`Host`), and what a member needs of its host (`Needs`).
+
+`survey` reads them, and `obstacles` and `plan` decide by them. The *owner* is the system user who runs the cluster,
+normally postgres. To *adopt* a server is to make an existing PostgreSQL server the first member. A Debian *entry* is a
+server as pg_lsclusters lists it, such as 15/main.
+"""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -12,7 +17,7 @@ from pgctl.setup.steps import Step
 DEBIAN_CONFIG_DIR = "/etc/postgresql"
 """The directory in which Debian keeps the configuration of its servers."""
 ENTRY_FILES = ("pg_hba.conf", "pg_ident.conf", "postgresql.conf")
-"""The files by which Debian's tools find a server there."""
+"""The files in the directory of an entry by which Debian's tools find a server."""
 LOG_DIR = "/var/log/postgresql"
 UNIT_DIR = "/etc/systemd/system"
 HOLD_FILE = "pgctl-holds-back.conf"
@@ -28,7 +33,7 @@ class Obstacle(NamedTuple):
     command: str = ""
     advice: str = ""
     is_usage: bool = False
-    """An option names something that does not exist."""
+    """Whether this is a usage error: an option names something that does not exist."""
 
 
 class Server(NamedTuple):
@@ -38,7 +43,7 @@ class Server(NamedTuple):
     port: int
     bin_dir: str = ""
     unit: str = ""
-    """The unit whose purpose is to run it; empty if it was started in another way."""
+    """The systemd unit whose purpose is to run the server; empty if the server was started in another way."""
     starts_at_boot: bool = False
     is_running: bool = False
     has_user_data: bool = True
@@ -47,7 +52,7 @@ class Server(NamedTuple):
     """Its name in Debian's list of servers, such as 15/main."""
     socket_dir: str = ""
     supervisor: str = ""
-    """The unit of another program that has started it, such as pgctl's agent or Patroni."""
+    """The unit of another program that has started the server, such as pgctl's agent or Patroni."""
 
     @property
     def name(self) -> str:
@@ -59,34 +64,38 @@ class Server(NamedTuple):
 
     @property
     def start_file(self) -> str:
+        """Returns the path of the file that tells Debian whether to start this server at boot."""
         return f"{self.entry_dir}/start.conf"
 
     @property
     def hold_file(self) -> str:
         return f"{UNIT_DIR}/{self.unit}.d/{HOLD_FILE}"
 
-    def psql(self, *words: str) -> tuple[str, ...]:
-        """Returns the command by which its owner runs psql on it."""
-        place = ("-h", self.socket_dir or "localhost", "-p", str(self.port))
-        return (f"{self.bin_dir}/psql", "-X", "-q", "--no-password", *place, "-d", "postgres", *words)
+    def psql(self, *arguments: str) -> tuple[str, ...]:
+        """Returns the command by which the owner runs psql on this server."""
+        connection = ("-h", self.socket_dir or "localhost", "-p", str(self.port))
+        return (f"{self.bin_dir}/psql", "-X", "-q", "--no-password", *connection, "-d", "postgres", *arguments)
 
 
 def debian_server(entry: str, port: int, data_dir: str) -> Server:
     """Returns the server that has this name in Debian's list."""
     major, _, name = entry.partition("/")
-    return Server(data_dir, port, f"/usr/lib/postgresql/{major}/bin", f"postgresql@{major}-{name}.service", entry=entry)
+    return Server(
+        data_dir, port, bin_dir=f"/usr/lib/postgresql/{major}/bin", unit=f"postgresql@{major}-{name}.service", entry=entry
+    )
 
 
 class Adoptee(NamedTuple):
-    """What a server that is to be adopted says of itself. `error` says why it could not be asked."""
+    """The settings and files of a running server that is to be adopted. `error` says why they could not be read."""
 
     server: Server
     error: str = ""
     parameters: Mapping[str, str] = {}
-    """What its files and its command line set, as it is written there."""
+    """The parameters that its configuration files and its command line set, as they are written there."""
     pg_hba: str = ""
+    """The text of its pg_hba.conf."""
     files: tuple[str, ...] = ()
-    """Its configuration files, the main one first."""
+    """The paths of its config_file, hba_file and ident_file, in this order."""
     is_standby: bool = False
     listens: bool = True
     """Whether it accepts connections by TCP."""
@@ -95,30 +104,32 @@ class Adoptee(NamedTuple):
 
 
 class Directory(NamedTuple):
-    """A directory as the cluster's owner finds it. One that does not exist is empty."""
+    """A directory as the cluster's owner sees it. One that does not exist counts as empty."""
 
     path: str = ""
-    """Without symbolic links."""
+    """The path, with symbolic links resolved."""
     exists: bool = False
     is_usable: bool = True
     """Whether the owner can write in it, or create it."""
     is_empty: bool = True
     has_server: bool = False
+    """Whether it is the data directory of a PostgreSQL server."""
     identifier: str = ""
     """The system identifier of that server."""
     is_mount: bool = False
 
 
 class ProxyHost(NamedTuple):
-    """What a host has for a choice of proxies."""
+    """The programs, ports and network that a host has for the proxies that the cluster is to run."""
 
     versions: Mapping[str, str | None] = {}
-    """The programs to check, by Debian's names of their packages. None stands for one that is not installed."""
+    """The version of each program to check, by the name of its Debian package; None if it is not installed."""
     ports: tuple[int, ...] = ()
-    """Those on which the proxies listen."""
+    """The ports on which the proxies are to listen."""
     taken_ports: tuple[int, ...] = ()
+    """Those of the ports that another program has."""
     has_network: bool = True
-    """Whether the virtual address lies in one of its networks."""
+    """Whether the virtual address lies in one of the host's networks."""
 
 
 class Needs(NamedTuple):
@@ -134,14 +145,18 @@ class Needs(NamedTuple):
     identifier: str = ""
     """The system identifier of the cluster that is joined."""
     etcd: bool = True
+    """Whether the host is to run a member of the cluster's own etcd."""
     etcd_members: tuple[EtcdStatus, ...] = ()
+    """The existing members of etcd, whose versions this host's etcd must be compatible with."""
     proxy: Proxy | None = None
     proxy_advice: str = ""
+    """A sentence that is added to the advice of each obstacle that concerns the proxies."""
     backups: bool = False
     """Whether the cluster has a backup repository, to which this member archives once it is the primary."""
     is_first: bool = False
-    """Whether it begins a cluster."""
+    """Whether this is the first member of a new cluster."""
     adopts: bool = False
+    """Whether the server that runs on `port` is to be adopted."""
     may_adopt: bool = True
     """False if the first member gets its data from a backup or another server."""
     ignored: tuple[str, ...] = ()
@@ -166,11 +181,11 @@ class Host(NamedTuple):
     has_owner: bool = True
     has_watchdog: bool = False
     is_configured: bool = False
-    """Whether an earlier run has written the agent's file. The data directory is the cluster's from then on."""
+    """Whether an earlier run has written pgctl.yaml. The data directory belongs to the cluster from then on."""
     is_member: bool = False
     """Whether an earlier run has also enabled the agent, or the etcd of a witness."""
     foreign_files: tuple[str, ...] = ()
-    """Files that pgctl did not write, where it puts its certificates and etcd's configuration."""
+    """Files that pgctl did not write, at the paths where it puts its certificates and etcd's configuration."""
     installation_obstacles: tuple[Obstacle, ...] = ()
     installation_steps: tuple[Step, ...] = ()
     etcd: str = ""
@@ -180,13 +195,15 @@ class Host(NamedTuple):
     etcd_space: int | None = None
     """Free bytes for etcd's data; None if that data exists already."""
     spare_etcd: bool = False
-    """The distribution's own etcd runs, and is empty."""
+    """Whether the distribution's own etcd runs and has no keys, so that the setup may turn it off."""
     confined: tuple[str, ...] = ()
     """Those of CONFINED for which SELinux enforces its policy."""
     logs: Directory = Directory(LOG_DIR, exists=True)
+    """The default log directory."""
 
-    # These depend on the member's needs.
+    # The remaining fields depend on the member's needs, so they are read later.
     data: Directory = Directory()
+    """The member's data directory."""
     data_space: int = 0
     """Free bytes for a new server's data."""
     server_logs: Directory = Directory()
@@ -196,4 +213,5 @@ class Host(NamedTuple):
     firewalls: tuple[Firewall, ...] = ()
     proxies: ProxyHost = ProxyHost()
     virtual_address_answers: bool = False
+    """Whether some host already has the virtual address that a new cluster is to get."""
     pgbackrest_version: str | None = None

@@ -1,4 +1,4 @@
-"""Reads the files of this host, runs its programs, and carries out the steps."""
+"""Reads the files of this host, runs its programs, and carries out the steps of a setup (`Worker`)."""
 
 import fcntl
 import os
@@ -20,7 +20,7 @@ from pgctl.setup.steps import Call, File, Generate, SaveCopy, Step
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where systemd looks for programs. Red Hat's sudo leaves /usr/local out."""
 _COMMAND_TIMEOUT = 120.0
-"""Seconds that a command may take: systemd waits 90 for a unit."""
+"""Seconds that a command may take. That is more than the 90 for which systemd waits for a unit."""
 
 
 def has_systemd() -> bool:
@@ -38,29 +38,29 @@ def version_of(program: str, option: str) -> str | None:
     return ""
 
 
-def succeeds(words: Sequence[str]) -> bool:
+def succeeds(command: Sequence[str]) -> bool:
     """Runs a command of the system as root, if that is possible, and returns whether it has succeeded."""
     with suppress(PgctlError), privileges.as_root():
-        run(words)
+        run(command)
         return True
     return False
 
 
 def free_space(directory: str) -> int:
-    """The free bytes on the file system that holds the directory, or will hold it."""
+    """Returns the free bytes on the file system that holds the directory, or will hold it."""
     path = Path(directory)
-    return shutil.disk_usage(next(place for place in (path, *path.parents) if os.path.exists(place))).free
+    return shutil.disk_usage(next(ancestor for ancestor in (path, *path.parents) if os.path.exists(ancestor))).free
 
 
 def own_addresses() -> tuple[str, ...]:
-    """This host's addresses, except those of the loopback and link-local ones."""
+    """Returns this host's addresses, except the loopback and link-local ones."""
     with suppress(PgctlError):
         return tuple(run(("hostname", "--all-ip-addresses"), timeout=10).split())
     return ()
 
 
 def text_of(path: str) -> str | None:
-    """A file's text; None where there is none. Raises PgctlError for one that cannot be read."""
+    """Returns the text of a file, or None if it does not exist. Raises PgctlError if it cannot be read."""
     try:
         return Path(path).read_text(encoding="utf-8")
     except FileNotFoundError:
@@ -70,7 +70,7 @@ def text_of(path: str) -> str | None:
 
 
 def required_text(path: str) -> str:
-    """A file's text. Raises PgctlError, also if there is no such file."""
+    """Returns the text of a file. Raises PgctlError, also if there is no such file."""
     text = text_of(path)
     if text is None:
         raise PgctlError(f"cannot read {path}", detail="there is no such file")
@@ -78,7 +78,7 @@ def required_text(path: str) -> str:
 
 
 def is_empty(directory: str) -> bool:
-    """Whether the directory is empty or does not exist."""
+    """Returns whether the directory is empty. One that is missing or cannot be listed counts as empty."""
     try:
         return not any(Path(directory).iterdir())
     except OSError:
@@ -87,24 +87,24 @@ def is_empty(directory: str) -> bool:
 
 @contextmanager
 def locked(layout: Layout) -> Iterator[None]:
-    """Keeps other threads and programs from changing this host's files between a reading and a writing. Not reentrant."""
-    with _opened(layout.directory) as directory:
+    """Locks pgctl's directory, so that no other thread or process changes a file while it is edited. Not reentrant."""
+    with _open_directory(layout.directory) as directory:
         fcntl.flock(directory, fcntl.LOCK_EX)
         yield
 
 
 @contextmanager
-def _opened(directory: str) -> Iterator[int]:
+def _open_directory(directory: str) -> Iterator[int]:
     with explained(f"cannot open {directory}"):
-        number = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield number
+        yield descriptor
     finally:
-        os.close(number)
+        os.close(descriptor)
 
 
 def main_pid(unit: str) -> int:
-    """The pid of a service; 0 if it does not run. Raises PgctlError."""
+    """Returns the id of a systemd service's main process; 0 if it does not run. Raises PgctlError."""
     return int(run(("systemctl", "show", "--property", "MainPID", "--value", unit)).strip() or 0)
 
 
@@ -120,12 +120,12 @@ class Worker:
         try:
             with privileges.as_root():
                 Path(self._directory).mkdir(mode=0o755, parents=True, exist_ok=True)
-                self._give(self._directory)
+                self._chown_to_owner(self._directory)
             for step in steps:
                 if isinstance(step, File):
                     self._write(step)
                 elif isinstance(step, SaveCopy):
-                    self._keep(step)
+                    self._save_copy(step)
                 elif isinstance(step, Generate):
                     self._generate(step)
                 elif isinstance(step, Call):
@@ -146,7 +146,7 @@ class Worker:
                     directory.chmod(0o755)  # whatever the umask is
             self._replace(file.path, file.text.encode(errors="surrogateescape"), file.mode, root=file.root)
 
-    def _keep(self, step: SaveCopy) -> None:
+    def _save_copy(self, step: SaveCopy) -> None:
         original = Path(step.path)
         with privileges.as_root() if step.root else nullcontext():
             if not original.exists():
@@ -166,37 +166,41 @@ class Worker:
 
         The new file is created exclusively, so that no link in its place is followed.
         """
-        new = Path(f"{path}.new")
-        new.unlink(missing_ok=True)
-        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as opened:
-            os.fchmod(opened.fileno(), mode)
+        temporary = Path(f"{path}.new")
+        temporary.unlink(missing_ok=True)
+        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+            os.fchmod(file.fileno(), mode)
             if not root:
-                self._give(opened.fileno())
-            opened.write(content)
-            opened.flush()
-            os.fsync(opened.fileno())
-        new.replace(path)
-        with _opened(str(new.parent)) as directory:
+                self._chown_to_owner(file.fileno())
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(path)
+        with _open_directory(str(temporary.parent)) as directory:
             os.fsync(directory)
 
     def _generate(self, step: Generate) -> None:
-        """If an interrupted run left only some of the files, all are replaced: a key and its certificate belong together."""
+        """Generates the files of the step, unless all of them exist.
+
+        If an interrupted run left only some, all are replaced, because a key and its certificate belong together.
+        """
         if all(map(os.path.exists, step.paths)):
             return
         texts = step.make(SystemClock().wall(), *map(required_text, step.reads))
         for path, text in zip(step.paths, texts, strict=True):
             self._write(File(path, text, 0o600 if path.endswith(".key") else 0o644))
 
-    def _give(self, file: str | int) -> None:
+    def _chown_to_owner(self, file: str | int) -> None:
         if os.geteuid() == 0:
-            os.chown(file, *pwd.getpwnam(self._owner)[2:4])
+            owner = pwd.getpwnam(self._owner)
+            os.chown(file, owner.pw_uid, owner.pw_gid)
 
 
-def run(words: Sequence[str], *, timeout: float | None = _COMMAND_TIMEOUT) -> str:
+def run(command: Sequence[str], *, timeout: float | None = _COMMAND_TIMEOUT) -> str:
     """Runs a program and returns its output. Raises PgctlError if it fails, is missing, or takes too long."""
     try:
-        done = subprocess.run(
-            list(words),
+        process = subprocess.run(
+            list(command),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -205,10 +209,10 @@ def run(words: Sequence[str], *, timeout: float | None = _COMMAND_TIMEOUT) -> st
             check=False,
         )
     except OSError as error:
-        raise PgctlError(f'could not execute "{words[0]}"', detail=error.strerror or str(error)) from error
+        raise PgctlError(f'could not execute "{command[0]}"', detail=error.strerror or str(error)) from error
     except subprocess.TimeoutExpired as error:
-        raise PgctlError(f"{' '.join(words[:3])} took more than {timeout:.0f} s") from error
-    if done.returncode != 0:
-        said = quoting.of_program(done.stderr.splitlines())
-        raise PgctlError(f"{' '.join(words[:3])} failed", detail=said or f"exit status {done.returncode}")
-    return done.stdout
+        raise PgctlError(f"{' '.join(command[:3])} took more than {timeout:.0f} s") from error
+    if process.returncode != 0:
+        stderr = quoting.of_program(process.stderr.splitlines())
+        raise PgctlError(f"{' '.join(command[:3])} failed", detail=stderr or f"exit status {process.returncode}")
+    return process.stdout

@@ -1,4 +1,4 @@
-"""Gives an installation by pip, pipx or uv what a package brings along: the units, and the rules for needrestart and apt.
+"""Installs the systemd units, and the rules for needrestart and apt, if pgctl came from pip, pipx or uv and not a package.
 
 These installers run nothing after an upgrade. So the unit pgctl-units runs this module as root before each start of the
 agent or of etcd, and it writes the files of the release that is installed then. The files are copies and not links,
@@ -30,6 +30,7 @@ _POLICY_PATHS = {
 }
 """Where the files of systemd/policy go. A package has other paths, so it can be installed later without a conflict."""
 _HEADING_START = "# Written by pgctl "
+"""Each file that this module writes begins with these words, by which it recognizes its own files."""
 _REFRESH_UNIT = "pgctl-units.service"
 _REFRESH_TEXT = """\
 [Unit]
@@ -50,38 +51,49 @@ _REINSTALL_ADVICE = (
 
 
 class Installation(NamedTuple):
-    """The installation that is running. The defaults describe a package, which needs nothing."""
+    """The system files of the installation that is running. The defaults describe a package, which needs none written."""
 
     needed_files: Mapping[str, str] = {}
     """The texts of the files that it needs, by their paths."""
     present_files: Mapping[str, str] = {}
-    """The files that are in those places now, including units of other releases."""
+    """The texts of the files that exist now, by their paths, including the units of other releases."""
     problems: tuple[str, ...] = ()
-    """Why systemd cannot run it."""
+    """The reasons why systemd cannot run this installation."""
 
 
 def read(owner: str) -> Installation:
     """Inspects the running installation, whose agent is to run as `owner`, and changes nothing. Raises PgctlError."""
     with privileges.as_root():
         prefix = _find_prefix()
-        found = read_files(prefix)
-        return found._replace(problems=tuple(_find_problems(prefix, owner))) if found.needed_files else found
+        installation = read_files(prefix)
+        if not installation.needed_files:
+            return installation
+        return installation._replace(problems=tuple(_find_problems(prefix, owner)))
 
 
 def _find_prefix() -> Path:
-    """Returns the directory above the installation's bin. Outside a virtual environment it is not Python's own."""
-    above_package = (each for each in Path(pgctl.__file__).parents if os.path.exists(each / "bin/pgctl-agent"))
-    return Path(sys.prefix) if sys.prefix != sys.base_prefix else next(above_package, Path(sys.prefix))
+    """Returns the directory that has bin/pgctl-agent. Outside a virtual environment it may differ from Python's prefix."""
+    is_virtual_environment = sys.prefix != sys.base_prefix
+    if not is_virtual_environment:
+        for directory in Path(pgctl.__file__).parents:
+            if os.path.exists(directory / "bin/pgctl-agent"):
+                return directory
+    return Path(sys.prefix)
 
 
 def read_files(prefix: Path, root: str = "") -> Installation:
-    """Reads what the installation in `prefix` needs, and what the system below `root` has. Raises PgctlError."""
-    places = [
+    """Reads the files that the installation in `prefix` needs, and those that exist. Raises PgctlError.
+
+    `root` is put before each system path, so that tests can use a directory of their own.
+    """
+    unit_paths = [
         f"{_UNIT_DIR}/{unit.name}" for unit in Path(root + _UNIT_DIR).glob("pgctl-*") if unit.suffix in (".service", ".path")
     ]
-    present = {path: text for path in (*places, *_POLICY_PATHS.values()) if (text := host.text_of(root + path)) is not None}
+    present_files = {
+        path: text for path in (*unit_paths, *_POLICY_PATHS.values()) if (text := host.text_of(root + path)) is not None
+    }
     if os.path.exists(root + _PACKAGED_UNIT):  # a package serves the host, whichever installation is running
-        return Installation({}, present)
+        return Installation(present_files=present_files)
     texts = {f"{_UNIT_DIR}/{unit.name}": _unit_text(prefix, unit) for unit in sorted(_SHIPPED_DIR.glob("pgctl-*"))}
     # A virtual environment has several names for its Python, and the text must not depend on which one was called.
     python = f"{prefix}/bin/python" if os.path.exists(prefix / "pyvenv.cfg") else sys.executable
@@ -90,7 +102,7 @@ def read_files(prefix: Path, root: str = "") -> Installation:
         if name != "apt.conf" or os.path.isdir(f"{root}/etc/apt"):
             texts[path] = host.required_text(f"{_SHIPPED_DIR}/policy/{name}")
     heading = f"{_HEADING_START}{pgctl.__version__}, which replaces this file. Put your own settings into another one.\n"
-    return Installation({path: heading + text for path, text in texts.items()}, present)
+    return Installation({path: heading + text for path, text in texts.items()}, present_files)
 
 
 def _unit_text(prefix: Path, unit: Path) -> str:
@@ -102,6 +114,7 @@ def _unit_text(prefix: Path, unit: Path) -> str:
 
 
 def _quoted(program: str) -> str:
+    """Quotes a path for a unit file, in which % would begin a specifier."""
     return '"' + program.replace("%", "%%") + '"'
 
 
@@ -121,26 +134,31 @@ def _find_problems(prefix: Path, owner: str) -> Iterator[str]:
         try:
             host.run(("runuser", "-u", owner, "--", "env", "--ignore-environment", "--chdir=/", agent, "--version"))
         except PgctlError as error:
-            yield f"the user {owner} cannot run {agent} ({error.detail.rpartition('; ')[2] or error})"
+            last_output_line = error.detail.rpartition("; ")[2]
+            yield f"the user {owner} cannot run {agent} ({last_output_line or error})"
 
 
-def obstacles(found: Installation) -> Iterator[tuple[str, str]]:
+def obstacles(installation: Installation) -> Iterator[tuple[str, str]]:
     """Yields what keeps systemd from running this installation, with its fix."""
-    if found.problems:
-        yield ", and ".join(found.problems), _REINSTALL_ADVICE
+    if installation.problems:
+        yield ", and ".join(installation.problems), _REINSTALL_ADVICE
 
 
-def steps(found: Installation) -> tuple[Step, ...]:
+def steps(installation: Installation) -> tuple[Step, ...]:
     """Returns the steps that bring the files up to date; none if they are. They restart no agent, etcd or proxy."""
-    own = {path for path, text in found.present_files.items() if text.startswith(_HEADING_START)}
-    changes: list[Step] = [Command(("rm", "-f", path), root=True) for path in sorted(own - set(found.needed_files))]
-    for path, text in found.needed_files.items():
-        if path in found.present_files and path not in own:
+    written_by_pgctl = {path for path, text in installation.present_files.items() if text.startswith(_HEADING_START)}
+    changes: list[Step] = [
+        Command(("rm", "-f", path), root=True) for path in sorted(written_by_pgctl - set(installation.needed_files))
+    ]
+    for path, text in installation.needed_files.items():
+        if path in installation.present_files and path not in written_by_pgctl:
             changes.append(SaveCopy(path, root=True))
-        if found.present_files.get(path) != text:
+        if installation.present_files.get(path) != text:
             changes.append(File(path, text, 0o644, root=True))
+    if not changes:
+        return ()
     # pgctl-proxy only configures the proxies, which keep their connections.
-    return (*changes, systemctl("daemon-reload"), systemctl("try-restart", "--no-block", "pgctl-proxy")) if changes else ()
+    return (*changes, systemctl("daemon-reload"), systemctl("try-restart", "--no-block", "pgctl-proxy"))
 
 
 def main() -> int:
@@ -149,11 +167,11 @@ def main() -> int:
     try:
         if os.geteuid() != 0:
             raise PgctlError("only root can write the units", hint="Run it by sudo.")
-        found = read_files(_find_prefix())
-        if steps(found):
+        installation = read_files(_find_prefix())
+        if steps(installation):
             for problem, fix in obstacles(read(layout.owner)):
                 raise PgctlError(problem, hint=fix)
-            host.Worker(layout).run(steps(found))
+            host.Worker(layout).run(steps(installation))
             sys.stderr.write(f"pgctl: the units are those of {pgctl.__version__} now\n")
     except PgctlError as error:
         sys.stderr.write(f"pgctl: {error.with_hint}\n")

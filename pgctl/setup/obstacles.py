@@ -1,4 +1,7 @@
-"""Finds all that keeps a host from becoming a member, each with the command that removes it on this system. Pure."""
+"""Finds every obstacle that keeps a host from becoming a member, each with the command that removes it. Pure.
+
+Each `_check_` function compares one part of the `Host` with the member's `Needs`, and yields the obstacles that it finds.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
@@ -18,7 +21,7 @@ from pgctl.setup.steps import RETIRED_SUFFIX
 OLDEST_VERSIONS = {"postgresql": "13", "etcd": "3.4", "haproxy": "2.6", "pgbouncer": "1.18"}
 """The oldest versions of docs/reference/versions.md."""
 IGNORABLE = ("firewall", "selinux", "memory")
-"""The checks that cannot see every way in which an administrator may have provided for pgctl."""
+"""The checks that --ignore can skip. They cannot see every way in which an administrator may have prepared a host."""
 _OLDEST_UBUNTU = "24.04"
 _SPACE_FOR_ETCD = 200 * 1024**2
 """Bytes. etcd allocates 128 MB for its log at once."""
@@ -26,7 +29,7 @@ _OTHER_ETCD_ADVICE = "Or name another etcd with --etcd PATH."
 
 
 def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
-    """Yields every obstacle. A host that is a member already is judged only by what is to be added."""
+    """Yields every obstacle. On a host that is a member already, only what is to be added is checked."""
     yield from host.installation_obstacles
     if not host.is_member:
         yield from _check_system(host)
@@ -34,17 +37,22 @@ def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
     if needs.etcd and not host.is_member:
         yield from _check_etcd(host, needs, layout)
     if needs.data_dir and not host.is_member:
-        yield from _check_adoption(host, needs) if needs.adopts else _check_data_directory(host, needs, layout)
+        if needs.adopts:
+            yield from _check_adoption(host, needs)
+        else:
+            yield from _check_data_directory(host, needs, layout)
         yield from _check_other_servers(host, needs)
         yield from _check_settings(host, needs, layout)
-        yield from _check_backups(host, needs) if needs.backups else ()
+        if needs.backups:
+            yield from _check_backups(host, needs)
     if not host.is_configured:
-        of_servers = {needs.port} & {server.port for server in host.servers if server.is_running}
-        yield from (_port_taken(port) for port in host.taken_ports if port not in of_servers)
+        yield from _check_ports(host, needs)
     if needs.proxy is not None:
-        found = [*check_proxies(host.proxies, needs.proxy, host.system)]
-        found += [address_taken(needs.proxy.virtual_address)] if host.virtual_address_answers else []
-        yield from (each._replace(advice=f"{each.advice} {needs.proxy_advice}".strip()) for each in found)
+        proxy_obstacles = list(check_proxies(host.proxies, needs.proxy, host.system))
+        if host.virtual_address_answers:
+            proxy_obstacles.append(address_taken(needs.proxy.virtual_address))
+        for obstacle in proxy_obstacles:
+            yield obstacle._replace(advice=f"{obstacle.advice} {needs.proxy_advice}".strip())
     if "firewall" not in needs.ignored:
         yield from _check_firewalls(host, needs)
     if "selinux" not in needs.ignored:
@@ -52,15 +60,17 @@ def find(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
 
 
 def listeners(needs: Needs) -> dict[int, str]:
-    """Returns the ports of the member, without those of proxies, each with its address; an empty one stands for all."""
-    of_etcd = dict.fromkeys((CLIENT_PORT, PEER_PORT), needs.address) if needs.etcd else {}
-    return of_etcd | (dict.fromkeys((REST_PORT, needs.port), "") if needs.data_dir else {})
+    """Maps the ports of the member's etcd, REST API and server to their addresses. An empty address stands for all."""
+    etcd_ports = dict.fromkeys((CLIENT_PORT, PEER_PORT), needs.address) if needs.etcd else {}
+    agent_and_server_ports = dict.fromkeys((REST_PORT, needs.port), "") if needs.data_dir else {}
+    return etcd_ports | agent_and_server_ports
 
 
 def conflicting_servers(host: Host, needs: Needs) -> Iterator[Server]:
-    """Yields the servers that name the member's data directory, or that have its port now or after a reboot."""
+    """Yields the servers that use the member's data directory, or that have its port now or after a reboot."""
     for server in host.servers:
-        if server.data_dir == host.data.path or (server.port == needs.port and (server.is_running or server.starts_at_boot)):
+        takes_port = server.port == needs.port and (server.is_running or server.starts_at_boot)
+        if server.data_dir == host.data.path or takes_port:
             yield server
 
 
@@ -76,12 +86,13 @@ def _check_system(host: Host) -> Iterator[Obstacle]:
 
 
 def _check_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
-    install = host.system.install_command(f"postgresql-{needs.major}" if needs.major else "postgresql")
-    installed = ", ".join(map(str, sorted(set(host.binaries.values())))) or "none"
-    needs_binaries = bool(needs.data_dir) and not host.is_member and not (needs.adopts and host.adoptee is None)
+    install_command = host.system.install_command(f"postgresql-{needs.major}" if needs.major else "postgresql")
+    installed_majors = ", ".join(map(str, sorted(set(host.binaries.values())))) or "none"
+    lacks_adoptee = needs.adopts and host.adoptee is None  # `_check_adoption` reports that
+    needs_binaries = bool(needs.data_dir) and not host.is_member and not lacks_adoptee
     if not host.has_owner or (needs_binaries and not host.binaries):
         advice = "" if needs.data_dir else "A witness runs no server, but its etcd runs as the user postgres."
-        yield Obstacle("this host lacks postgres", install, advice)
+        yield Obstacle("this host lacks postgres", install_command, advice)
     elif not needs_binaries:
         return
     elif needs.major and needs.major not in host.binaries.values():
@@ -89,7 +100,10 @@ def _check_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
             "Other versions than the system's own are on apt.postgresql.org." if host.system.family is Family.DEBIAN else ""
         )
         yield Obstacle(
-            f"PostgreSQL {needs.major} is not installed: this host has {installed}", install, advice, needs.is_first
+            f"PostgreSQL {needs.major} is not installed: this host has {installed_majors}",
+            install_command,
+            advice,
+            is_usage=needs.is_first,
         )
     elif needs.bin_dir and needs.bin_dir not in host.binaries:
         yield Obstacle(
@@ -101,11 +115,11 @@ def _check_binaries(host: Host, needs: Needs) -> Iterator[Obstacle]:
 
 
 def _check_versions(versions: Mapping[str, str | None], system: System, advice: str = "") -> Iterator[Obstacle]:
-    """Yields the programs that are missing, broken or too old. They are named as Debian's packages are."""
+    """Yields an obstacle for programs that are missing, broken or too old. `versions` is keyed by Debian's packages."""
     names = {package: package.removesuffix("-server") for package in versions}
     if missing := [package for package, version in versions.items() if version is None]:
         yield Obstacle(
-            f"this host lacks {', '.join(names[each] for each in missing)}", system.install_command(*missing), advice
+            f"this host lacks {', '.join(names[package] for package in missing)}", system.install_command(*missing), advice
         )
     for package, version in versions.items():
         name = names[package]
@@ -124,84 +138,92 @@ def _check_versions(versions: Mapping[str, str | None], system: System, advice: 
 def _check_backups(host: Host, needs: Needs) -> Iterator[Obstacle]:
     version = host.pgbackrest_version
     yield from _check_versions({"pgbackrest": version}, host.system, "The cluster has backups, so every member needs it.")
-    if version and (needed := pgbackrest_needed(version, needs.major)):
+    if version and (min_version := pgbackrest_needed(version, needs.major)):
         yield Obstacle(
-            f"pgbackrest {version} is too old: backups of PostgreSQL {needs.major} need {needed} or later",
+            f"pgbackrest {version} is too old: backups of PostgreSQL {needs.major} need {min_version} or later",
             advice="Install the version of the other hosts.",
         )
 
 
 def _check_etcd(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
-    unusable = list(_check_versions({"etcd-server": host.etcd_version}, host.system, _OTHER_ETCD_ADVICE))
-    yield from unusable
-    if not unusable and (conflict := etcd_conflict("this host", host.etcd_version or "", needs.etcd_members)):
+    version_obstacles = list(_check_versions({"etcd-server": host.etcd_version}, host.system, _OTHER_ETCD_ADVICE))
+    yield from version_obstacles
+    if not version_obstacles and (conflict := etcd_conflict("this host", host.etcd_version or "", needs.etcd_members)):
         yield Obstacle(conflict, advice=f"Install the version of the other hosts. {_OTHER_ETCD_ADVICE}")
     if host.etcd_space is not None and host.etcd_space < _SPACE_FOR_ETCD:
         yield Obstacle(
             f"the disk is full: etcd needs {show_bytes(_SPACE_FOR_ETCD)}, and has {show_bytes(host.etcd_space)}",
             advice=f"Free disk space for {layout.etcd_data}.",
         )
-    if host.etcd_space is None and not host.is_configured:
+    has_etcd_data = host.etcd_space is None
+    if has_etcd_data and not host.is_configured:
         yield Obstacle(
             f"{layout.etcd_data} has the data of an earlier cluster's etcd",
             f"systemctl stop pgctl-etcd; {_set_aside_command(layout.etcd_data)}",
         )
 
 
-def etcd_conflict(name: str, installed: str, members: Sequence[EtcdStatus]) -> str | None:
-    """Says why the version of etcd that is installed on `name` can run with none of these members; else None."""
-    known = [member for member in members if member.version and member.name != name]
-    conflicts = [
-        etcd_status.host_report((member, EtcdStatus(name, "", version=member.version)), name, installed).problem
-        for member in known
-    ]
+def etcd_conflict(name: str, installed_version: str, members: Sequence[EtcdStatus]) -> str | None:
+    """Returns why the etcd installed on the host `name` is incompatible with every other member; None if it is not."""
+    other_members = [member for member in members if member.version and member.name != name]
+    conflicts = []
+    for member in other_members:
+        # The rules are those of an upgrade: as if this host ran the other member's version, and changed to its own.
+        this_member = EtcdStatus(name, url="", version=member.version)
+        conflicts.append(etcd_status.host_report((member, this_member), name, installed_version).problem)
     return conflicts[0] if conflicts and all(conflicts) else None
 
 
 def _check_data_directory(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
+    """Yields an obstacle if the data directory cannot be written, or has files that are not the cluster's to use."""
     data = host.data
-    servers = [server for server in host.servers if server.data_dir == data.path]
     if data.is_empty:
         yield from _check_writable(data, layout, " For backups it must be able to write beside it too.")
-    is_debians_spare = any(server.entry and not server.has_user_data for server in servers)
-    is_clusters = (
-        bool(data.identifier) and data.identifier == needs.identifier and not any(each.is_running for each in servers)
-    )
-    if data.is_empty or host.is_configured or is_debians_spare or is_clusters:
+        return
+    servers = [server for server in host.servers if server.data_dir == data.path]
+    is_in_use = any(server.is_running for server in servers)
+    is_unused_debian_server = any(server.entry and not server.has_user_data for server in servers)
+    is_stopped_former_member = bool(data.identifier) and data.identifier == needs.identifier and not is_in_use
+    if host.is_configured or is_unused_debian_server or is_stopped_former_member:
         return
     advice = ["It is a mount point: move its files elsewhere." if data.is_mount else "That sets them aside."]
     if needs.is_first:
         advice.append("Or name another directory with --data-dir.")
     if needs.is_first and needs.may_adopt and data.has_server:
-        start = "" if any(server.is_running for server in servers) else "start it and "
-        advice.append(f"To make that server the first member instead, {start}run `pgctl setup --adopt`.")
-    commands = [*map(_turn_off_command, servers), "" if data.is_mount else _set_aside_command(data.path)]
+        start_first = "" if is_in_use else "start it and "
+        advice.append(f"To make that server the first member instead, {start_first}run `pgctl setup --adopt`.")
+    commands = [_turn_off_command(server) for server in servers]
+    if not data.is_mount:
+        commands.append(_set_aside_command(data.path))
     content = "the data of an existing server" if data.has_server else "files"
     yield Obstacle(f"the data directory {data.path} holds {content}", " && ".join(filter(None, commands)), " ".join(advice))
 
 
-def _check_writable(directory: Directory, layout: Layout, more: str = "") -> Iterator[Obstacle]:
+def _check_writable(directory: Directory, layout: Layout, extra_advice: str = "") -> Iterator[Obstacle]:
     if not directory.is_usable:
         yield Obstacle(
             f"the user {layout.owner} cannot {'write in' if directory.exists else 'create'} {directory.path}",
             f"install -d -o {layout.owner} -g {layout.owner} -m 700 {quote(directory.path)}",
-            f"That user must also be able to enter the directories above it.{more}",
+            f"That user must also be able to enter the directories above it.{extra_advice}",
         )
 
 
 def _check_other_servers(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    """Yields an obstacle for each server that has the member's port and users' data. The plan turns off an empty one."""
     if needs.adopts and host.adoptee is None:
-        return  # one of them is probably the server that was meant
+        return  # one of the servers is probably the one that the user meant to adopt
     for server in conflicting_servers(host, needs):
-        if server.has_user_data and server.data_dir != host.data.path:
-            has_port = f"has port {server.port}" if server.is_running else f"takes port {server.port} at the next boot"
-            start = "" if server.is_running else "start it and "
-            adopt = f" To make it the first member instead, {start}run `pgctl setup --adopt`." if needs.may_adopt else ""
-            instead = f"{adopt} With --port it stays as it is, and the new server gets another port."
-            advice = "That turns it off, and keeps its data." + (instead if needs.is_first and not needs.adopts else "")
-            yield Obstacle(
-                f"the server {server.name} {has_port}, and has databases of its own", _turn_off_command(server), advice
-            )
+        if not server.has_user_data or server.data_dir == host.data.path:
+            continue
+        port_use = f"has port {server.port}" if server.is_running else f"takes port {server.port} at the next boot"
+        advice = "That turns it off, and keeps its data."
+        if needs.is_first and not needs.adopts:
+            if needs.may_adopt:
+                start_first = "" if server.is_running else "start it and "
+                advice += f" To make it the first member instead, {start_first}run `pgctl setup --adopt`."
+            advice += " With --port it stays as it is, and the new server gets another port."
+        problem = f"the server {server.name} {port_use}, and has databases of its own"
+        yield Obstacle(problem, _turn_off_command(server), advice)
 
 
 def _turn_off_command(server: Server) -> str:
@@ -223,13 +245,17 @@ def _check_adoption(host: Host, needs: Needs) -> Iterator[Obstacle]:
     if host.adoptee is not None:
         yield from _check_adoptee(host.adoptee)
         return
-    stopped = next((each for each in host.servers if each.port == needs.port and each.has_user_data), None)
-    if stopped is not None:
-        yield Obstacle(f"the server {stopped.name} must run to be adopted", f"systemctl start {quote(stopped.unit)}")
+    stopped_server = next((server for server in host.servers if server.port == needs.port and server.has_user_data), None)
+    if stopped_server is not None:
+        yield Obstacle(
+            f"the server {stopped_server.name} must run to be adopted", f"systemctl start {quote(stopped_server.unit)}"
+        )
         return
-    others = "".join(f" The server {each.name} has port {each.port}." for each in host.servers if each.is_running)
+    running_servers = "".join(
+        f" The server {server.name} has port {server.port}." for server in host.servers if server.is_running
+    )
     problem = f"no server of the user postgres runs on port {needs.port}"
-    yield Obstacle(problem, advice=f"Start it, or name its port with --port.{others}", is_usage=True)
+    yield Obstacle(problem, advice=f"Start it, or name its port with --port.{running_servers}", is_usage=True)
 
 
 def _check_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
@@ -265,7 +291,8 @@ def _check_adoptee(adoptee: Adoptee) -> Iterator[Obstacle]:
 
 
 def _check_settings(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstacle]:
-    if host.server_logs.exists or host.server_logs.path != host.logs.path:  # the plan creates the default one
+    is_created_by_plan = not host.server_logs.exists and host.server_logs.path == host.logs.path
+    if not is_created_by_plan:
         yield from _check_writable(host.server_logs, layout)
     if not needs.is_first and "memory" not in needs.ignored:
         for parameter in memory_limits.too_large(needs.parameters, host.memory):
@@ -276,17 +303,26 @@ def _check_settings(host: Host, needs: Needs, layout: Layout) -> Iterator[Obstac
             )
 
 
+def _check_ports(host: Host, needs: Needs) -> Iterator[Obstacle]:
+    """Yields an obstacle for each taken port. A PostgreSQL server on the member's port is left to the other checks."""
+    ports_of_servers = {server.port for server in host.servers if server.is_running}
+    for port in host.taken_ports:
+        is_taken_by_server = port == needs.port and port in ports_of_servers
+        if not is_taken_by_server:
+            yield _port_taken(port)
+
+
 def _port_taken(port: int) -> Obstacle:
     return Obstacle(
         f"another program has port {port}", f"ss -ltnp 'sport = :{port}'", "That shows which: stop it, or move it."
     )
 
 
-def check_proxies(found: ProxyHost, proxy: Proxy, system: System) -> Iterator[Obstacle]:
+def check_proxies(host: ProxyHost, proxy: Proxy, system: System) -> Iterator[Obstacle]:
     """Yields what a host lacks for these proxies: a package, a port or the network."""
-    yield from _check_versions(found.versions, system)
-    yield from map(_port_taken, found.taken_ports)
-    if not found.has_network:
+    yield from _check_versions(host.versions, system)
+    yield from map(_port_taken, host.taken_ports)
+    if not host.has_network:
         yield Obstacle(
             f"{proxy.virtual_address} is not a host's address in a network of this host",
             advice="A virtual address is a free one in a layer-2 network that all hosts share. Without such a network use "
@@ -303,23 +339,30 @@ def _check_firewalls(host: Host, needs: Needs) -> Iterator[Obstacle]:
     if needs.proxy is not None:
         ports += host.proxies.ports
     for firewall in host.firewalls:
-        closed = firewall.closed_ports(ports)
-        virtual_address = needs.proxy.virtual_address if needs.proxy and not firewall.passes_vrrp else ""
-        blocked = [*(f"{port}/tcp" for port in closed), *(["VRRP"] if virtual_address else [])]
+        closed_ports = firewall.closed_ports(ports)
+        blocked = [f"{port}/tcp" for port in closed_ports]
+        blocked_virtual_address = needs.proxy.virtual_address if needs.proxy and not firewall.passes_vrrp else ""
+        if blocked_virtual_address:
+            blocked.append("VRRP")
         if blocked:
-            blocks = f"cannot be read ({firewall.error}), and may block" if firewall.error else "blocks"
+            verb = f"cannot be read ({firewall.error}), and may block" if firewall.error else "blocks"
             yield Obstacle(
-                f"the firewall {firewall.name} {blocks} {show_list(blocked)}",
-                firewall.opening_command(closed, virtual_address),
+                f"the firewall {firewall.name} {verb} {show_list(blocked)}",
+                firewall.opening_command(closed_ports, blocked_virtual_address),
                 "Every host of the cluster needs that. It admits all addresses, and rules for your own networks do as well. "
                 "If other rules admit this traffic, add --ignore firewall.",
             )
 
 
 def _check_selinux(host: Host, needs: Needs) -> Iterator[Obstacle]:
-    """A new member is judged also without proxies: another host can turn them on later, and cannot check this."""
-    gets_proxies = needs.proxy is not None or (bool(needs.data_dir) and not host.is_member)
-    if host.confined and gets_proxies:
+    """Yields an obstacle if SELinux would stop the proxies.
+
+    A new member is checked even if the cluster has no proxies: they can be turned on later from another host, which cannot
+    check this one.
+    """
+    is_new_member = bool(needs.data_dir) and not host.is_member
+    may_get_proxies = needs.proxy is not None or is_new_member
+    if host.confined and may_get_proxies:
         yield Obstacle(
             "SELinux is in enforcing mode, and its policy would stop pgctl's HAProxy and keepalived",
             " && ".join(f"semanage permissive -a {domain}" for domain in host.confined),

@@ -1,4 +1,4 @@
-"""What an agent can be asked about its host: to admit another, to restart etcd, about proxies, and to change a secret."""
+"""The REST operations that this feature adds: admit a host, restart etcd, check the proxies, and rotate a secret."""
 
 from typing import Annotated, NamedTuple
 
@@ -13,21 +13,30 @@ from pgctl.setup.rotation.progress import Progress, Secret, Step
 
 
 class CheckProxies(NamedTuple):
+    """Asks a member whether its host can run the proxies of this setting, and whether it already does."""
+
     proxy: Annotated[Proxy, Form(proxy_setting.read)]
 
 
 class Rotate(NamedTuple):
-    """`mark` names the change. `new` and `replaces` belong to the step TAKE, and `to` to SPREAD."""
+    """Asks a member for one step in the rotation of a secret. The steps are those of `rotation.progress.Step`."""
 
     secret: Secret
     mark: str | None = None
+    """The hash of the new secret. The steps SPREAD, USE and FINISH are refused if the member has another one."""
     new: object = None
+    """For the step TAKE: the new passwords, or the text of the new `ca.key`."""
     replaces: str | None = None
+    """For the step TAKE: the hash of the secret that the member is expected to have now."""
     to: str = ""
+    """For the step SPREAD: the name of the member that is to get the secret."""
 
 
-TELL_NEEDS = Operation("POST", "/join", Level.NOTHING, admission.Inquiry, DOCUMENT, 30, {"dry_run": True})
-JOIN = Operation("POST", "/join", Level.NOTHING, Form(admission.read_request), admission.Answer, 30)
-RESTART_ETCD = Operation("POST", "/restart-etcd", Level.OPERATE, DryRun, EtcdHost, 90)  # etcd reads all its data first
-CHECK_PROXIES = Operation("POST", "/proxy-check", Level.ADMINISTER, CheckProxies, Standing, 20)
-ROTATE = {step: Operation("POST", "/rotate", Level.ADMINISTER, Rotate, Progress, 120, {"step": step}) for step in Step}
+TELL_NEEDS = Operation("POST", "/join", Level.NOTHING, admission.Inquiry, DOCUMENT, within=30, verb={"dry_run": True})
+JOIN = Operation("POST", "/join", Level.NOTHING, Form(admission.read_request), admission.Answer, within=30)
+RESTART_ETCD = Operation("POST", "/restart-etcd", Level.OPERATE, DryRun, EtcdHost, within=90)
+"""The time limit is long, because etcd reads all its data when it starts."""
+CHECK_PROXIES = Operation("POST", "/proxy-check", Level.ADMINISTER, CheckProxies, Standing, within=20)
+ROTATE = {
+    step: Operation("POST", "/rotate", Level.ADMINISTER, Rotate, Progress, within=120, verb={"step": step}) for step in Step
+}

@@ -1,4 +1,8 @@
-"""The steps that make a host a member, once `obstacles` has found none. Pure."""
+"""Plans the steps that make a host a member, once `obstacles` has found none. Pure.
+
+To *hold back* a server is to keep Debian's tools and its own systemd unit from starting it, so that only the agent does.
+This module also has the steps of `pgctl reset-votes`, which rebuilds etcd from one host.
+"""
 
 import os
 from collections.abc import Iterator
@@ -17,7 +21,7 @@ RELOAD_AGENT = systemctl("try-reload-or-restart", "pgctl-agent")
 RELOAD_UNITS = systemctl("daemon-reload")
 SUPERUSER_OF_ADOPTED = "pgctl"
 _ETCD_LINK = "/usr/local/bin/etcd"
-"""This path comes before the distribution's etcd in the search path."""
+"""A link to the program that --etcd names. It comes before the distribution's etcd in the search path."""
 _FORCE_NEW_CLUSTER = "force-new-cluster: true\n"
 _DISABLED_START_CONF = "# pgctl-agent runs this host's server. To have this one back: auto, on another port.\ndisabled\n"
 _HOLD_FILE_TEXT = """\
@@ -44,7 +48,10 @@ def begin(host: Host) -> tuple[Step, ...]:
 
 
 def prepare(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
-    """Yields the steps that make room for a member. They precede the agent's file, which claims the data directory."""
+    """Yields the steps that free the member's ports and directories, and provide its log directory and its etcd.
+
+    They must run before pgctl.yaml is written, because the data directory counts as the cluster's from then on.
+    """
     if needs.data_dir and not host.logs.exists:
         yield Command(("install", "-d", "-o", layout.owner, "-g", layout.owner, "-m", "750", LOG_DIR), root=True)
     if needs.data_dir and not host.is_member:
@@ -57,21 +64,28 @@ def prepare(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
 
 
 def _turn_off_conflicting_servers(host: Host, needs: Needs, layout: Layout) -> Iterator[Step]:
-    """Turns off the servers that are in the way and are no obstacle, such as the empty one that Debian creates."""
+    """Turns off the conflicting servers that were no obstacle, such as the empty one that Debian creates."""
     for server in obstacles.conflicting_servers(host, needs):
-        if not server.unit or (host.adoptee is not None and server == host.adoptee.server):
+        is_adopted = host.adoptee is not None and server == host.adoptee.server
+        if not server.unit or is_adopted:
             continue
-        has_directory = server.data_dir == host.data.path
         yield systemctl("stop", server.unit)
-        if has_directory and server.entry and not server.has_user_data and not host.data.is_empty and not host.is_configured:
+        has_same_directory = server.data_dir == host.data.path
+        is_unused_debian_server = bool(server.entry) and not server.has_user_data
+        has_foreign_files = not host.data.is_empty and not host.is_configured
+        if has_same_directory and is_unused_debian_server and has_foreign_files:
             yield Command(("mv", "--no-target-directory", server.data_dir, f"{server.data_dir}.debian"))
-        yield from _hold_back(server, layout) if has_directory or server.entry else (systemctl("disable", server.unit),)
+        if has_same_directory or server.entry:
+            yield from _hold_back(server, layout)
+        else:
+            yield systemctl("disable", server.unit)
 
 
 def _hold_back(server: Server, layout: Layout) -> Iterator[Step]:
     """Keeps anything but the agent from starting this server. It is not stopped."""
     if server.entry:
-        yield from (SaveCopy(server.start_file),) if server.starts_at_boot else ()
+        if server.starts_at_boot:
+            yield SaveCopy(server.start_file)
         yield File(server.start_file, _DISABLED_START_CONF, 0o644)
     elif server.unit:
         yield File(server.hold_file, _HOLD_FILE_TEXT.format(configuration=layout.configuration), 0o644, root=True)
@@ -79,7 +93,7 @@ def _hold_back(server: Server, layout: Layout) -> Iterator[Step]:
 
 
 def with_adopted_server(member: Member, adoptee: Adoptee) -> Member:
-    """The member with an existing server instead of a new one.
+    """Returns the member with the directories and settings of an existing server, instead of those of a new one.
 
     All existing logins keep working. The agents get their own superuser, because others may log in as postgres.
     """
@@ -96,24 +110,25 @@ def with_adopted_server(member: Member, adoptee: Adoptee) -> Member:
     )
 
 
-def _adopt(adoptee: Adoptee, text: str, layout: Layout) -> tuple[Step, ...]:
-    """Creates the roles of `text`, this host's configuration, on a running server, and hands that server to the agent."""
+def _adopt(adoptee: Adoptee, config_text: str, layout: Layout) -> tuple[Step, ...]:
+    """Returns the steps that create the roles of pgctl.yaml on a running server, and hand that server to the agent."""
     server = adoptee.server
-    roles = configuration.section(text, "postgresql")["authentication"]
-    sql = layout.adoption
+    roles = configuration.section(config_text, "postgresql")["authentication"]
+    script_path = layout.adoption
     statements = "".join(
         f"select 'create role {role['username']}' where not exists "
         f"(select from pg_roles where rolname = '{role['username']}') \\gexec\n"
-        f"alter role {role['username']} login {right} password '{role['password']}';\n"
-        for role, right in ((roles["superuser"], "superuser"), (roles["replication"], "replication"))
+        f"alter role {role['username']} login {attribute} password '{role['password']}';\n"
+        for role, attribute in ((roles["superuser"], "superuser"), (roles["replication"], "replication"))
     )
-    quiet = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic;\n"
+    # The statements contain passwords.
+    no_logging = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic;\n"
     return (
-        # Not beside the files, because `apt purge` deletes what is in /etc/postgresql.
+        # The copies go into the data directory, because `apt purge` deletes what is in /etc/postgresql.
         *(SaveCopy(path, server.data_dir) for path in (*adoptee.files, f"{server.data_dir}/postgresql.auto.conf")),
-        File(sql, f"{quiet}set password_encryption = 'scram-sha-256';\n{statements}"),
-        Command(server.psql("-v", "ON_ERROR_STOP=1", "-f", sql)),
-        Command(("rm", sql)),
+        File(script_path, f"{no_logging}set password_encryption = 'scram-sha-256';\n{statements}"),
+        Command(server.psql("-v", "ON_ERROR_STOP=1", "-f", script_path)),
+        Command(("rm", script_path)),
         *_hold_back(server, layout),
     )
 
@@ -123,50 +138,49 @@ def use_watchdog(host: Host) -> tuple[Step, ...]:
     return (systemctl("enable", "--now", "pgctl-watchdog"),) if host.has_watchdog else ()
 
 
-def back_up_etcd_data(layout: Layout, copy: str) -> tuple[Step, ...]:
-    """The steps that stop etcd and copy its data. The copy gets its name only when it is complete and on the disk."""
-    partial = f"{layout.etcd_data}/member.partial"
+def back_up_etcd_data(layout: Layout, destination: str) -> tuple[Step, ...]:
+    """Returns the steps that stop etcd and copy its data. The copy gets its name only when it is complete and flushed."""
+    partial_copy = f"{layout.etcd_data}/member.partial"
     return (
         STOP_ETCD,
-        Command(("rm", "-rf", partial)),
-        Command(("cp", "--archive", "--sparse=always", f"{layout.etcd_data}/member", partial)),
-        Command(("find", partial, "-exec", "sync", "{}", "+")),
-        Command(("mv", "--no-target-directory", partial, copy)),
+        Command(("rm", "-rf", partial_copy)),
+        Command(("cp", "--archive", "--sparse=always", f"{layout.etcd_data}/member", partial_copy)),
+        Command(("find", partial_copy, "-exec", "sync", "{}", "+")),
+        Command(("mv", "--no-target-directory", partial_copy, destination)),
     )
 
 
-def reset_votes(text: str, etcd: str, own: str, layout: Layout, answers: Step) -> tuple[Step, ...]:
-    """The steps that make this host's etcd the only member.
+def reset_votes(
+    config_text: str, etcd_text: str, etcd_address: str, layout: Layout, wait_for_etcd: Step
+) -> tuple[Step, ...]:
+    """Returns the steps that make this host's etcd the only member.
 
-    `text` and `etcd` are the present files of agent and etcd, and `own` is this etcd's address. force-new-cluster is set for
-    one start only; if it stayed in the file, etcd would drop the other members at every start. `answers` waits for etcd.
+    The two texts are those of pgctl.yaml and of etcd's configuration. force-new-cluster is set for one start only; if it
+    stayed in the file, etcd would drop the other members at every start.
     """
-    etcd = etcd.replace(_FORCE_NEW_CLUSTER, "")  # an earlier run was interrupted
+    etcd_text = etcd_text.replace(_FORCE_NEW_CLUSTER, "")  # an interrupted run may have left it
     return (
-        File(layout.etcd, f"{etcd}{_FORCE_NEW_CLUSTER}"),
+        File(layout.etcd, f"{etcd_text}{_FORCE_NEW_CLUSTER}"),
         systemctl("restart", "pgctl-etcd"),
-        answers,
-        File(layout.etcd, etcd),
-        File(layout.configuration, configuration.with_store_hosts(text, (own,))),
+        wait_for_etcd,
+        File(layout.etcd, etcd_text),
+        File(layout.configuration, configuration.with_store_hosts(config_text, (etcd_address,))),
         RELOAD_AGENT,
     )
 
 
-def first_host(member: Member, host: Host, needs: Needs, layout: Layout, text: str) -> tuple[Step, ...]:
-    """The steps that create a cluster of one.
+def first_host(member: Member, host: Host, needs: Needs, layout: Layout, config_text: str) -> tuple[Step, ...]:
+    """Returns the steps that create a cluster of one member.
 
-    The configuration, `text`, is written early, because it preserves the user's answers.
+    pgctl.yaml, whose text is `config_text`, is written early, so that an interrupted run does not lose the user's answers.
     """
     peers = {member.name: configuration.peer_url(member.address)}
-    etcd = File(layout.etcd, configuration.etcd_file(member.name, member.address, peers, layout), keep=host.is_configured)
-    return (
-        *prepare(host, needs, layout),
-        File(layout.configuration, text),
-        *(_adopt(host.adoptee, text, layout) if host.adoptee else ()),
-        ca.create(layout),
-        *ca.certify(layout, member.name, member.address, host.addresses),
-        RELOAD_UNITS,
-        *use_watchdog(host),
-        *((etcd, START_ETCD) if needs.etcd else ()),
-        START_AGENT,
-    )
+    etcd_text = configuration.etcd_file(member.name, member.address, peers, layout)
+    steps = [*prepare(host, needs, layout), File(layout.configuration, config_text)]
+    if host.adoptee:
+        steps += _adopt(host.adoptee, config_text, layout)
+    steps += [ca.create(layout), *ca.certify(layout, member.name, member.address, host.addresses)]
+    steps += [RELOAD_UNITS, *use_watchdog(host)]
+    if needs.etcd:
+        steps += [File(layout.etcd, etcd_text, keep=host.is_configured), START_ETCD]
+    return (*steps, START_AGENT)

@@ -12,12 +12,13 @@ RETIRED_SUFFIX = ".before-pgctl"
 
 
 class File(NamedTuple):
-    """A file of the cluster's owner. With `keep` an existing file is not replaced, as it holds earlier choices."""
+    """Writes a file that belongs to the cluster's owner."""
 
     path: str
     text: str
     mode: int = 0o600
     keep: bool = False
+    """An existing file is not replaced, because it holds earlier choices."""
     root: bool = False
     """The file belongs to root instead, and so do the directories that are made for it."""
 
@@ -35,26 +36,27 @@ class SaveCopy(NamedTuple):
 
     @property
     def copy(self) -> str:
+        """Returns the path of the copy."""
         directory, _, name = self.path.rpartition("/")
         return f"{self.directory or directory}/{name}{RETIRED_SUFFIX}"
 
 
 class Generate(NamedTuple):
-    """Keys or certificates, whose texts are known only when the step runs. It is skipped if all `paths` exist.
-
-    `make` gets the time and the texts of the files `reads`, and returns a text for each path. `what` describes them.
-    """
+    """Writes keys or certificates, whose texts are known only when the step runs. It is skipped if all `paths` exist."""
 
     paths: tuple[str, ...]
     what: str
+    """The description that a dry run shows."""
     make: Callable[..., tuple[str, ...]]
+    """Gets the time and the texts of the files in `reads`, and returns a text for each of the `paths`."""
     reads: tuple[str, ...] = ()
 
 
 class Command(NamedTuple):
-    """A command to run.
+    """Runs a program. `words` are its name and its arguments.
 
-    Only one with `root` runs as root, and all others as the cluster's owner, who can change the files that they use.
+    It runs as root only if `root` is set. Otherwise it runs as the cluster's owner: that user can change the files that the
+    command uses, and must not gain root's rights through them.
     """
 
     words: tuple[str, ...]
@@ -64,7 +66,7 @@ class Command(NamedTuple):
 
 
 class Call(NamedTuple):
-    """Work that pgctl does itself, such as a wait. `what` describes it."""
+    """Calls a function of pgctl, for example one that waits. `what` is the description that a dry run shows."""
 
     what: str
     run: Callable[[], object]
@@ -73,8 +75,8 @@ class Call(NamedTuple):
 Step = File | SaveCopy | Generate | Command | Call
 
 
-def systemctl(*words: str) -> Command:
-    return Command(("systemctl", *words), root=True)
+def systemctl(*arguments: str) -> Command:
+    return Command(("systemctl", *arguments), root=True)
 
 
 def show(step: Step) -> str:

@@ -22,28 +22,32 @@ from pgctl.setup.proxy import services
 
 
 def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
-    """Reads what the user's choices build on. `etcd` is the program that --etcd names. Raises PgctlError."""
-    text = host.text_of(layout.configuration)
-    last_unit = "pgctl-agent" if configuration.section(text or "", "postgresql") else "pgctl-etcd"
+    """Reads the facts that do not depend on the member's needs. Raises PgctlError.
+
+    `etcd` is the program that --etcd names.
+    """
+    config_text = host.text_of(layout.configuration)
+    # A setup enables this unit as its last step. A witness has no section `postgresql`, and no agent.
+    last_unit = "pgctl-agent" if configuration.section(config_text or "", "postgresql") else "pgctl-etcd"
     has_owner = _has_user(layout.owner)
     installed = installation.read(layout.owner)
     # The certificate request is the first file of a join, and the configuration the first one of a setup.
-    has_begun = text is not None or os.path.exists(layout.request)
-    places = (layout.ca_certificate, layout.ca_key, layout.certificate, layout.key, layout.etcd)
+    has_begun = config_text is not None or os.path.exists(layout.request)
+    pgctl_paths = (layout.ca_certificate, layout.ca_key, layout.certificate, layout.key, layout.etcd)
     return Host(
-        socket.gethostname().partition(".")[0],
-        host.own_addresses(),
-        find_binaries(),
-        servers.read(layout.owner) if has_owner else (),
+        name=socket.gethostname().partition(".")[0],
+        addresses=host.own_addresses(),
+        binaries=find_binaries(),
+        servers=servers.read(layout.owner) if has_owner else (),
         system=distribution.read(),
-        kernel=tuple(map(int, re.findall(r"\d+", os.uname().release)[:2])),
+        kernel=_read_kernel_version(),
         memory=machine.memory(),
         has_systemd=host.has_systemd(),
         has_owner=has_owner,
         has_watchdog=os.path.exists("/dev/watchdog"),
-        is_configured=text is not None,
-        is_member=text is not None and host.succeeds(("systemctl", "is-enabled", last_unit)),
-        foreign_files=() if has_begun else tuple(filter(os.path.exists, places)),
+        is_configured=config_text is not None,
+        is_member=config_text is not None and host.succeeds(("systemctl", "is-enabled", last_unit)),
+        foreign_files=() if has_begun else tuple(filter(os.path.exists, pgctl_paths)),
         installation_obstacles=tuple(Obstacle(problem, advice=fix) for problem, fix in installation.obstacles(installed)),
         installation_steps=installation.steps(installed),
         etcd=etcd,
@@ -55,58 +59,82 @@ def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
     )
 
 
-def complete(here: Host, needs: Needs) -> Host:
+def complete(this_host: Host, needs: Needs) -> Host:
     """Adds the state of the directories, ports and programs that this member needs. Raises PgctlError."""
     if needs.data_dir:
-        # Without the owner this is still root, who must not run a program that another host has named.
-        here = here._replace(
-            data=read_directory(needs.data_dir), binaries=find_binaries(needs.bin_dir) if here.has_owner else here.binaries
-        )
-    if os.path.isabs(log_directory := str(needs.parameters.get("log_directory"))):
-        here = here._replace(server_logs=read_directory(log_directory))
+        this_host = this_host._replace(data=read_directory(needs.data_dir))
+        # Without the owner this process is still root, who must not run a program that another host has named.
+        if this_host.has_owner:
+            this_host = this_host._replace(binaries=find_binaries(needs.bin_dir))
+    log_directory = str(needs.parameters.get("log_directory"))
+    if os.path.isabs(log_directory):
+        this_host = this_host._replace(server_logs=read_directory(log_directory))
     if needs.backups:
-        here = here._replace(pgbackrest_version=host.version_of("pgbackrest", "version"))
+        this_host = this_host._replace(pgbackrest_version=host.version_of("pgbackrest", "version"))
     if needs.proxy is not None:
-        claims_address = needs.is_first and not here.is_configured and bool(needs.proxy.virtual_address)
-        answers = claims_address and services.is_address_in_use(needs.proxy.virtual_address)
-        here = here._replace(proxies=services.read(needs.proxy), virtual_address_answers=answers)
+        claims_address = needs.is_first and not this_host.is_configured and bool(needs.proxy.virtual_address)
+        is_address_taken = claims_address and services.is_address_in_use(needs.proxy.virtual_address)
+        this_host = this_host._replace(proxies=services.read(needs.proxy), virtual_address_answers=is_address_taken)
     is_free = machine.ThisMachine().port_free
-    taken = tuple(port for port, address in obstacles.listeners(needs).items() if not is_free(address, port))
-    opens_ports = needs.proxy is not None or not here.is_member
+    taken_ports = tuple(port for port, address in obstacles.listeners(needs).items() if not is_free(address, port))
+    opens_ports = needs.proxy is not None or not this_host.is_member
     # Only root can read a firewall's rules, and another user gets no further than a dry run.
     reads_firewalls = privileges.invoker() == 0 and opens_ports and "firewall" not in needs.ignored
-    return here._replace(taken_ports=taken, firewalls=tuple(_read_firewalls(needs.address)) if reads_firewalls else ())
+    firewalls = tuple(_read_firewalls(needs.address)) if reads_firewalls else ()
+    return this_host._replace(taken_ports=taken_ports, firewalls=firewalls)
 
 
-def with_adoptee(here: Host, port: int) -> Host:
-    """Adds what the server that runs on this port says of itself, if there is one."""
-    server = next((each for each in here.servers if each.is_running and each.port == port), None)
-    return here._replace(adoptee=servers.read_adoptee(server) if server else None)
+def with_adoptee(this_host: Host, port: int) -> Host:
+    """Adds the settings and files of the server that runs on this port, if there is one."""
+    server = next((server for server in this_host.servers if server.is_running and server.port == port), None)
+    return this_host._replace(adoptee=servers.read_adoptee(server) if server else None)
 
 
-def find_binaries(*more: str) -> dict[str, int]:
-    """Returns the directories that have PostgreSQL's server, with their versions: the usual ones, and those of `more`."""
-    found = machine.versioned_directories()
-    in_path = shutil.which("postgres")
-    for place in (*more, os.path.dirname(os.path.realpath(in_path)) if in_path else ""):
-        if os.path.isabs(place) and place not in found and (version := host.version_of(f"{place}/postgres", "--version")):
-            found[place] = int(version.partition(".")[0])
-    return found
+def find_binaries(*extra_dirs: str) -> dict[str, int]:
+    """Returns the directories that have the program `postgres`, each with its major version.
+
+    It looks in the usual directories, in `extra_dirs`, and on the search path.
+    """
+    major_by_dir = machine.versioned_directories()
+    postgres_in_path = shutil.which("postgres")
+    dir_in_path = os.path.dirname(os.path.realpath(postgres_in_path)) if postgres_in_path else ""
+    for bin_dir in (*extra_dirs, dir_in_path):
+        if not os.path.isabs(bin_dir) or bin_dir in major_by_dir:
+            continue
+        if version := host.version_of(f"{bin_dir}/postgres", "--version"):
+            major_by_dir[bin_dir] = int(version.partition(".")[0])
+    return major_by_dir
 
 
 def read_directory(path: str) -> Directory:
-    """Reads a directory. It is empty if it has only what a new volume has, as it is for the agent."""
+    """Reads the state of a directory.
+
+    As for the agent, it counts as empty if it has only hidden files, lost+found, or a mount point pg_wal.
+    """
     path = os.path.realpath(path)
-    nearest = privileges.existing(path)
-    is_usable = os.path.isdir(nearest) and os.access(nearest, os.R_OK | os.W_OK | os.X_OK)
+    nearest_existing = privileges.existing(path)
+    is_usable = os.path.isdir(nearest_existing) and os.access(nearest_existing, os.R_OK | os.W_OK | os.X_OK)
     names: Iterable[str] = ()
     with suppress(OSError), privileges.as_root():  # only lists names; the data of another user must not look empty
         names = [name for name in os.listdir(path) if name != "pg_wal" or not os.path.ismount(f"{path}/{name}")]
     identifier = ""
     with suppress(OSError), Path(path, "global/pg_control").open("rb") as control:
-        identifier = str(int.from_bytes(control.read(8), sys.byteorder))
+        identifier = str(int.from_bytes(control.read(8), sys.byteorder))  # the first field of pg_control
     is_empty = all(name.startswith(".") or name == "lost+found" for name in names)
-    return Directory(path, nearest == path, is_usable, is_empty, "PG_VERSION" in names, identifier, os.path.ismount(path))
+    return Directory(
+        path,
+        exists=nearest_existing == path,
+        is_usable=is_usable,
+        is_empty=is_empty,
+        has_server="PG_VERSION" in names,
+        identifier=identifier,
+        is_mount=os.path.ismount(path),
+    )
+
+
+def _read_kernel_version() -> tuple[int, ...]:
+    """Returns (6, 1) for a release such as 6.1.0-18-amd64."""
+    return tuple(map(int, re.findall(r"\d+", os.uname().release)[:2]))
 
 
 def _has_user(name: str) -> bool:
@@ -117,10 +145,10 @@ def _has_user(name: str) -> bool:
     return True
 
 
-def _run_as_root(program: str, *words: str) -> str:
+def _run_as_root(program: str, *arguments: str) -> str:
     """Returns the untranslated output of a program of the system. Raises PgctlError."""
     with privileges.as_root():
-        return host.run(("env", "LC_ALL=C", "LANGUAGE=C", f"PATH={host.SYSTEM_PATH}", program, *words))
+        return host.run(("env", "LC_ALL=C", "LANGUAGE=C", f"PATH={host.SYSTEM_PATH}", program, *arguments))
 
 
 def _read_confined_domains() -> tuple[str, ...]:
@@ -143,14 +171,17 @@ def _read_firewalls(address: str) -> Iterator[Firewall]:
         ("firewalld", "firewall-cmd", firewall.read_firewalld),
         ("ufw", "ufw", firewall.read_ufw),
     ):
-        is_installed = shutil.which(program, path=host.SYSTEM_PATH) is not None
-        if not is_installed or (name == "firewalld" and not host.succeeds(("systemctl", "is-active", name))):
+        if shutil.which(program, path=host.SYSTEM_PATH) is None:
+            continue
+        if name == "firewalld" and not host.succeeds(("systemctl", "is-active", name)):
             continue
         device = ""
         with suppress(PgctlError):
             interfaces = services.read_interfaces()
             device = interfaces.get(services.interface_of(address, interfaces), "")
         try:
-            yield from filter(None, [read_rules(partial(_run_as_root, program), device)])
+            active_firewall = read_rules(partial(_run_as_root, program), device)
+            if active_firewall is not None:
+                yield active_firewall
         except PgctlError as error:
             yield Firewall(name, error=error.detail or error.message)
