@@ -1,4 +1,4 @@
-"""Admits a host that presents a token: checks its request, and builds a member's answer.
+"""The member's side of a join: checks the token and the request of a new host, and builds the answer.
 
 The host gets a certificate for its own key. A server also gets the CA's key and this member's configuration with its
 passwords, so that the next host can ask any member. A witness gets neither. A host without a valid token learns only why it
@@ -28,7 +28,10 @@ from pgctl.setup.facts import Needs
 from pgctl.setup.steps import File
 
 NO_ADDRESS = "address should be one of the host's own, such as 192.0.2.2"
-"""With these words a member that knows no dry run refuses one, and leaves the token unused."""
+"""The refusal of a request without a valid address.
+
+A member of an earlier release, which knows no `Inquiry`, refuses one with these words, and leaves the token unused.
+"""
 _DCS_TIMEOUT = Seconds(5.0)
 _MAX_CLOCK_SKEW = 300.0
 """The largest clock difference, in seconds. With more, certificates and tokens would expire at the wrong time."""
@@ -44,42 +47,44 @@ class Request(NamedTuple):
     time: float
     witness: bool = False
     also: tuple[str, ...] = ()
-    """All its addresses."""
+    """All addresses of the host, which its certificate must cover."""
     other_cluster: bool = False
-    """It begins a standby cluster, which has its own etcd."""
+    """Whether the host starts a standby cluster, which has its own etcd, instead of joining this one."""
 
 
 class Inquiry(NamedTuple):
-    """What a host sends to learn its needs. `certificate` is the request for which an interrupted run has used the token."""
+    """What a host sends to learn what it needs for a join, without using up its token."""
 
     secret: str
     witness: bool = False
     certificate: str = ""
+    """The certificate request of an interrupted run. With it, a token that this run has used is still accepted."""
 
 
 class Answer(NamedTuple):
-    """The contents of the files that a joining host gets."""
+    """The contents of the files that a joining host gets. The names of the fields are those of the JSON answer."""
 
     certificate: str
     authority: str
+    """The text of `ca.crt`."""
     authority_key: str
-    """The CA's key; empty for a witness. The names of these fields are those of the JSON answer."""
+    """The text of `ca.key`; empty for a witness."""
     configuration: str
 
 
-def needs_in(text: str, layout: Layout) -> Needs:
+def needs_in(config_text: str, layout: Layout) -> Needs:
     """Returns what a host with this configuration needs, as far as the file shows it."""
-    server = configuration.section(text, "postgresql")
+    postgresql_section = configuration.section(config_text, "postgresql")
     return Needs(
-        data_dir=str(server.get("data_dir") or ""),
-        port=configuration.server_port(server),
-        bin_dir=str(server.get("bin_dir") or ""),
-        etcd=configuration.has_own_etcd(text, layout),
+        data_dir=str(postgresql_section.get("data_dir") or ""),
+        port=configuration.server_port(postgresql_section),
+        bin_dir=str(postgresql_section.get("bin_dir") or ""),
+        etcd=configuration.has_own_etcd(config_text, layout),
     )
 
 
 def read_needs(body: Mapping[str, object]) -> Needs | None:
-    """Reads a member's answer to a dry run; None if the body is not one."""
+    """Reads a member's answer to an `Inquiry`; None if the body is not one."""
     try:
         proxy = proxy_setting.read(body["proxy"]) if body["proxy"] else None
     except (KeyError, ValueError):
@@ -93,36 +98,44 @@ def read_needs(body: Mapping[str, object]) -> Needs | None:
 def read_request(body: Mapping[str, object]) -> Request:
     """Reads a host's request. Raises RequestRefused if its name or address is invalid."""
     texts = {name: json_values.text(body.get(name)) or "" for name in ("secret", "name", "address", "certificate")}
-    with suppress(ValueError):
+    with suppress(ValueError):  # an address is invalid
         texts["address"] = str(ipaddress.ip_address(texts["address"]))
-        also = tuple(str(ipaddress.ip_address(each)) for each in json_values.texts(body.get("also")))
-        if (why := ca.name_error(texts["name"])) is None:
-            time, witness = json_values.seconds(body.get("time")) or 0.0, json_values.flag(body.get("witness"))
-            other_cluster = json_values.flag(body.get("other_cluster"))
-            return Request(**texts, time=time, witness=witness, also=also, other_cluster=other_cluster)
-        raise RequestRefused(why)
+        all_addresses = tuple(str(ipaddress.ip_address(address)) for address in json_values.texts(body.get("also")))
+        name_error = ca.name_error(texts["name"])
+        if name_error is not None:
+            raise RequestRefused(name_error)
+        return Request(
+            **texts,
+            time=json_values.seconds(body.get("time")) or 0.0,
+            witness=json_values.flag(body.get("witness")),
+            also=all_addresses,
+            other_cluster=json_values.flag(body.get("other_cluster")),
+        )
     raise RequestRefused(NO_ADDRESS)
 
 
 class Admission:
-    """Used by one thread."""
+    """Answers the requests of joining hosts, whose tokens it checks in the DCS. It is not thread-safe."""
 
     def __init__(self, store: ClusterStore, clock: Clock) -> None:
         self._store = store
         self._clock = clock
 
-    def admit(self, request: Request, own: Configuration) -> Answer:
-        """`own` is the configuration of this member. Raises RequestRefused; StoreUnreachable and OutcomeUnknown too."""
-        layout = layout_of(own)
-        key, text = _read_own_files(own, witness=request.witness)
+    def admit(self, request: Request, config: Configuration) -> Answer:
+        """Uses up the host's token, signs its certificate, and returns its files.
+
+        `config` is the configuration of this member. Raises RequestRefused, StoreUnreachable or OutcomeUnknown.
+        """
+        layout = layout_of(config)
+        ca_key, config_text = _read_own_files(config, witness=request.witness)
         self._use_token(request)
         if not request.other_cluster:
-            self._name_in_own_file(own.source, request.address, layout)
+            self._add_to_etcd_hosts(config.source, request.address, layout)
         ca_certificate = host.required_text(layout.ca_certificate)
         certificate = ca.sign(
             request.certificate,
             ca_certificate,
-            key,
+            ca_key,
             name=request.name,
             address=request.address,
             now=self._clock.wall(),
@@ -130,61 +143,65 @@ class Admission:
             also=request.also,
         )
         if request.witness:
-            key = ""
-            text = configuration.witness_file(text, request.name)
-        return Answer(certificate, ca_certificate, key, text)
+            ca_key = ""
+            config_text = configuration.witness_file(config_text, request.name)
+        return Answer(certificate, authority=ca_certificate, authority_key=ca_key, configuration=config_text)
 
     def tell_needs(
-        self, inquiry: Inquiry, own: Configuration, read_etcd: Callable[[], Sequence[EtcdStatus]]
+        self, inquiry: Inquiry, config: Configuration, read_etcd: Callable[[], Sequence[EtcdStatus]]
     ) -> dict[str, object]:
         """Says what a host needs to join, so that it can check itself first. The token must be valid, and is not used up.
 
         Raises as `admit` does.
         """
-        _, text = _read_own_files(own, witness=inquiry.witness)
-        secret = ca.digest(inquiry.secret)
-        mark = ca.digest(inquiry.certificate)
+        _, config_text = _read_own_files(config, witness=inquiry.witness)
+        secret_hash = ca.digest(inquiry.secret)
+        request_hash = ca.digest(inquiry.certificate)
         tokens, _ = self._store.read_tokens(budget=_DCS_TIMEOUT)
-        if why := join_tokens.refusal(
-            next((each for each in tokens if each.secret == secret), None), mark, self._clock.wall()
-        ):
-            raise RequestRefused(why)
+        token = next((token for token in tokens if token.secret == secret_hash), None)
+        if refusal := join_tokens.refusal(token, request_hash, self._clock.wall()):
+            raise RequestRefused(refusal)
         cluster = self._store.read(budget=_DCS_TIMEOUT, event_history=False)
-        needs = needs_in(text, layout_of(own))
+        needs = needs_in(config_text, layout_of(config))
         proxy = cluster.settings.proxy
         parameters = {
             **json_values.fields(cluster.settings.postgresql.get("parameters")),
-            **json_values.fields(configuration.section(text, "postgresql").get("parameters")),
+            **json_values.fields(configuration.section(config_text, "postgresql").get("parameters")),
         }
-        # Other parameters may hold secrets.
-        checked = {"log_directory", *(each.name for each in memory_limits.too_large(parameters, memory=1))}
+        # Only the parameters that the host checks are sent, because others may hold secrets. For a host with one byte of
+        # memory, every parameter that reserves memory is too large.
+        memory_parameters = [parameter.name for parameter in memory_limits.too_large(parameters, memory=1)]
+        checked_names = {"log_directory", *memory_parameters}
         return {
             "data_dir": needs.data_dir,
             "port": needs.port,
             "bin_dir": needs.bin_dir,
             "major": json_values.number((host.text_of(f"{needs.data_dir}/PG_VERSION") or "").strip()),
-            "parameters": {name: value for name, value in parameters.items() if name in checked},
+            "parameters": {name: value for name, value in parameters.items() if name in checked_names},
             "identifier": cluster.known_identifier,
             "backups": bool(cluster.settings.postgresql.get("backup_repository")),
             "etcd": needs.etcd,
-            "etcd_members": [{"name": each.name, "version": each.version} for each in (read_etcd() if needs.etcd else ())],
+            "etcd_members": [{"name": member.name, "version": member.version} for member in read_etcd()]
+            if needs.etcd
+            else [],
             "proxy": {"virtual_address": proxy.virtual_address, "pooler": proxy.pooler} if proxy and proxy.hosts else None,
         }
 
     def _use_token(self, request: Request) -> None:
         """Marks the token as used. If two hosts present it at the same time, only one succeeds."""
         now = self._clock.wall()
-        mark = ca.digest(request.certificate)
+        request_hash = ca.digest(request.certificate)
         tokens, revision = self._store.read_tokens(budget=_DCS_TIMEOUT)
-        secret = ca.digest(request.secret)
-        token = next((each for each in tokens if each.secret == secret), None)
-        if why := join_tokens.refusal(token, mark, now):
-            raise RequestRefused(why)
-        if abs(apart := request.time - now) > _MAX_CLOCK_SKEW:
-            raise RequestRefused(_describe_clock_skew(request.name, apart))
+        secret_hash = ca.digest(request.secret)
+        token = next((token for token in tokens if token.secret == secret_hash), None)
+        if refusal := join_tokens.refusal(token, request_hash, now):
+            raise RequestRefused(refusal)
+        skew = request.time - now
+        if abs(skew) > _MAX_CLOCK_SKEW:
+            raise RequestRefused(_describe_clock_skew(request.name, skew))
         cluster = self._store.read(budget=_DCS_TIMEOUT, event_history=False)
         if token is None or token.used_by:
-            return
+            return  # the same host asks again, because the first answer did not reach it
         if cluster.member(request.name) is not None:
             raise RequestRefused(
                 f"the cluster has a member {request.name} that runs",
@@ -194,49 +211,51 @@ class Admission:
         if pair is not None and request.name.lower() in map(str.lower, pair.members):
             # PostgreSQL would take one for the other as a synchronous standby.
             raise RequestRefused(f"{pair.partner} has a member {request.name}", hint="Give this host another name: --name.")
-        used = JoinToken(token.secret, token.expires, request.name, mark)
-        written = self._store.write_tokens(join_tokens.replaced(tokens, used, now), expect=revision, budget=_DCS_TIMEOUT)
-        if not isinstance(written, Applied):
+        used_token = JoinToken(token.secret, token.expires, used_by=request.name, request=request_hash)
+        outcome = self._store.write_tokens(
+            join_tokens.replaced(tokens, used_token, now), expect=revision, budget=_DCS_TIMEOUT
+        )
+        if not isinstance(outcome, Applied):
             raise RequestRefused("another host joins at this moment", hint="Try again.")
 
-    def _name_in_own_file(self, path: str, address: str, layout: Layout) -> None:
+    def _add_to_etcd_hosts(self, path: str, address: str, layout: Layout) -> None:
         """Adds the new host's etcd to this member's file, so that a restarted agent does not depend on one etcd."""
         if path == layout.configuration:
             with suppress(PgctlError):
                 change_file(layout, lambda text: configuration.with_store_host(text, address, layout))
 
 
-def _read_own_files(own: Configuration, *, witness: bool) -> tuple[str, str]:
+def _read_own_files(config: Configuration, *, witness: bool) -> tuple[str, str]:
     """Returns the CA's key and this member's configuration. Raises RequestRefused if no such host can join."""
-    layout = layout_of(own)
-    key = host.text_of(layout.ca_key) if own.rest.certfile and own.rest.cafile else None
-    if key is None:
+    layout = layout_of(config)
+    ca_key = host.text_of(layout.ca_key) if config.rest.certfile and config.rest.cafile else None
+    if ca_key is None:
         raise RequestRefused(
-            f"{own.agent.name} lets no host join",
+            f"{config.agent.name} lets no host join",
             detail="it has no CA; only a cluster that `pgctl setup` made has one",
         )
-    text = host.text_of(own.source) or ""
-    if witness and not configuration.has_own_etcd(text, layout):
+    config_text = host.text_of(config.source) or ""
+    if witness and not configuration.has_own_etcd(config_text, layout):
         raise RequestRefused(
             "this cluster has no use for a witness",
-            detail=f"its DCS is {own.store.kind}, which runs elsewhere and has its own quorum",
+            detail=f"its DCS is {config.store.kind}, which runs elsewhere and has its own quorum",
         )
-    return key, text
+    return ca_key, config_text
 
 
 def change_file(layout: Layout, change: Callable[[str], str]) -> None:
-    """Changes this host's configuration, and loses no change of another thread. Raises PgctlError."""
+    """Applies `change` to the text of this host's pgctl.yaml, under the lock of its files. Raises PgctlError."""
     with host.locked(layout):
         text = host.required_text(layout.configuration)
-        if (changed := change(text)) != text:
-            host.Worker(layout).run([File(layout.configuration, changed)])
+        if (new_text := change(text)) != text:
+            host.Worker(layout).run([File(layout.configuration, new_text)])
 
 
-def update_etcd_hosts(own: Configuration, voters: Sequence[EtcdStatus]) -> None:
-    """Makes `etcd3.hosts` in this member's file follow the hosts that join and leave, once all of them answer."""
-    layout = layout_of(own)
+def update_etcd_hosts(config: Configuration, voters: Sequence[EtcdStatus]) -> None:
+    """Sets `etcd3.hosts` in this member's file to the voting members of etcd, provided that all of them answer."""
+    layout = layout_of(config)
     hosts = tuple(voter.url.partition("://")[2] for voter in voters)
-    if own.source != layout.configuration or not voters or any(voter.problem for voter in voters):
+    if config.source != layout.configuration or not voters or any(voter.problem for voter in voters):
         return
     with suppress(PgctlError):
         write_etcd_hosts(layout, hosts)
@@ -248,24 +267,24 @@ def write_etcd_hosts(layout: Layout, hosts: tuple[str, ...]) -> None:
         change_file(layout, lambda text: configuration.with_store_hosts(text, hosts))
 
 
-def layout_of(own: Configuration) -> Layout:
-    """The layout of the member with this configuration."""
-    return Layout(str(Path(own.rest.cafile).parent))
+def layout_of(config: Configuration) -> Layout:
+    """Returns the paths of pgctl's files for the member with this configuration. They are beside its CA's certificate."""
+    return Layout(str(Path(config.rest.cafile).parent))
 
 
-def _describe_clock_skew(name: str, apart: float) -> str:
-    way = "ahead of" if apart > 0 else "behind"
+def _describe_clock_skew(name: str, skew: float) -> str:
+    direction = "ahead of" if skew > 0 else "behind"
     return (
-        f"the clock of {name} is {show_duration(Seconds(abs(apart)))} {way} that of the cluster: set the one that is "
+        f"the clock of {name} is {show_duration(Seconds(abs(skew)))} {direction} that of the cluster: set the one that is "
         "wrong, for example by `timedatectl set-ntp true`, and try again"
     )
 
 
 def new_token(store: ClusterStore, certificate: str, secret: str, now: Wall) -> str:
-    """A token for the cluster whose CA has this `certificate`. Raises PgctlError where it cannot be stored."""
+    """Stores a new token in the DCS, and returns its text. `certificate` is that of the CA. Raises PgctlError."""
     tokens, revision = store.read_tokens(budget=_DCS_TIMEOUT)
-    fresh = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
-    written = store.write_tokens(join_tokens.replaced(tokens, fresh, now), expect=revision, budget=_DCS_TIMEOUT)
-    if not isinstance(written, Applied):
+    token = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
+    outcome = store.write_tokens(join_tokens.replaced(tokens, token, now), expect=revision, budget=_DCS_TIMEOUT)
+    if not isinstance(outcome, Applied):
         raise RequestRefused("another token was made at this moment", hint="Try again.")
     return join_tokens.write_token(ca.fingerprint(certificate), secret)

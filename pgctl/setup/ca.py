@@ -1,11 +1,13 @@
 """The cluster's certificate authority (CA), and the certificates that it signs. Reads and writes no file.
 
-One certificate serves a host for etcd, for the REST API and for PostgreSQL, as server and client. Its agent renews it.
+One certificate serves a host for etcd, for the REST API and for PostgreSQL, as server and client. The host's agent renews
+it.
 
-`ca.crt` has the CAs that the host trusts, its own first. After a change of the CA, `ca.key` ends with its `chain`.
+`ca.crt` has the certificates of the CAs that the host trusts, the cluster's own first. `ca.key` has the CA's key. After a
+rotation of the CA it also has the *chain*: the certificates that link the new CA to the old one.
 
-`x509` is imported only to create or sign something, so that most commands do without `cryptography`. An agent offloads
-those functions. That starts a process, so the answers that it polls for are cached.
+`x509` is imported only where it is needed, so that most commands do without the large library `cryptography`. An agent runs
+the functions marked `offloaded` in a child process. That is slow, so the results that it needs repeatedly are cached.
 """
 
 import hashlib
@@ -21,21 +23,25 @@ from pgctl.primitives.units import Wall
 from pgctl.rest import certificates
 from pgctl.setup.steps import Generate, Step
 
-CA_DAYS, _HOST_DAYS = 36500, 800
-"""Days of validity. The CA outlives the cluster. Browsers refuse a server certificate valid for over 825 days."""
+CA_DAYS = 36500
+"""The days for which the CA is valid. It is meant to outlive the cluster."""
+_HOST_DAYS = 800
+"""The days for which a host's certificate is valid. Browsers refuse a server certificate valid for over 825 days."""
 BACKDATED = 600
-"""Seconds. What replaces a certificate must be valid at once, also for a peer whose clock is a little behind."""
+"""Seconds by which a replacement certificate is backdated, so that a peer whose clock is behind accepts it at once."""
 _CACHE_SIZE = 16
+_HOST_NAME = r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?"
 
 
 def name_error(name: str) -> str | None:
-    """Why a host cannot have this name, which appears in certificates, files and commands; None if it can."""
-    fits = re.fullmatch(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?", name)
-    return None if fits else f'"{name}" is not the name of a host: use letters, digits, "-" and "."'
+    """Returns why a host cannot have this name, which appears in certificates, files and commands; None if it can."""
+    if re.fullmatch(_HOST_NAME, name):
+        return None
+    return f'"{name}" is not the name of a host: use letters, digits, "-" and "."'
 
 
 def create(layout: Layout) -> Step:
-    """The step that creates the CA."""
+    """Returns the step that creates the CA."""
 
     def make(now: Wall) -> tuple[str, str]:
         from pgctl.setup import x509
@@ -46,9 +52,9 @@ def create(layout: Layout) -> Step:
 
 
 def request_certificate(layout: Layout, name: str) -> Step:
-    """The step that creates this host's key, which never leaves it, and its request for a certificate."""
-    what = f"a new key and a certificate request for {name}"
-    return Generate((layout.key, layout.request), what, lambda _: new_request(name))
+    """Returns the step that creates this host's key, which never leaves the host, and a certificate request for it."""
+    description = f"a new key and a certificate request for {name}"
+    return Generate((layout.key, layout.request), description, lambda _: new_request(name))
 
 
 def new_request(name: str) -> tuple[str, str]:
@@ -70,33 +76,41 @@ def sign(
     witness: bool = False,
     also: Sequence[str] = (),
 ) -> str:
-    """The certificate for `request`, followed by the CA's `chain`. All are signed here. Raises PgctlError.
+    """Returns the certificate for a host's `request`, followed by the CA's chain. Raises PgctlError.
 
-    `also` are more addresses or names of the host. etcd refuses a peer that connects from one that its certificate lacks.
-    A witness has no agent to renew its certificate, so that lasts as long as the CA's.
+    Every host's certificate is signed by this function. `also` are more addresses or names of the host: etcd refuses a peer
+    that connects from an address that its certificate lacks. A witness has no agent to renew its certificate, so that is
+    valid for as many days as a CA's.
     """
     from pgctl.setup import x509
 
     days = CA_DAYS if witness else _HOST_DAYS
-    above = chain(ca_certificate, ca_key)
-    return x509.sign(request, above[-1], ca_key, name=name, addresses=(address, *also), now=now, days=days) + "".join(above)
+    ca_chain = chain(ca_certificate, ca_key)
+    certificate = x509.sign(request, ca_chain[-1], ca_key, name=name, addresses=(address, *also), now=now, days=days)
+    return certificate + "".join(ca_chain)
 
 
 @lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def chain(ca_certificate: str, ca_key: str) -> tuple[str, ...]:
-    """What a host presents after its own certificate, from these two files. The last is the CA's. Raises PgctlError."""
+    """Returns the certificates that a host presents after its own. The last one is the CA's. Raises PgctlError.
+
+    The arguments are the texts of `ca.crt` and `ca.key`. If `ca.key` has no chain, the result is the one certificate in
+    `ca.crt` that belongs to the key.
+    """
     from pgctl.setup import x509
 
-    own = [each for each in certificates.split(ca_certificate) if x509.has_key(each, ca_key)]
-    if found := certificates.split(ca_key) or tuple(own[:1]):
-        return found
+    certificates_of_key = [trusted for trusted in certificates.split(ca_certificate) if x509.has_key(trusted, ca_key)]
+    if stored_chain := certificates.split(ca_key):
+        return stored_chain
+    if certificates_of_key:
+        return (certificates_of_key[0],)
     raise PgctlError("the CA's key does not match its certificate", hint="Copy ca.key and ca.crt from another member.")
 
 
 @offloaded
 def request_for(key: str, name: str) -> str:
-    """A certificate request for the key that a host has. Raises PgctlError."""
+    """Returns a certificate request for the key that a host already has. Raises PgctlError."""
     from pgctl.setup import x509
 
     return x509.request_for(key, name)
@@ -105,7 +119,7 @@ def request_for(key: str, name: str) -> str:
 @lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def mark(certificate: str) -> str:
-    """The same for a CA's certificate and for those that are cross-signed from it. Raises PgctlError."""
+    """Returns a hash that identifies a CA, and is the same for its cross-signed certificates. Raises PgctlError."""
     from pgctl.setup import x509
 
     return digest(x509.identity(certificate))
@@ -120,31 +134,31 @@ def is_issued_by(certificate: str, issuer: str) -> bool:
 
 
 def certify(layout: Layout, name: str, address: str, also: Sequence[str] = ()) -> tuple[Step, ...]:
-    """The steps that create the key and the certificate of the host that has the CA."""
+    """Returns the steps that create the key and the certificate of the host that has the CA. `also` is as for `sign`."""
 
     def make(now: Wall, request: str, ca_certificate: str, ca_key: str) -> tuple[str]:
         return (sign(request, ca_certificate, ca_key, name=name, address=address, now=now, also=also),)
 
-    what = f"a certificate for {name}, {address} and localhost, signed by the CA"
-    reads = (layout.request, layout.ca_certificate, layout.ca_key)
-    return request_certificate(layout, name), Generate((layout.certificate,), what, make, reads)
+    description = f"a certificate for {name}, {address} and localhost, signed by the CA"
+    input_files = (layout.request, layout.ca_certificate, layout.ca_key)
+    return request_certificate(layout, name), Generate((layout.certificate,), description, make, input_files)
 
 
 @lru_cache(maxsize=_CACHE_SIZE)
 @offloaded
 def names_in(certificate: str) -> tuple[str, ...]:
-    """The names and addresses for which a certificate is valid."""
+    """Returns the names and addresses for which a certificate is valid."""
     from pgctl.setup import x509
 
     return x509.names_in(certificate)
 
 
 def fingerprint(certificate: str) -> str:
-    """SHA-256 of the first certificate in PEM. Raises ValueError for a text that has none."""
+    """Returns the SHA-256 of the first certificate in a PEM text. Raises ValueError if the text has none."""
     first = next(iter(certificates.split(certificate)), "")
     return hashlib.sha256(ssl.PEM_cert_to_DER_cert(first)).hexdigest()
 
 
 def digest(text: str) -> str:
-    """SHA-256, in hexadecimal digits."""
+    """Returns the SHA-256 of a text, in hexadecimal digits."""
     return hashlib.sha256(text.encode()).hexdigest()

@@ -1,4 +1,8 @@
-"""The joining host's side: it verifies the member that it asks, presents its token, and receives its files."""
+"""The joining host's side of a join: it verifies the member that it asks, presents its token, and receives its files.
+
+`admission` is the member's side. A parameter `member` is that member as the user has named it: a host, and perhaps a port.
+A *token* has two parts: the beginning of the fingerprint of the cluster's CA, and a secret.
+"""
 
 import socket
 import ssl
@@ -32,23 +36,24 @@ _CONNECT_TIMEOUT = 5.0
 _ANSWER_TIMEOUT = Seconds(40.0)
 PORTS = f"{CLIENT_PORT}, {PEER_PORT}, {REST_PORT}"
 _VALIDITY_ERRORS = (certificates.NOT_YET_VALID, "has expired")
+"""The words of a TLS error that point to a wrong clock."""
 
 
 def rest_address(member: str) -> tuple[str, int]:
-    """Host and port of a member's REST API. Raises PgctlError."""
-    place = addresses.split(member, REST_PORT)
-    if place is None:
+    """Returns the host and the port of a member's REST API. Raises PgctlError."""
+    host_and_port = addresses.split(member, REST_PORT)
+    if host_and_port is None:
         raise PgctlError(f'"{member}" is not a host', hint="Name a host of the cluster, such as db1 or 192.0.2.1.")
-    return place
+    return host_and_port
 
 
 def own_address(member: str) -> str:
-    """This host's address on the route to that member. Raises PeerError, with the cause, if it cannot connect."""
-    name, port = place = rest_address(member)
+    """Returns this host's address on the route to the member. Raises PeerError, with the cause, if it cannot connect."""
+    name, port = rest_address(member)
     with _explain_unreachable(member, port):
         try:
-            with socket.create_connection(place, _CONNECT_TIMEOUT) as connection:
-                return str(connection.getsockname()[0]).partition("%")[0]
+            with socket.create_connection((name, port), _CONNECT_TIMEOUT) as connection:
+                return str(connection.getsockname()[0]).partition("%")[0]  # without the zone of an IPv6 address
         except socket.gaierror as error:
             raise PeerError(f'this host does not know the name "{name}"', hint="Use the address of that host.") from error
         except ConnectionRefusedError as error:
@@ -72,19 +77,19 @@ def _explain_unreachable(member: str, port: int) -> AbstractContextManager[None]
 
 
 def find_ca(member: str, fingerprint: str) -> str:
-    """The certificate of the member's CA, if it is the one that the token names. Raises PeerError.
+    """Returns the certificate of the member's CA, if it has the token's fingerprint. Raises PeerError.
 
-    Nothing secret is sent before that.
+    No secret is sent to the member before this has succeeded.
     """
     name, port = rest_address(member)
     with _explain_unreachable(member, port):
-        shown = _presented_chain(name, port)
-    if not shown:
+        chain = _presented_chain(name, port)
+    if not chain:
         raise PeerError(
             f"{member} does not speak TLS at port {port}",
             hint="Hosts join a cluster that `pgctl setup` has made; to others add them by hand: docs/how-to/own-dcs.md.",
         )
-    for certificate in shown:
+    for certificate in chain:
         if ca.fingerprint(certificate).startswith(fingerprint):
             return certificate
     raise PeerError(
@@ -94,16 +99,18 @@ def find_ca(member: str, fingerprint: str) -> str:
 
 
 def _presented_chain(name: str, port: int) -> list[str]:
-    """The certificates that a server presents, unverified, in PEM; none if it does not speak TLS. Raises OSError."""
+    """Returns the certificates that a server presents, unverified, in PEM; none if it has no TLS. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # the CA is not known yet: the token names it
-    with socket.create_connection((name, port), _CONNECT_TIMEOUT * 2) as plain:
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE  # the CA is not known yet; the caller compares it with the token
+    with socket.create_connection((name, port), _CONNECT_TIMEOUT * 2) as connection:
         try:
-            with context.wrap_socket(plain, server_hostname=name) as secured:
+            with context.wrap_socket(connection, server_hostname=name) as tls_connection:
                 if sys.version_info >= (3, 13):
-                    return [ssl.DER_cert_to_PEM_cert(each) for each in secured.get_unverified_chain()]
+                    return [ssl.DER_cert_to_PEM_cert(certificate) for certificate in tls_connection.get_unverified_chain()]
                 # Earlier versions have the same method, but only on the private object.
-                return [each.public_bytes() for each in secured._sslobj.get_unverified_chain()]  # type: ignore[attr-defined]
+                chain = tls_connection._sslobj.get_unverified_chain()  # type: ignore[attr-defined]
+                return [certificate.public_bytes() for certificate in chain]
         except (ssl.SSLError, ConnectionError):
             return []
 
@@ -116,13 +123,13 @@ def request_admission(member: str, request: Request, cacert: str, clock: Clock) 
 def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock, *, witness: bool = False) -> Needs | None:
     """Asks what this host needs to join, and changes nothing on either host. Raises PgctlError with a hint.
 
-    Returns None if the member's release cannot say that.
+    Returns None if the member runs an earlier release, which does not know this question.
     """
     fingerprint, secret = token
-    anchor = find_ca(member, fingerprint)
-    inquiry = Inquiry(secret, witness, host.text_of(layout.request) or "")
+    ca_certificate = find_ca(member, fingerprint)
+    inquiry = Inquiry(secret, witness, certificate=host.text_of(layout.request) or "")
     with explained("cannot write a temporary file"), tempfile.NamedTemporaryFile("w", encoding="ascii") as cacert:
-        cacert.write(anchor)
+        cacert.write(ca_certificate)
         cacert.flush()
         try:
             return admission.read_needs(_post(member, operations.TELL_NEEDS, inquiry, cacert.name, clock))
@@ -133,6 +140,7 @@ def ask_needs(member: str, token: tuple[str, str], layout: Layout, clock: Clock,
 
 
 def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, clock: Clock) -> A:
+    """Sends the request over TLS, trusting only the CA in the file `cacert`, and returns the answer. Raises PgctlError."""
     name, port = rest_address(member)
     url = f"https://{addresses.join(name, port)}{operation.path}"
     try:
@@ -161,9 +169,10 @@ def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, cloc
 
 
 def is_loopback(member: str) -> bool:
-    """Whether the name resolves only to loopback here, as a host's own name does in Debian's /etc/hosts."""
+    """Returns whether the name resolves only to loopback addresses, as a host's own name does in Debian's /etc/hosts."""
     try:
-        found = socket.getaddrinfo(rest_address(member)[0], None, type=socket.SOCK_STREAM)
+        entries = socket.getaddrinfo(rest_address(member)[0], None, type=socket.SOCK_STREAM)
     except OSError:
         return False
-    return all(str(entry[4][0]).startswith("127.") or entry[4][0] == "::1" for entry in found)
+    resolved_addresses = [str(socket_address[0]) for *_, socket_address in entries]
+    return all(address.startswith("127.") or address == "::1" for address in resolved_addresses)

@@ -1,9 +1,12 @@
-"""Takes the cluster's data directory out of Debian's list of servers, which is /etc/postgresql/*/*/postgresql.conf.
+"""Takes the cluster's data directory out of Debian's list of servers.
 
-`apt purge postgresql-15` deletes the data directory of every entry for 15, whichever version the data have by then, and the
-entry's configuration files. So an adopted server's configuration moves into its data directory, and the entry is retired. A
-running server keeps reading the files that it was started with: until its restart these lead to the new ones, and name an
-empty data directory. Each step can be repeated.
+An *entry* of that list is a directory such as /etc/postgresql/15/main that has a postgresql.conf. `apt purge postgresql-15`
+deletes the data directory of every entry for 15, whichever version the data have by then, and the entry's configuration
+files. So an adopted server's configuration moves into its data directory, and the entry is *retired*: its files are
+renamed.
+
+A running server keeps reading the files that it was started with, so its entry must stay until its next restart. Until then
+the entry's files only refer to the moved ones, and show Debian's tools an empty data directory. Each step can be repeated.
 """
 
 import logging
@@ -20,58 +23,82 @@ from pgctl.setup.steps import RETIRED_SUFFIX
 
 log = logging.getLogger(__name__)
 
-_MAIN_CONF, _BASE_CONF = "postgresql.conf", "postgresql.base.conf"
+_MAIN_CONF = "postgresql.conf"
+_BASE_CONF = "postgresql.base.conf"
 _DEBIAN_PARAMETERS = ("data_directory", "external_pid_file", "stats_temp_directory")
-"""Places that only the tools of Debian look after."""
-_DATA_LINK, _EMPTY_DIR = "pgdata", "no-data"
+"""The parameters whose paths only Debian's tools look after. They are commented out in the moved configuration."""
+_DATA_LINK = "pgdata"
+_EMPTY_DIR = "no-data"
 _MOVED_NOTICE = (
     "# pgctl runs this server, and its configuration has moved. This file goes after the server's next restart.\n"
 )
 
 
 def release(data_dir: Path, config_dir: Path, debian: Path = Path(DEBIAN_CONFIG_DIR)) -> None:
-    """Leaves no entry that names this data directory. `config_dir` is the agent's setting. Raises ServerError."""
-    for main in sorted(debian.glob(f"*/*/{_MAIN_CONF}")):
-        if not os.access(main, os.R_OK):
+    """Retires each entry that names this data directory, or prepares that if the server still runs with the entry's files.
+
+    `config_dir` is the agent's setting postgresql.config_dir. Raises ServerError.
+    """
+    for entry_conf in sorted(debian.glob(f"*/*/{_MAIN_CONF}")):
+        if not os.access(entry_conf, os.R_OK):
             continue  # another user's server
-        leads_on = f"{_MOVED_NOTICE}include {config_text.quoted(str(data_dir / _MAIN_CONF))}\n"
-        named = own_file.values(main).get("data_directory")
-        if files.read_text(main) != leads_on and not (named and Path(named).resolve() == data_dir.resolve()):
+        forwarding_text = f"{_MOVED_NOTICE}include {config_text.quoted(str(data_dir / _MAIN_CONF))}\n"
+        configured_data_dir = own_file.values(entry_conf).get("data_directory")
+        is_forwarding = files.read_text(entry_conf) == forwarding_text
+        if not is_forwarding and not _is_same_directory(configured_data_dir, data_dir):
             continue
-        if config_dir.resolve() == main.parent.resolve():
-            raise ServerError(f"{main} names the data directory, and stays while postgresql.config_dir is set")
-        with files.writing(main.parent):
-            if named and str(main) in (files.read_text(data_dir / "postmaster.opts") or ""):
-                _move_configuration(main, data_dir)
-                _link_to_empty_directory(main.parent)
-                files.write(main, leads_on)
-            _redirect_postmaster_opts(main, data_dir)
-            if not _runs_with(main, data_dir):
-                _retire(main.parent)
-                log.info("Debian no longer lists this server, so that no package deletes its data  entry=%s", main.parent)
+        if config_dir.resolve() == entry_conf.parent.resolve():
+            raise ServerError(f"{entry_conf} names the data directory, and stays while postgresql.config_dir is set")
+        with files.writing(entry_conf.parent):
+            if configured_data_dir and str(entry_conf) in _read_last_command_line(data_dir):
+                _move_configuration(entry_conf, data_dir)
+                _link_to_empty_directory(entry_conf.parent)
+                files.write(entry_conf, forwarding_text)
+            _redirect_postmaster_opts(entry_conf, data_dir)
+            if not _runs_with(entry_conf, data_dir):
+                _retire(entry_conf.parent)
+                log.info(
+                    "Debian no longer lists this server, so that no package deletes its data  entry=%s", entry_conf.parent
+                )
 
 
-def _move_configuration(main: Path, data_dir: Path) -> None:
-    """Copies the files in effect, with what they include. Those of pg_hba.conf and pg_ident.conf become links."""
-    text = files.read_text(main) or ""
-    values = own_file.values(main)
-    dropped = set(_DEBIAN_PARAMETERS)
+def _is_same_directory(configured_data_dir: str | None, data_dir: Path) -> bool:
+    if not configured_data_dir:
+        return False
+    return Path(configured_data_dir).resolve() == data_dir.resolve()
+
+
+def _read_last_command_line(data_dir: Path) -> str:
+    """Returns the command with which the server was last started."""
+    return files.read_text(data_dir / "postmaster.opts") or ""
+
+
+def _move_configuration(entry_conf: Path, data_dir: Path) -> None:
+    """Copies the entry's configuration, with the files that it includes, into the data directory.
+
+    The entry's pg_hba.conf and pg_ident.conf become links to their copies.
+    """
+    text = files.read_text(entry_conf) or ""
+    values = own_file.values(entry_conf)
+    dropped_parameters = set(_DEBIAN_PARAMETERS)
     for kind in ("hba", "ident"):
-        old = Path(values.get(f"{kind}_file") or main.with_name(f"pg_{kind}.conf"))
-        new = data_dir / f"pg_{kind}.conf"
-        if old.parent == main.parent:
-            dropped.add(f"{kind}_file")
-            files.write(new, files.read_text(old) or "")
-            link = old.with_name(f"{old.name}.link")
+        old_file = Path(values.get(f"{kind}_file") or entry_conf.with_name(f"pg_{kind}.conf"))
+        new_file = data_dir / f"pg_{kind}.conf"
+        if old_file.parent == entry_conf.parent:
+            dropped_parameters.add(f"{kind}_file")
+            files.write(new_file, files.read_text(old_file) or "")
+            link = old_file.with_name(f"{old_file.name}.link")
             link.unlink(missing_ok=True)
-            link.symlink_to(new)
-            link.replace(old)
+            link.symlink_to(new_file)
+            link.replace(old_file)
     if text.startswith(config_text.HEADER):  # an agent has put its own file in front of the operator's
-        files.write(data_dir / _BASE_CONF, _comment_out(own_file.lines(main.with_name(_BASE_CONF)), dropped))
-        files.write(data_dir / _MAIN_CONF, config_text.without_settings(text, dropped)[0])
+        files.write(
+            data_dir / _BASE_CONF, _comment_out(own_file.lines(entry_conf.with_name(_BASE_CONF)), dropped_parameters)
+        )
+        files.write(data_dir / _MAIN_CONF, config_text.without_settings(text, dropped_parameters)[0])
     else:
-        files.write(data_dir / _BASE_CONF, _comment_out(own_file.lines(main), dropped))
-        files.write(main.with_name(_BASE_CONF), text)
+        files.write(data_dir / _BASE_CONF, _comment_out(own_file.lines(entry_conf), dropped_parameters))
+        files.write(entry_conf.with_name(_BASE_CONF), text)
         files.write(data_dir / _MAIN_CONF, config_text.main_file(_BASE_CONF, None, {}))
 
 
@@ -80,22 +107,29 @@ def _comment_out(lines: Iterable[own_file.Line], names: set[str]) -> str:
 
 
 def _link_to_empty_directory(entry: Path) -> None:
-    """Debian's psql fails on an entry without a data directory. Its tools follow this link, and the server does not."""
+    """Gives the entry an empty data directory, because Debian's psql fails on an entry that has none.
+
+    Debian's tools follow the link `pgdata`, and the server does not.
+    """
     (entry / _EMPTY_DIR).mkdir(exist_ok=True)
     (entry / _DATA_LINK).unlink(missing_ok=True)
     (entry / _DATA_LINK).symlink_to(entry / _EMPTY_DIR)
 
 
-def _redirect_postmaster_opts(main: Path, data_dir: Path) -> None:
-    """An agent writes the configuration file that postmaster.opts names, and so does one of an earlier release."""
-    last = files.read_text(data_dir / "postmaster.opts") or ""
-    if str(main) in last:
-        files.write(data_dir / "postmaster.opts", last.replace(str(main), str(data_dir / _MAIN_CONF)))
+def _redirect_postmaster_opts(entry_conf: Path, data_dir: Path) -> None:
+    """Makes postmaster.opts name the moved postgresql.conf instead of the entry's.
+
+    An agent, also one of an earlier release, writes its settings into the configuration file that postmaster.opts names.
+    """
+    command_line = _read_last_command_line(data_dir)
+    if str(entry_conf) in command_line:
+        files.write(data_dir / "postmaster.opts", command_line.replace(str(entry_conf), str(data_dir / _MAIN_CONF)))
 
 
-def _runs_with(main: Path, data_dir: Path) -> bool:
-    running = postmasters.read_pid_file(data_dir / "postmaster.pid")
-    return running is not None and str(main) in postmasters.title(running.pid)
+def _runs_with(entry_conf: Path, data_dir: Path) -> bool:
+    """Returns whether the server runs, and was started with this configuration file."""
+    pid_file = postmasters.read_pid_file(data_dir / "postmaster.pid")
+    return pid_file is not None and str(entry_conf) in postmasters.title(pid_file.pid)
 
 
 def _retire(entry: Path) -> None:

@@ -1,4 +1,7 @@
-"""The server parameters and access rules of a new cluster. Pure. They are written once: later `edit-config` changes them."""
+"""The server parameters and pg_hba rules of a new cluster. Pure.
+
+They are written once, at the setup. After that, `pgctl edit-config` changes them.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -8,47 +11,51 @@ from pgctl.model.settings import managed_parameters
 from pgctl.primitives.units import parse_bool
 from pgctl.setup.facts import LOG_DIR, Host
 
-_MB, _GB = 1024**2, 1024**3
+_MB = 1024**2
+_GB = 1024**3
 _NO_OP_ARCHIVING = {"archive_mode": "on", "archive_command": "/bin/true"}
-"""Keeps nothing. A change of the mode needs a restart, and one of the command does not."""
+"""Archives nothing, but lets backups be turned on without a restart, which a change of archive_mode would need."""
 _HOST_SPECIFIC_PARAMETER = (
     r"(hba|ident|external_pid|config)_file|(data|stats_temp)_directory|listen_addresses|port|cluster_name"
     r"|ssl(_(cert|key|ca|crl)_file)?|primary_.*|recovery_(?!init_sync_method).*|synchronous_standby_names"
 )
+"""Matches the parameters of an adopted server that belong to its host or its role, and not to the cluster."""
 _SECRET_PARAMETER = r"ssl_passphrase_command|.*\..*(pass|secret|key|token|conninfo).*"
-"""Such parameters stay out of the DCS. Other hosts get them with their clone, in postgresql.base.conf."""
+"""Matches the parameters that may hold a secret, such as an extension's `myext.password`.
+
+They stay out of the DCS. Other hosts get them with their clone, in postgresql.base.conf.
+"""
 _FROM_MEMBERS = "all scram-sha-256 clientcert=verify-ca"
+"""The end of a pg_hba rule that admits any address, but only with a certificate from the cluster's CA."""
 _OWN_DATABASE_RULE = "hostssl sameuser all {} scram-sha-256"
 _SAMENET_RULES = (_OWN_DATABASE_RULE.format("samenet"), "host all all samenet scram-sha-256")
-"""The line of a new cluster, and that of earlier releases."""
+"""The rule by which a new cluster admits applications from the host's networks, and that of earlier releases."""
 
 
 def parameters(host: Host, scope: str) -> dict[str, str]:
-    """For a new server that has this host to itself."""
+    """Returns the parameters of a new server that has this host to itself."""
     return _size_parameters(host.memory, host.data_space) | _log_parameters(scope) | _NO_OP_ARCHIVING
 
 
-def adopted_parameters(own: Mapping[str, str], data_dir: str, scope: str) -> dict[str, str]:
-    """For the cluster of a server whose files set `own`. What it archives and logs by itself stays as it is.
+def adopted_parameters(server_parameters: Mapping[str, str], data_dir: str, scope: str) -> dict[str, str]:
+    """Returns the parameters of a cluster that adopts a server whose files set `server_parameters`.
 
-    Only a log in the data directory moves, because a rewind or a clone would replace it with that of another server.
+    A server that archives WAL or collects its log already keeps those settings. Only a log in the data directory moves,
+    because a rewind or a clone would replace it with that of another server.
     """
-    kept = {
-        name: value
-        for name, value in own.items()
-        if not re.fullmatch(f"{_HOST_SPECIFIC_PARAMETER}|{_SECRET_PARAMETER}", name)
-    }
-    for each in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
-        if each.name in kept and each.accept(kept[each.name]) in (None, "off"):
-            del kept[each.name]  # too low for a cluster
-    if PurePosixPath(data_dir, own.get("log_directory", "log")).is_relative_to(data_dir):
-        kept["log_directory"] = LOG_DIR
-    archives = own.get("archive_mode") == "always" or parse_bool(own.get("archive_mode"))
-    return (
-        ({} if parse_bool(own.get("logging_collector")) else _log_parameters(scope))
-        | kept
-        | ({} if archives else _NO_OP_ARCHIVING)
-    )
+    excluded = f"{_HOST_SPECIFIC_PARAMETER}|{_SECRET_PARAMETER}"
+    inherited = {name: value for name, value in server_parameters.items() if not re.fullmatch(excluded, name)}
+    for managed in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
+        if managed.name in inherited and managed.accept(inherited[managed.name]) in (None, "off"):
+            del inherited[managed.name]  # too low for a cluster
+    if PurePosixPath(data_dir, server_parameters.get("log_directory", "log")).is_relative_to(data_dir):
+        inherited["log_directory"] = LOG_DIR
+    archive_mode = server_parameters.get("archive_mode")
+    archives_wal = archive_mode == "always" or parse_bool(archive_mode)
+    collects_log = parse_bool(server_parameters.get("logging_collector"))
+    log_defaults = {} if collects_log else _log_parameters(scope)
+    archive_defaults = {} if archives_wal else _NO_OP_ARCHIVING
+    return log_defaults | inherited | archive_defaults
 
 
 def crash_recovery_parameters(host: Host, major: int) -> dict[str, str]:
@@ -59,23 +66,30 @@ def crash_recovery_parameters(host: Host, major: int) -> dict[str, str]:
     return {"recovery_init_sync_method": "syncfs"} if major >= 14 and host.kernel >= (5, 8) else {}
 
 
-def _size_parameters(memory: int, space: int) -> dict[str, str]:
-    """A quarter of the memory for the cache, and at most another one for a sort in every session."""
+def _size_parameters(memory: int, disk_space: int) -> dict[str, str]:
+    """Returns the parameters that depend on the host's memory and free disk space, both in bytes.
+
+    shared_buffers gets a quarter of the memory, and work_mem at most another quarter if every session sorts at once.
+    """
     if not memory:
         return {}
-    connections = min(max(memory // _GB // 4 * 50, 100), 500)
+    connections = _clamp(memory // _GB // 4 * 50, 100, 500)
     sizes = {
         "shared_buffers": max(memory // 4, 32 * _MB),
         "effective_cache_size": memory * 3 // 4,
-        "maintenance_work_mem": min(max(memory // 32, 64 * _MB), _GB),
-        "work_mem": min(max(memory // 4 // connections, 4 * _MB), 64 * _MB),
-        "max_wal_size": min(max(space // 20 // _GB, 1), 16) * _GB,
+        "maintenance_work_mem": _clamp(memory // 32, 64 * _MB, _GB),
+        "work_mem": _clamp(memory // 4 // connections, 4 * _MB, 64 * _MB),
+        "max_wal_size": _clamp(disk_space // 20 // _GB, 1, 16) * _GB,
     }
     return {"max_connections": str(connections)} | {name: f"{size // _MB}MB" for name, size in sizes.items()}
 
 
+def _clamp(value: int, lowest: int, highest: int) -> int:
+    return min(max(value, lowest), highest)
+
+
 def _log_parameters(scope: str) -> dict[str, str]:
-    """A file for each day of the week, so that the log cannot grow without end."""
+    """Returns the parameters for a log with one file for each day of the week, so that it cannot grow without end."""
     return {
         "logging_collector": "on",
         "log_directory": LOG_DIR,
@@ -88,31 +102,41 @@ def _log_parameters(scope: str) -> dict[str, str]:
 
 
 def agent_rules(superuser: str) -> tuple[str, ...]:
-    """The first lines of pg_hba.conf, which admit the agents' roles from members only.
+    """Returns the first rules of an adopted server's pg_hba.conf, which admit the agents' roles from members only."""
+    return (
+        f"host all {superuser} 127.0.0.1/32 scram-sha-256",
+        f"host all {superuser} ::1/128 scram-sha-256",
+        *_member_rules(superuser),
+    )
+
+
+def _member_rules(superuser: str) -> tuple[str, str]:
+    """Returns the rules that admit the superuser and the replication role from members, and reject them from elsewhere.
 
     A member is known by its certificate. A list of addresses would have to follow every join, and would admit whoever comes
     through a proxy on a member.
     """
     roles = f"{superuser},replicator"
-    return (
-        f"host all {superuser} 127.0.0.1/32 scram-sha-256",
-        f"host all {superuser} ::1/128 scram-sha-256",
-        f"hostssl all,replication {roles} {_FROM_MEMBERS}",
-        f"host all,replication {roles} all reject",
-    )
+    return f"hostssl all,replication {roles} {_FROM_MEMBERS}", f"host all,replication {roles} all reject"
 
 
 def rules() -> tuple[str, ...]:
-    """pg_hba.conf of a new server."""
-    local = (f"host all all {address} scram-sha-256" for address in ("127.0.0.1/32", "::1/128"))
-    return ("local all all peer", *local, *agent_rules("postgres")[2:], _SAMENET_RULES[0])
+    """Returns the rules of a new server's pg_hba.conf."""
+    loopback_rules = (f"host all all {address} scram-sha-256" for address in ("127.0.0.1/32", "::1/128"))
+    return ("local all all peer", *loopback_rules, *_member_rules("postgres"), _OWN_DATABASE_RULE.format("samenet"))
 
 
 def with_application_rules(lines: Sequence[str], database: str | None, networks: Sequence[str]) -> tuple[str, ...]:
-    """Adds the lines by which the role `database`, or without one each role, reaches the database of its name with TLS."""
+    """Adds the pg_hba rules by which a role reaches the database of its own name from these networks, with TLS.
+
+    `database` names that role and its database. If it is None, the rules apply to every role.
+    """
     if database is None:
-        more = [_OWN_DATABASE_RULE.format(network) for network in networks]
+        new_rules = [_OWN_DATABASE_RULE.format(network) for network in networks]
     else:
-        own = () if set(_SAMENET_RULES) & set(lines) else ("samenet",)
-        more = [f'hostssl "{database}" "{database}" {network} scram-sha-256' for network in (*own, *networks)]
-    return (*lines, *(line for line in dict.fromkeys(more) if line not in lines))
+        admits_samenet = any(rule in lines for rule in _SAMENET_RULES)
+        local_networks = () if admits_samenet else ("samenet",)
+        new_rules = [
+            f'hostssl "{database}" "{database}" {network} scram-sha-256' for network in (*local_networks, *networks)
+        ]
+    return (*lines, *(line for line in dict.fromkeys(new_rules) if line not in lines))

@@ -22,20 +22,26 @@ CHECK_INTERVAL = 5.0
 """Seconds between two checks by the primary's agent."""
 _POLL_TIMEOUT = Seconds(2.0)
 _MIN_MEMBERS = 3
-"""With fewer members etcd outlives no host, wherever its leader is."""
+"""With fewer members etcd does not survive the loss of any host, wherever its leader is."""
 
 
 def _cost_of_losing(cluster: Cluster, name: str) -> int:
-    """How much commits need that host: the primary's most, then a synchronous standby's. A drained one is about to go."""
+    """Ranks how bad this host is as a place for etcd's leader; 0 if commits do not depend on it.
+
+    A drained host ranks above even the primary's, because it is about to be shut down.
+    """
     if name in cluster.drains:
         return 3
-    return 2 if name == cluster.leader_name else int(cluster.synchronous and cluster.sync.is_standby(name))
+    if name == cluster.leader_name:
+        return 2
+    is_synchronous_standby = cluster.synchronous and cluster.sync.is_standby(name)
+    return 1 if is_synchronous_standby else 0
 
 
 def better_host(cluster: Cluster, voters: Sequence[EtcdStatus]) -> str | None:
-    """The member that should become etcd's leader; None if the present one is as good as any that answers."""
-    leader = next((each.name for each in voters if each.leads), None)
-    healthy = [each.name for each in voters if not each.problem]
+    """Returns the member that should become etcd's leader; None if the present one is as good as any that answers."""
+    leader = next((voter.name for voter in voters if voter.leads), None)
+    healthy = [voter.name for voter in voters if not voter.problem]
     if leader is None or len(voters) < _MIN_MEMBERS:
         return None
     best = min(healthy, key=lambda name: _cost_of_losing(cluster, name), default=leader)
@@ -48,10 +54,10 @@ def move_if_better(cluster: Cluster, etcd: EtcdMembers, options: Mapping[str, ob
         leader = etcd.leader()
         if leader is None or not _cost_of_losing(cluster, leader.name):
             return
-        members = {each.name: each for each in etcd.list()}
+        members = {member.name: member for member in etcd.list()}
         leader = members.get(leader.name, leader)  # its address may have changed
         target = better_host(cluster, etcd_members.read_voting_members(options, clock, _POLL_TIMEOUT))
         if target in members:
-            with closing(EtcdMembers({**options, "hosts": [leader.host]}, clock)) as there:
-                there.hand_over(members[target])
+            with closing(EtcdMembers({**options, "hosts": [leader.host]}, clock)) as leader_client:
+                leader_client.hand_over(members[target])
             log.info("moved etcd's leader to a host that commits do not need  from=%s to=%s", leader.name, target)

@@ -1,4 +1,4 @@
-"""The members of etcd on the cluster's hosts: their status, and how one is added or removed.
+"""Reads the status of the members of the cluster's own etcd, and adds, promotes and removes them.
 
 A new member starts as a learner, which replicates the data and does not count for the quorum. So a member that never starts
 cannot cost the quorum.
@@ -42,11 +42,12 @@ class EtcdMember(NamedTuple):
 
     @property
     def address(self) -> str:
-        return (addresses.host_port(self.peer_urls[0]) or ("", 0))[0]
+        host_and_port = addresses.host_port(self.peer_urls[0])
+        return host_and_port[0] if host_and_port else ""
 
     @property
     def host(self) -> str:
-        """Where clients reach it, in the form of `etcd3.hosts`."""
+        """Returns the address and port at which clients reach this member, in the form of `etcd3.hosts`."""
         return addresses.join(self.address, configuration.CLIENT_PORT)
 
 
@@ -56,56 +57,55 @@ class EtcdMembers:
     def __init__(self, options: Mapping[str, object], clock: Clock) -> None:
         """Raises ConfigError."""
         self._clock = clock
-        access = etcd_options.read_options("etcd3", options)
-        self._client = Etcd3Client(replace(access, learn_members=False), clock)
+        client_options = etcd_options.read_options("etcd3", options)
+        self._client = Etcd3Client(replace(client_options, learn_members=False), clock)
         self._options = options
         self._leader: EtcdMember | None = None
-        self._each: MemberClient | None = None
+        self._status_client: MemberClient | None = None
 
     def list(self) -> tuple[EtcdMember, ...]:
         reply = self._call("/cluster/member/list", {}, repeatable=True)
         return tuple(
             EtcdMember(
-                str(row.get("ID", "")),
-                str(row.get("name", "")),
-                json_values.texts(row.get("peerURLs")),
-                json_values.texts(row.get("clientURLs")),
-                row.get("isLearner") is True,
+                id=str(row.get("ID", "")),
+                name=str(row.get("name", "")),
+                peer_urls=json_values.texts(row.get("peerURLs")),
+                client_urls=json_values.texts(row.get("clientURLs")),
+                learner=row.get("isLearner") is True,
             )
             for row in json_values.rows(reply.get("members"))
         )
 
     def add_learner(self, peer_url: str, within: Seconds) -> None:
-        """Adds a learner. Retries while other hosts join, or while the newest member has been connected for too short a
-        time.
-        """
+        """Adds a learner. Retries while another host joins, or while the newest member has only just connected."""
         body = {"peerURLs": [peer_url], "isLearner": True}
-        self._change("/cluster/member/add", body, within, lambda: find_member(self.list(), peer_url) is not None)
+        self._change_members(
+            "/cluster/member/add", body, within, is_done=lambda: find_member(self.list(), peer_url) is not None
+        )
 
     def promote(self, member: EtcdMember, within: Seconds) -> None:
         """Promotes a learner to a voting member as soon as it has caught up."""
-        voter = member.id, False
-        self._change(
+        self._change_members(
             "/cluster/member/promote",
             {"ID": member.id},
             within,
-            lambda: voter in {(each.id, each.learner) for each in self.list()},
+            is_done=lambda: any(listed.id == member.id and not listed.learner for listed in self.list()),
         )
 
     def remove(self, member: EtcdMember, within: Seconds) -> None:
         """Removes the member from etcd."""
-        self._change(
+        self._change_members(
             "/cluster/member/remove",
             {"ID": member.id},
             within,
-            lambda: member.id not in {each.id for each in self.list()},
+            is_done=lambda: all(listed.id != member.id for listed in self.list()),
         )
 
     def leader(self) -> EtcdMember | None:
         """Returns etcd's leader, if there is one. It reads the list of members only after a change of leader."""
         leader_id = str(self._call("/maintenance/status", {}, repeatable=True).get("leader", ""))
         if self._leader is None or self._leader.id != leader_id or not self._leader.name:
-            self._leader = next((each for each in self.list() if each.id == leader_id), None)
+            self._leader = next((member for member in self.list() if member.id == leader_id), None)
         return self._leader
 
     def hand_over(self, member: EtcdMember) -> None:
@@ -113,30 +113,33 @@ class EtcdMembers:
         self._call("/maintenance/transfer-leadership", {"targetID": member.id}, repeatable=False)
 
     def keys(self) -> int:
-        """How many keys there are."""
-        everything = {"key": "AA==", "range_end": "AA==", "count_only": True}
+        """Returns the number of keys in etcd."""
+        everything = {"key": "AA==", "range_end": "AA==", "count_only": True}  # from \0 to \0 means all keys
         return json_values.number(self._call("/kv/range", everything, repeatable=True).get("count"))
 
     def poll(self, budget: Seconds) -> tuple[EtcdStatus, ...]:
         """Asks all voting members for their status at once. The connections are kept for the next poll."""
         voters = [member for member in self.list() if not member.learner]
-        if self._each is None:
+        if self._status_client is None:
             cacert, cert, key = (str(self._options.get(name) or "") for name in ("cacert", "cert", "key"))
-            self._each = MemberClient(CtlSection(cacert=cacert, certfile=cert, keyfile=key, verify="ca"), clock=self._clock)
+            self._status_client = MemberClient(
+                CtlSection(cacert=cacert, certfile=cert, keyfile=key, verify="ca"), clock=self._clock
+            )
         calls = [
             ApiCall(each.name, next(iter(each.client_urls), ""), "POST", _STATUS_PATH, {}, is_poll=True) for each in voters
         ]
-        return tuple(map(_read_status, self._each.call_all(calls, budget=budget)))
+        return tuple(map(_read_status, self._status_client.call_all(calls, budget=budget)))
 
     def close(self) -> None:
         self._client.close()
-        if self._each is not None:
-            self._each.close()
+        if self._status_client is not None:
+            self._status_client.close()
 
-    def _change(self, path: str, body: messages.Document, within: Seconds, done: Callable[[], bool]) -> None:
-        """Sends a change of members, and retries while etcd is not ready for it, or gives no answer and has not `done` it.
+    def _change_members(self, path: str, body: messages.Document, within: Seconds, is_done: Callable[[], bool]) -> None:
+        """Sends a change of members, and retries for up to `within` while etcd is not ready for it or gives no answer.
 
-        On a busy host etcd elects a new leader whenever a voting member is added or removed.
+        An answer can be lost, because on a busy host etcd elects a new leader whenever a voting member is added or removed.
+        So `is_done` is asked before each retry whether the change has happened after all.
         """
         deadline = Instant(self._clock.now() + within)
         while True:
@@ -144,11 +147,11 @@ class EtcdMembers:
                 self._call(path, body, repeatable=False)
                 return
             except (StoreUnreachable, OutcomeUnknown) as error:
-                refused = isinstance(error, Refusal) and not any(words in error.detail for words in _TEMPORARY_ERRORS)
-                if refused or self._clock.now() >= deadline:
+                is_final = isinstance(error, Refusal) and not any(words in error.detail for words in _TEMPORARY_ERRORS)
+                if is_final or self._clock.now() >= deadline:
                     raise
             with suppress(StoreUnreachable):
-                if done():
+                if is_done():
                     return
             self._clock.sleep(_RETRY_INTERVAL)
 
@@ -158,12 +161,12 @@ class EtcdMembers:
 
 
 def is_spare(clock: Clock) -> bool:
-    """Whether an empty etcd runs on the loopback address, as Debian's package starts it."""
-    place = ("127.0.0.1", configuration.CLIENT_PORT)
-    if machine.ThisMachine().port_free(*place):
+    """Returns whether an etcd without keys runs on the loopback address, as Debian's package starts it."""
+    loopback_endpoint = ("127.0.0.1", configuration.CLIENT_PORT)
+    if machine.ThisMachine().port_free(*loopback_endpoint):
         return False
     try:
-        with closing(EtcdMembers({"hosts": [addresses.join(*place)]}, clock)) as members:
+        with closing(EtcdMembers({"hosts": [addresses.join(*loopback_endpoint)]}, clock)) as members:
             return members.keys() == 0
     except StoreUnreachable:
         return False
@@ -185,7 +188,7 @@ def await_quorum(options: Mapping[str, object], clock: Clock) -> None:
 
 
 def find_member(members: tuple[EtcdMember, ...], peer_url: str) -> EtcdMember | None:
-    """The member with this peer URL."""
+    """Returns the member with this peer URL, if there is one."""
     return next((member for member in members if peer_url in member.peer_urls), None)
 
 
@@ -200,15 +203,21 @@ def _read_status(answer: CallResult) -> EtcdStatus:
     url = answer.call.api_url
     reply = answer.response
     if reply is None or reply.status != 200:
-        return EtcdStatus(name, url, answer.problem or (f"status {reply.status}" if reply else "no answer"))
+        fallback_problem = f"status {reply.status}" if reply else "no answer"
+        return EtcdStatus(name, url, problem=answer.problem or fallback_problem)
     status = answer.document
-    leader = json_values.number(status.get("leader"))
-    own = json_values.fields(status.get("header")).get("member_id")
-    version = str(status.get("version") or "")
-    size = json_values.number(status.get("dbSize"))
-    return EtcdStatus(name, url, "" if leader else "it has no leader", version, size, leader == json_values.number(own))
+    leader_id = json_values.number(status.get("leader"))
+    member_id = json_values.fields(status.get("header")).get("member_id")
+    return EtcdStatus(
+        name,
+        url,
+        problem="" if leader_id else "it has no leader",
+        version=str(status.get("version") or ""),
+        size=json_values.number(status.get("dbSize")),
+        leads=leader_id == json_values.number(member_id),
+    )
 
 
 def fault_tolerance(members: tuple[EtcdMember, ...]) -> str:
-    """Says how many members may fail."""
+    """Returns the words that say how many voting members etcd can lose."""
     return tolerance([EtcdStatus(member.name, "") for member in members if not member.learner])

@@ -1,6 +1,8 @@
-"""The steps of `pgctl leave` on this host. Pure. No step deletes PostgreSQL's data, or the last copy of a passphrase.
+"""Plans the steps of `pgctl leave` on this host. Pure. No step deletes PostgreSQL's data, or the last copy of a passphrase.
 
-The agent's configuration goes last, so that an interrupted run is continued.
+pgctl.yaml is removed last, so that an interrupted run can be continued. A server that is to run on without pgctl is *handed
+over* to Debian's tools or to a systemd unit. A parameter `settings` is the text of the postgresql.conf that the agent
+wrote.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -50,52 +52,58 @@ _AGENT_FILES = (
     "pgctl.held-back",
     "pgctl.parameters.json",
 )
+"""The files that the agent keeps in the data directory."""
 
 
-def set_aside(data_dir: str, kept: str) -> Step:
-    return Command(("mv", "--no-target-directory", data_dir, kept))
+def set_aside(directory: str, destination: str) -> Step:
+    return Command(("mv", "--no-target-directory", directory, destination))
 
 
-def holders_of_keys(cluster: Cluster, own: Collection[Ordinal], name: str) -> list[str]:
-    """Returns the other members that have the keys of all repositories of which the member `name` has them.
+def holders_of_keys(cluster: Cluster, repositories: Collection[Ordinal], name: str) -> list[str]:
+    """Returns the other members that are known to have the keys of all these backup repositories.
 
-    That is known only for a repository that the cluster uses and can read: a member with other keys, or none, reports it.
+    `name` is the member that leaves. A member whose keys are wrong or missing reports an error for the repository, so a
+    running member without an error has them. That holds only for a repository that has been checked and can be read, also
+    with the keys of `name`; otherwise the result is empty.
     """
-    states = [cluster.backup.of(ordinal) for ordinal in own]
+    states = [cluster.backup.of(ordinal) for ordinal in repositories]
     if any(not state.checked_at or state.repository_error or name in state.member_errors for state in states):
         return []
-    others = (each.name for each in cluster.members if each.name != name and each.state == State.RUNNING)
-    return [other for other in others if not any(other in state.member_errors for state in states)]
+    running_members = (member.name for member in cluster.members if member.name != name and member.state == State.RUNNING)
+    return [other for other in running_members if not any(other in state.member_errors for state in states)]
 
 
-def dispose_of_keys(directory: str, holders: Sequence[str], kept: str) -> tuple[Step, str]:
+def dispose_of_keys(directory: str, holders: Sequence[str], destination: str) -> tuple[Step, str]:
     """Returns the step that deletes the keys of the backups, and a sentence about it.
 
-    If no other member is known to have them, it moves them to `kept`, where the next cluster does not replace them.
+    If no other member is known to have them, the step moves them to `destination`, where the next cluster does not
+    replace them.
     """
     if holders:
         have = "has" if len(holders) == 1 else "have"
         sentence = f"Its copy of the backups' passphrase is deleted. {show_list(holders)} {have} it too."
         return Command(("rm", "-rf", directory)), sentence
-    return set_aside(directory, kept), (
-        f"It may have the last copy of the backups' passphrase, so that moves to {kept}, with the repository's keys. "
+    sentence = (
+        f"It may have the last copy of the backups' passphrase, so that moves to {destination}, with the repository's keys. "
         "They unlock all data and passwords: store the passphrase elsewhere, and delete that directory."
     )
+    return set_aside(directory, destination), sentence
 
 
 def remove_files(layout: Layout, pgpass: str, *, watchdog: bool) -> tuple[Step, ...]:
     """Stops etcd, and removes its data and the cluster's secrets. `pgpass` is the agent's password file."""
     files = (layout.ca_key, layout.ca_certificate, layout.key, layout.certificate, layout.request, layout.etcd)
-    passwords = (pgpass, programs.auth_file_path(layout), layout.adoption)
+    password_files = (pgpass, programs.auth_file_path(layout), layout.adoption)
+    units = ("pgctl-etcd", "pgctl-watchdog") if watchdog else ("pgctl-etcd",)
     return (
-        systemctl("disable", "--now", "pgctl-etcd", *(("pgctl-watchdog",) if watchdog else ())),
+        systemctl("disable", "--now", *units),
         Command(("rm", "-rf", f"{layout.etcd_data}/member")),
-        Command(("rm", "-f", *files, *passwords, layout.etcd_changed, layout.configuration)),
+        Command(("rm", "-f", *files, *password_files, layout.etcd_changed, layout.configuration)),
     )
 
 
 def release_units(hold_files: Sequence[str]) -> tuple[Step, ...]:
-    """Lets the units that were held back be started again. They stay disabled."""
+    """Removes the drop-ins by which pgctl has kept other units from starting the server. The units stay disabled."""
     return (Command(("rm", "-f", *hold_files), root=True), systemctl("daemon-reload")) if hold_files else ()
 
 
@@ -109,61 +117,73 @@ def hand_over_to_debian(server: Server, settings: str, layout: Layout) -> tuple[
 
     The entry may be that of Debian's empty server. pg_createcluster is not used: if it fails, it drops the data.
     """
-    entry = server.entry_dir
-    data = server.data_dir
-    places = {
-        "data_directory": data,
-        "hba_file": f"{entry}/pg_hba.conf",
-        "ident_file": f"{entry}/pg_ident.conf",
+    entry_dir = server.entry_dir
+    data_dir = server.data_dir
+    debian_settings = {
+        "data_directory": data_dir,
+        "hba_file": f"{entry_dir}/pg_hba.conf",
+        "ident_file": f"{entry_dir}/pg_ident.conf",
         "external_pid_file": f"/var/run/postgresql/{server.entry.replace('/', '-')}.pid",
         "cluster_name": server.entry,
     }
-    own = _standalone_settings(settings, data, layout, but=tuple(places))
+    kept_settings = _standalone_settings(settings, data_dir, layout, excluded=tuple(debian_settings))
     return (
-        Command(("mkdir", "-p", entry)),
-        *(SaveCopy(f"{entry}/{name}") for name in (*ENTRY_FILES, BASE_CONF)),
-        *_detach(data, layout),
+        Command(("mkdir", "-p", entry_dir)),
+        *(SaveCopy(f"{entry_dir}/{name}") for name in (*ENTRY_FILES, BASE_CONF)),
+        *_detach(data_dir, layout),
         Command(
             (
                 "cp",
                 "--remove-destination",
-                *(f"{data}/{name}" for name in (BASE_CONF, "pg_hba.conf", "pg_ident.conf")),
-                entry,
+                *(f"{data_dir}/{name}" for name in (BASE_CONF, "pg_hba.conf", "pg_ident.conf")),
+                entry_dir,
             )
         ),
         File(server.start_file, "auto\n", 0o644),
-        File(f"{entry}/postgresql.conf", f"include '{BASE_CONF}'\n\n{own}\n{_assignments(places)}", 0o640),
+        File(
+            f"{entry_dir}/postgresql.conf",
+            f"include '{BASE_CONF}'\n\n{kept_settings}\n{_assignments(debian_settings)}",
+            0o640,
+        ),
     )
 
 
-def hand_over_to_unit(server: Server, config_dir: str, settings: str, base: str, layout: Layout) -> tuple[Step, ...]:
-    """Hands the stopped server to its unit, with one postgresql.conf of `base` and the agent's `settings`."""
+def hand_over_to_unit(
+    server: Server, config_dir: str, settings: str, base_settings: str, layout: Layout
+) -> tuple[Step, ...]:
+    """Hands the stopped server to its systemd unit, which is written first if it is the standalone one.
+
+    `base_settings` is the text of postgresql.base.conf. It is merged with the agent's `settings` into one postgresql.conf.
+    """
     steps: list[Step] = []
     if is_written_by_agent(settings):
-        place = {} if config_dir == server.data_dir else {"data_directory": server.data_dir}
-        own = _standalone_settings(settings, server.data_dir, layout) + _assignments(place)
+        kept_settings = _standalone_settings(settings, server.data_dir, layout)
+        if config_dir != server.data_dir:
+            kept_settings += _assignments({"data_directory": server.data_dir})
+        merged_text = f"{base_settings}\n# The settings of the former cluster:\n{kept_settings}"
         steps += _detach(server.data_dir, layout)
-        steps.append(File(f"{config_dir}/postgresql.conf", f"{base}\n# The settings of the former cluster:\n{own}"))
+        steps.append(File(f"{config_dir}/postgresql.conf", merged_text))
         steps.append(Command(("rm", "-f", f"{config_dir}/{BASE_CONF}")))
     if server.unit == STANDALONE_UNIT:
-        pg_ctl = _quote_for_systemd(f"{server.bin_dir}/pg_ctl")
-        text = _STANDALONE_UNIT_TEXT.format(
-            owner=layout.owner, data=_quote_for_systemd(f"PGDATA={config_dir}"), pg_ctl=pg_ctl
+        unit_path = f"{UNIT_DIR}/{server.unit}"
+        unit_text = _STANDALONE_UNIT_TEXT.format(
+            owner=layout.owner,
+            data=_quote_for_systemd(f"PGDATA={config_dir}"),
+            pg_ctl=_quote_for_systemd(f"{server.bin_dir}/pg_ctl"),
         )
-        steps += [
-            SaveCopy(f"{UNIT_DIR}/{server.unit}", root=True),
-            File(f"{UNIT_DIR}/{server.unit}", text, 0o644, root=True),
-        ]
+        steps += [SaveCopy(unit_path, root=True), File(unit_path, unit_text, 0o644, root=True)]
     # A unit that has started its server by pg_ctl may still count as active.
     return (*steps, systemctl("daemon-reload"), systemctl("stop", server.unit))
 
 
 def start(server: Server) -> tuple[Step, ...]:
-    at_boot = "postgresql" if server.entry else server.unit
-    return systemctl("daemon-reload"), systemctl("enable", at_boot), systemctl("start", server.unit)
+    """Starts a server that was handed over, now and at every boot."""
+    boot_unit = "postgresql" if server.entry else server.unit
+    return systemctl("daemon-reload"), systemctl("enable", boot_unit), systemctl("start", server.unit)
 
 
 def _tls_copies(data_dir: str, layout: Layout) -> dict[str, str]:
+    """Maps pgctl's certificates and key to the paths of the server's own copies."""
     names = {layout.certificate: "server.crt", layout.key: "server.key", layout.ca_certificate: "root.crt"}
     return {path: f"{data_dir}/{name}" for path, name in names.items()}
 
@@ -178,18 +198,25 @@ def _detach(data_dir: str, layout: Layout) -> tuple[Step, ...]:
     )
 
 
-def _standalone_settings(settings: str, data_dir: str, layout: Layout, but: Sequence[str] = ()) -> str:
-    """Returns the assignments of the agent's postgresql.conf that a server on its own keeps."""
-    dropped = (*_CLUSTER_PARAMETERS, *but)
-    own = "".join(f"{line}\n" for line in settings.split("\n") if " = " in line and line.partition(" = ")[0] not in dropped)
-    for old, new in _tls_copies(data_dir, layout).items():
-        own = own.replace(_quoted(old), _quoted(new))
-    return own
+def _standalone_settings(settings: str, data_dir: str, layout: Layout, excluded: Sequence[str] = ()) -> str:
+    """Returns the assignments of the agent's postgresql.conf that a standalone server keeps, with its own TLS files."""
+    dropped_names = (*_CLUSTER_PARAMETERS, *excluded)
+    text = ""
+    for line in settings.split("\n"):
+        name, equals_sign, _ = line.partition(" = ")
+        if equals_sign and name not in dropped_names:
+            text += f"{line}\n"
+    for original, copy in _tls_copies(data_dir, layout).items():
+        text = text.replace(_quoted(original), _quoted(copy))
+    return text
 
 
 def _quote_for_systemd(word: str) -> str:
     """Quotes a word of a unit file, so that no path can add a line to it. Source: systemd.syntax(7)."""
-    escaped = "".join(f"\\x{ord(each):02x}" if each < " " or each in '\\"' else each for each in word)
+    escaped = ""
+    for character in word:
+        needs_escape = character < " " or character in '\\"'
+        escaped += f"\\x{ord(character):02x}" if needs_escape else character
     return '"' + escaped.replace("%", "%%") + '"'
 
 

@@ -1,7 +1,11 @@
-"""The steps of `pgctl join`. Each continues from what an interrupted run has left."""
+"""The two parts of `pgctl join` that involve other hosts: fetching the files from a member, and joining etcd.
+
+Each continues from what an interrupted run has left. A host joins etcd as a *learner*, which replicates the data but has no
+vote, and is promoted to a voting member once it has caught up.
+"""
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from typing import NamedTuple
 
@@ -19,37 +23,51 @@ from pgctl.setup.host import Worker
 from pgctl.setup.steps import Command, File, Step
 
 _MEMBERSHIP_TIMEOUT = Seconds(60.0)
+"""How long a change of etcd's members is retried, for example while other hosts join."""
 _ANSWER_TIMEOUT = Seconds(5.0)
 _CATCH_UP_TIMEOUT = Seconds(60.0)
 _FIREWALL_HINT = f"Through a firewall open the ports {contact.PORTS} and that of PostgreSQL among the hosts, both ways."
 
 
 class Newcomer(NamedTuple):
-    """How a host presents itself. A `witness` runs etcd, and no server."""
+    """The name and the address with which a host joins. A `witness` runs etcd, and no server."""
 
     name: str
     address: str
     witness: bool = False
 
 
-def fetch_files(member: str, token: tuple[str, str], new: Newcomer, here: Host, layout: Layout, clock: Clock) -> str:
+def fetch_files(
+    member: str, token: tuple[str, str], newcomer: Newcomer, this_host: Host, layout: Layout, clock: Clock
+) -> str:
     """Presents the token to a member, writes the certificates, and returns this host's configuration. Raises PgctlError."""
-    worker, (fingerprint, secret), (name, address, witness) = Worker(layout), token, new
+    worker = Worker(layout)
+    fingerprint, secret = token
+    name, address, witness = newcomer
     worker.run([ca.request_certificate(layout, name)])
-    known = contact.find_ca(member, fingerprint)
-    worker.run([File(layout.ca_certificate, known, 0o644)])
-    request = Request(secret, name, address, host.text_of(layout.request) or "", clock.wall(), witness, here.addresses)
+    ca_certificate = contact.find_ca(member, fingerprint)
+    worker.run([File(layout.ca_certificate, ca_certificate, 0o644)])
+    request = Request(
+        secret,
+        name,
+        address,
+        certificate=host.text_of(layout.request) or "",
+        time=clock.wall(),
+        witness=witness,
+        also=this_host.addresses,
+    )
     answer = contact.request_admission(member, request, layout.ca_certificate, clock)
     worker.run([File(layout.certificate, answer.certificate, 0o644)])
     if witness:
         return configuration.with_store_host(answer.configuration, address, layout)
     # While the CA is being changed, the member trusts the previous one too.
     worker.run([File(layout.ca_certificate, answer.authority, 0o644), File(layout.ca_key, answer.authority_key)])
-    text = configuration.with_store_host(configuration.for_host(answer.configuration, name, address), address, layout)
-    config_dir = configuration.section(text, "postgresql").get("config_dir")
-    if config_dir and not os.path.isdir(config_dir):  # it is that of an adopted server
-        return yaml_edit.put(text, ("postgresql", "config_dir"), None)
-    return text
+    config_text = configuration.for_host(answer.configuration, name, address)
+    config_text = configuration.with_store_host(config_text, address, layout)
+    config_dir = configuration.section(config_text, "postgresql").get("config_dir")
+    if config_dir and not os.path.isdir(config_dir):  # it exists only on the host of an adopted server
+        return yaml_edit.put(config_text, ("postgresql", "config_dir"), None)
+    return config_text
 
 
 def join_etcd(
@@ -64,53 +82,79 @@ def join_etcd(
 ) -> tuple[EtcdMember, ...]:
     """Makes this host's etcd a voting member, and returns all members. Raises PgctlError.
 
-    `via` is the member that the user has named. The file of a host that returns may name none that is left.
+    `start` and `stop` are the steps that start and stop the local etcd. `via` is the member that the user has named. Its
+    etcd is asked too, because on a host that rejoins, `etcd3.hosts` may list only hosts that have left since.
     """
     options = dict(configuration.section(host.text_of(layout.configuration) or "", "etcd3"))
-    own = addresses.join(address, configuration.CLIENT_PORT)
-    named = addresses.join(contact.rest_address(via)[0], configuration.CLIENT_PORT)
-    options["hosts"] = [each for each in dict.fromkeys((*options.get("hosts", ()), named)) if each != own]
-    url = configuration.peer_url(address)
-    data = f"{layout.etcd_data}/member"
-    with closing(EtcdMembers(options, clock)) as others:
-        with _explain_unreachable(
-            "etcd on the other hosts does not answer this one", "`systemctl status pgctl-etcd` there: does it run?"
-        ):
-            mine = etcd_members.find_member(others.list(), url)
-        if mine is not None and mine.name and host.is_empty(data):
-            others.remove(mine, _MEMBERSHIP_TIMEOUT)  # this host was an etcd member, and has lost its disk
-            mine = None
-        if mine is None:
-            if not host.is_empty(data):
-                Worker(layout).run([stop, Command(("rm", "-r", data))])  # etcd refuses the data of a removed member
+    own_endpoint = addresses.join(address, configuration.CLIENT_PORT)
+    via_endpoint = addresses.join(contact.rest_address(via)[0], configuration.CLIENT_PORT)
+    known_endpoints = dict.fromkeys((*options.get("hosts", ()), via_endpoint))
+    options["hosts"] = [endpoint for endpoint in known_endpoints if endpoint != own_endpoint]
+    peer_url = configuration.peer_url(address)
+    member_dir = f"{layout.etcd_data}/member"
+    with closing(EtcdMembers(options, clock)) as etcd:
+        is_listed = _resume_membership(etcd, peer_url, member_dir)
+        if not is_listed:
+            if not host.is_empty(member_dir):
+                Worker(layout).run([stop, Command(("rm", "-r", member_dir))])  # etcd refuses the data of a removed member
             _check_voters(options, clock)
-            _remove_stale_learner(others, clock)
+            _remove_stale_learner(etcd, clock)
         try:
-            if mine is None:
-                others.add_learner(url, _MEMBERSHIP_TIMEOUT)
-            members = others.list()
-            peers = {name if url in each.peer_urls else each.name or each.id: each.peer_urls[0] for each in members}
-            Worker(layout).run([File(layout.etcd, configuration.etcd_file(name, address, peers, layout)), start])
-            mine = etcd_members.find_member(members, url)
-            if mine is not None and mine.learner:
-                with _explain_unreachable(
-                    "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` shows its log."
-                ):
-                    others.promote(mine, _CATCH_UP_TIMEOUT)
+            if not is_listed:
+                etcd.add_learner(peer_url, _MEMBERSHIP_TIMEOUT)
+            members = etcd.list()
+            etcd_text = configuration.etcd_file(name, address, _peer_urls_by_name(members, name, peer_url), layout)
+            Worker(layout).run([File(layout.etcd, etcd_text), start])
+            _promote_if_learner(etcd, etcd_members.find_member(members, peer_url))
         except (PgctlError, KeyboardInterrupt):
             with suppress(PgctlError):  # etcd has room for one learner: this one would keep every other host out
-                if (mine := etcd_members.find_member(others.list(), url)) is not None and mine.learner:
-                    others.remove(mine, _ANSWER_TIMEOUT)
+                this_member = etcd_members.find_member(etcd.list(), peer_url)
+                if this_member is not None and this_member.learner:
+                    etcd.remove(this_member, _ANSWER_TIMEOUT)
                     Worker(layout).run([stop])
             raise
-        members = others.list()
-    voters = (each.host for each in members if not each.learner and each.host != own)
-    write_etcd_hosts(layout, (*voters, own))  # this host's etcd comes last, as it may not serve clients yet
+        members = etcd.list()
+    other_voters = (member.host for member in members if not member.learner and member.host != own_endpoint)
+    write_etcd_hosts(layout, (*other_voters, own_endpoint))  # this host's etcd comes last, as it may not serve clients yet
     return members
 
 
+def _resume_membership(etcd: EtcdMembers, peer_url: str, member_dir: str) -> bool:
+    """Returns whether this host is still a member of etcd from an earlier run. If it has lost its data, it is removed."""
+    with _explain_unreachable(
+        "etcd on the other hosts does not answer this one", "`systemctl status pgctl-etcd` there: does it run?"
+    ):
+        this_member = etcd_members.find_member(etcd.list(), peer_url)
+    if this_member is None:
+        return False
+    has_started_before = bool(this_member.name)
+    if has_started_before and host.is_empty(member_dir):
+        etcd.remove(this_member, _MEMBERSHIP_TIMEOUT)
+        return False
+    return True
+
+
+def _peer_urls_by_name(members: Sequence[EtcdMember], own_name: str, own_peer_url: str) -> dict[str, str]:
+    """Returns etcd's initial-cluster. Another member that has never started has no name yet, and is listed by its id."""
+    peer_urls = {}
+    for member in members:
+        if own_peer_url in member.peer_urls:
+            peer_urls[own_name] = member.peer_urls[0]
+        else:
+            peer_urls[member.name or member.id] = member.peer_urls[0]
+    return peer_urls
+
+
+def _promote_if_learner(etcd: EtcdMembers, member: EtcdMember | None) -> None:
+    if member is not None and member.learner:
+        with _explain_unreachable(
+            "etcd on this host does not catch up with the others", "`journalctl -u pgctl-etcd` shows its log."
+        ):
+            etcd.promote(member, _CATCH_UP_TIMEOUT)
+
+
 def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
-    """Raises PgctlError if a member does not answer, for etcd takes no new one then."""
+    """Raises PgctlError if a voting member does not answer, because etcd then accepts no new member."""
     with suppress(StoreUnreachable, OutcomeUnknown):
         for voter in etcd_members.read_voting_members(options, clock, _ANSWER_TIMEOUT):
             if not voter.version:
@@ -122,13 +166,16 @@ def _check_voters(options: Mapping[str, object], clock: Clock) -> None:
                 )
 
 
-def _remove_stale_learner(others: EtcdMembers, clock: Clock) -> None:
-    """Waits for another host that is joining, and removes its learner if that join has died. A learner has no vote."""
+def _remove_stale_learner(etcd: EtcdMembers, clock: Clock) -> None:
+    """Waits for another host that is joining, and removes its learner if it is not promoted in time.
+
+    That is safe, because a learner has no vote.
+    """
     deadline = clock.now() + _CATCH_UP_TIMEOUT
-    waiting = {each.id for each in others.list() if each.learner}
-    while learner := next((each for each in others.list() if each.learner and each.id in waiting), None):
+    learner_ids = {member.id for member in etcd.list() if member.learner}
+    while learner := next((member for member in etcd.list() if member.learner and member.id in learner_ids), None):
         if clock.now() >= deadline:
-            others.remove(learner, _MEMBERSHIP_TIMEOUT)
+            etcd.remove(learner, _MEMBERSHIP_TIMEOUT)
         clock.sleep(Seconds(1.0))
 
 
@@ -143,7 +190,7 @@ def _explain_unreachable(problem: str, advice: str) -> Iterator[None]:
 
 
 def read_token(text: str) -> tuple[str, str]:
-    """Splits a token. Raises ConfigError if it is incomplete."""
+    """Splits a token into the CA's fingerprint and the secret. Raises ConfigError if it is incomplete."""
     token = join_tokens.read_token(text)
     if token is None:
         raise ConfigError(

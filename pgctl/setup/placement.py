@@ -1,4 +1,7 @@
-"""Reads what sets one host apart from the others, and writes it into the host's file: its site, tags and delay. Pure."""
+"""Reads the options --site, --tag and --delay, and writes them into the host's pgctl.yaml. Pure.
+
+Together they are the host's *placement*: the settings in which it deliberately differs from the other hosts.
+"""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -19,7 +22,7 @@ _LONGEST_DELAY = 24 * 86400
 """PostgreSQL keeps the delay as milliseconds in 31 bits, which is a little more than these seconds."""
 _SECONDS_PER_UNIT = {"d": 86400, "h": 3600, "min": 60, "s": 1}
 _KNOWN_TAGS = {name: default for name, default in Tags()._asdict().items() if name != "published"}
-"""The default of each tag that pgctl acts on shows its type."""
+"""The tags that pgctl acts on, each with its default, which also shows its type."""
 
 
 class Placement(NamedTuple):
@@ -35,20 +38,25 @@ def read(site: str | None, tags: Sequence[str] = (), delay: str | None = None) -
     """Checks the values of --site, --tag and --delay. Raises UsageError."""
     if site is not None and (not site or not site.isprintable() or site != site.strip()):
         raise UsageError(f"{site!r} is not a name for a site", hint="Name a rack, room or zone, as in --site rack1.")
-    given = _read_tags(tags)
-    all_tags = given if delay is None else _TAGS_OF_DELAYED | given
+    given_tags = _read_tags(tags)
+    all_tags = given_tags if delay is None else _TAGS_OF_DELAYED | given_tags
     if contradictions := tag_documents.contradictions(all_tags):
-        implied = "" if delay is None else f" --delay sets the tags {', '.join(_TAGS_OF_DELAYED)}."
-        raise UsageError("the tags contradict each other", detail=contradictions[0], hint=f"Leave one of them out.{implied}")
+        implied_by_delay = "" if delay is None else f" --delay sets the tags {', '.join(_TAGS_OF_DELAYED)}."
+        raise UsageError(
+            "the tags contradict each other", detail=contradictions[0], hint=f"Leave one of them out.{implied_by_delay}"
+        )
     return Placement(site, all_tags, None if delay is None else _read_delay(delay))
 
 
 def _read_tags(texts: Sequence[str]) -> dict[str, object]:
-    """Reads the values of --tag. A comma begins another tag if pgctl knows that one, since a value may have commas too."""
-    separator = rf",\s*(?=(?:{'|'.join(_KNOWN_TAGS)})\s*(?:[=,]|\Z))"
+    """Reads the values of --tag, such as `nosync,failover_priority=2`.
+
+    A comma separates two tags only if a known tag follows it, because the value of a user's own tag may contain commas.
+    """
+    comma_before_known_tag = rf",\s*(?=(?:{'|'.join(_KNOWN_TAGS)})\s*(?:[=,]|\Z))"
     tags: dict[str, object] = {}
     for text in texts:
-        for name, value in map(_read_tag, re.split(separator, text)):
+        for name, value in map(_read_tag, re.split(comma_before_known_tag, text)):
             if tags.setdefault(name, value) != value:
                 raise UsageError(f"the tag {name} is given with two values", hint="Leave one of them out.")
     return tags
@@ -56,8 +64,10 @@ def _read_tags(texts: Sequence[str]) -> dict[str, object]:
 
 def _read_tag(text: str) -> tuple[str, object]:
     """Reads NAME=VALUE, or a bare NAME for true. The value of a tag that pgctl does not know stays text."""
-    name, has_value, value = (part.strip() for part in text.partition("="))
-    hides_known_tag = name not in _KNOWN_TAGS and not _KNOWN_TAGS.keys().isdisjoint(re.split(r"[^\w.-]+", name))
+    name, equals_sign, value = (part.strip() for part in text.partition("="))
+    has_value = bool(equals_sign)
+    words_in_name = re.split(r"[^\w.-]+", name)  # "nosync nofailover" and "nosync:true" have two
+    hides_known_tag = name not in _KNOWN_TAGS and any(word in _KNOWN_TAGS for word in words_in_name)
     if "," in name or hides_known_tag:
         hint = "Write NAME or NAME=VALUE, and repeat the option, as in --tag nosync --tag failover_priority=2."
         raise UsageError(f"{text!r} is not one tag", hint=hint)
@@ -66,7 +76,7 @@ def _read_tag(text: str) -> tuple[str, object]:
     if name == "site":
         raise UsageError("the site is not a tag", hint="Use --site NAME.")
     if name not in _KNOWN_TAGS:
-        return name, value if has_value else True
+        return name, (value if has_value else True)
     if isinstance(_KNOWN_TAGS[name], bool):
         flag = parse_bool(value) if has_value else True
         if flag is None:
@@ -83,7 +93,7 @@ def _read_tag(text: str) -> tuple[str, object]:
 
 
 def _read_delay(text: str) -> str:
-    """Returns the delay with a unit, because PostgreSQL would read a bare number as milliseconds."""
+    """Returns the delay in the largest unit that divides it. PostgreSQL would read a bare number as milliseconds."""
     hint = "Give a time from 1s to 24d, as in --delay 1h."
     try:
         seconds = round(parse_duration(text))
@@ -103,12 +113,12 @@ def misspelt_tags(placement: Placement) -> Iterator[str]:
 
 def site_warnings(site: str | None, known_sites: Iterable[str]) -> Iterator[str]:
     """Yields a warning if this host's site does not fit those that the cluster has already."""
-    others = sorted(set(known_sites))
-    if site is None and others:
-        yield f"this host has no site, and others are in {', '.join(others)}: run the same command again with --site"
-    for other in others:
-        if site is not None and site != other and site.casefold() == other.casefold():
-            yield f'"{site}" and "{other}" count as two sites: if they are one, run the command again with that spelling'
+    other_sites = sorted(set(known_sites))
+    if site is None and other_sites:
+        yield f"this host has no site, and others are in {', '.join(other_sites)}: run the same command again with --site"
+    for other_site in other_sites:
+        if site is not None and site != other_site and site.casefold() == other_site.casefold():
+            yield f'"{site}" and "{other_site}" count as two sites: if they are one, run the command again with that spelling'
 
 
 def site_in(text: str) -> str | None:
@@ -130,7 +140,7 @@ def as_lines(placement: Placement) -> str:
 
 
 def _values_by_path(placement: Placement) -> dict[tuple[str, ...], object]:
-    """Returns the values that were given, by their places in the file."""
+    """Returns the values that were given, each by its path of keys in the file."""
     values: dict[tuple[str, ...], object] = {("site",): placement.site, _DELAY_PATH: placement.delay}
     values |= {("tags", name): value for name, value in placement.tags.items()}
     return {path: value for path, value in values.items() if value is not None}

@@ -1,4 +1,4 @@
-"""The one place where a host replaces its own certificate. Each server can do that, because it has the CA's key.
+"""Replaces this host's certificate, which no other module signs again. Each server can do that, as it has the CA's key.
 
 etcd, the REST API and PostgreSQL all take the new certificate without an interruption; PostgreSQL needs a reload.
 """
@@ -23,26 +23,27 @@ _RENEW_BEFORE_EXPIRY = timedelta(days=60)
 """Renewal begins this long before the expiry, a month before `doctor` warns."""
 
 
-def has_ca(own: Configuration) -> bool:
-    """Whether this host has the CA that signed its certificate, as after `pgctl setup` or `pgctl join`."""
-    layout = admission.layout_of(own)
-    return own.rest.certfile == layout.certificate and os.access(layout.ca_key, os.R_OK)
+def has_ca(config: Configuration) -> bool:
+    """Returns whether this host has the CA that signed its certificate, as after `pgctl setup` or `pgctl join`."""
+    layout = admission.layout_of(config)
+    return config.rest.certfile == layout.certificate and os.access(layout.ca_key, os.R_OK)
 
 
-def renew(own: Configuration, now: Wall) -> bool:
+def renew(config: Configuration, now: Wall) -> bool:
     """Renews the certificate if it expires soon, or was signed while the clock was ahead. Returns whether it did.
 
     Raises PgctlError.
     """
-    layout = admission.layout_of(own)
-    place = addresses.host_port(own.rest.url)
+    layout = admission.layout_of(config)
+    rest_address = addresses.host_port(config.rest.url)
     with host.locked(layout):
-        if place is None or _is_valid(layout.certificate, now, _RENEW_BEFORE_EXPIRY):
+        if rest_address is None or _is_valid(layout.certificate, now, _RENEW_BEFORE_EXPIRY):
             return False
-        if not _is_valid(layout.ca_certificate, now, timedelta()):  # or a clock far behind would replace a good one
+        # Without this check, a clock that is far behind would have a good certificate replaced.
+        if not _is_valid(layout.ca_certificate, now, margin=timedelta()):
             raise PgctlError("the CA is not valid by the clock of this host", hint="Compare `date` with other hosts.")
         _check_issued_by_own_ca(layout)
-        issue(layout, own.agent.name, (place[0], *host.own_addresses()), now)
+        issue(layout, config.agent.name, (rest_address[0], *host.own_addresses()), now)
     return True
 
 
@@ -60,35 +61,42 @@ def ensure_names(layout: Layout, name: str, names: Sequence[str], now: Wall) -> 
 
 
 def issue(layout: Layout, name: str, names: Sequence[str], now: Wall) -> None:
-    """Replaces the certificate by one from the CA in `ca.key`. Call it under `host.locked`. Raises PgctlError."""
-    fresh = sign_certificate(layout, host.required_text(layout.ca_key), name, names, now)
-    host.Worker(layout).run([File(layout.certificate, fresh, 0o644)])
+    """Replaces the certificate by one from the CA in `ca.key`. The caller must hold `host.locked`. Raises PgctlError."""
+    certificate = sign_certificate(layout, host.required_text(layout.ca_key), name, names, now)
+    host.Worker(layout).run([File(layout.certificate, certificate, 0o644)])
 
 
 def sign_certificate(layout: Layout, ca_key: str, name: str, names: Sequence[str], now: Wall) -> str:
-    """A certificate for the key that this host has now, with the names that it had, and these. Raises PgctlError."""
+    """Returns a new certificate for this host's present key, with its present names and these. Raises PgctlError."""
     request = ca.request_for(host.required_text(layout.key), name)
-    trusted = host.required_text(layout.ca_certificate)
-    first, *also = *ca.names_in(host.text_of(layout.certificate) or ""), *names, name
-    return ca.sign(request, trusted, ca_key, name=name, address=first, now=Wall(now - ca.BACKDATED), also=also)
+    ca_certificate = host.required_text(layout.ca_certificate)
+    present_names = ca.names_in(host.text_of(layout.certificate) or "")
+    all_names = [*present_names, *names, name]
+    return ca.sign(
+        request, ca_certificate, ca_key, name=name, address=all_names[0], now=Wall(now - ca.BACKDATED), also=all_names[1:]
+    )
 
 
-def _is_valid(path: str, now: Wall, longer: timedelta) -> bool:
-    """Whether the first certificate of a file is valid now, and for that much longer."""
+def _is_valid(path: str, now: Wall, margin: timedelta) -> bool:
+    """Returns whether the first certificate in a file is valid now, and stays valid for longer than `margin`."""
     text = host.text_of(path) or ""
     moment = datetime.fromtimestamp(now, UTC)
     try:
-        starts, ends = certificates.starts(text), certificates.ends(text)
+        starts = certificates.starts(text)
+        ends = certificates.ends(text)
     except ValueError as error:
         raise PgctlError(f"{path} is not a certificate", detail=str(error)) from error
-    return bool(ends) and starts[0] <= moment < ends[0] - longer
+    return bool(ends) and starts[0] <= moment < ends[0] - margin
 
 
 def _check_issued_by_own_ca(layout: Layout) -> None:
-    """Raises PgctlError if somebody has put a certificate of another CA here: others may no longer trust this one."""
-    own = ca.chain(host.required_text(layout.ca_certificate), host.required_text(layout.ca_key))[-1]
-    present = host.text_of(layout.certificate) or ""
-    if certificates.split(present) and not ca.is_issued_by(present, own):
+    """Raises PgctlError if somebody has given this host a certificate from another CA.
+
+    Such a certificate must not be replaced, because the other hosts may no longer trust the CA in `ca.key`.
+    """
+    ca_certificate = ca.chain(host.required_text(layout.ca_certificate), host.required_text(layout.ca_key))[-1]
+    host_certificate = host.text_of(layout.certificate) or ""
+    if certificates.split(host_certificate) and not ca.is_issued_by(host_certificate, ca_certificate):
         raise PgctlError(
             f"{layout.certificate} is not from the CA of {layout.ca_key}",
             hint="Get another one where it came from, or run `pgctl rotate ca`.",

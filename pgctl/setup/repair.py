@@ -1,7 +1,7 @@
-"""Brings a host that `pgctl setup` or `pgctl join` of any release has made up to date. Stops and starts nothing.
+"""Updates the files of a host that `pgctl setup` or `pgctl join` of any release has made. Stops and starts nothing.
 
-The agent does this while it runs. The package does it too, as `python -m pgctl.setup.repair`: an upgrade restarts no
-agent, and a witness has none.
+The agent does this while it runs. The package's installation does it too, as `python -m pgctl.setup.repair`, because an
+upgrade restarts no agent, and a witness has none.
 """
 
 import logging
@@ -16,21 +16,24 @@ log = logging.getLogger(__name__)
 
 
 def repair(layout: Layout, data_dir: str | None, config_dir: str | None = None) -> None:
-    """Updates etcd's settings and Debian's entry for the server. A witness has no `data_dir`. Raises PgctlError."""
+    """Adds missing settings to etcd's configuration, and takes the server out of Debian's list. Raises PgctlError.
+
+    A witness has no `data_dir`.
+    """
     _update_etcd(layout)
     if data_dir:
         debian_entry.release(Path(data_dir), Path(config_dir or data_dir))
 
 
 def _update_etcd(layout: Layout) -> None:
-    before = host.text_of(layout.etcd)
-    if before is None:
+    old_text = host.text_of(layout.etcd)
+    if old_text is None:
         return
-    text = before
+    text = old_text
     for name, value in configuration.ETCD_SETTINGS.items():
         if name not in yaml_edit.read(text):
             text = yaml_edit.put(text, (name,), value)
-    if text != before:
+    if text != old_text:
         host.Worker(layout).run([File(layout.etcd_changed, ""), File(layout.etcd, text)])
         log.info("etcd has new settings, which `pgctl upgrade` applies by a restart  file=%s", layout.etcd)
 
@@ -40,8 +43,8 @@ def main() -> None:
     logging.basicConfig(level=logging.INFO, format="pgctl: %(message)s")
     layout = Layout()
     try:
-        server = configuration.section(host.text_of(layout.configuration) or "", "postgresql")
-        repair(layout, server.get("data_dir"), server.get("config_dir"))
+        postgresql_section = configuration.section(host.text_of(layout.configuration) or "", "postgresql")
+        repair(layout, postgresql_section.get("data_dir"), postgresql_section.get("config_dir"))
     except PgctlError as error:
         log.error("%s", error.with_hint)
 

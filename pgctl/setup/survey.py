@@ -27,7 +27,7 @@ def read(layout: Layout, clock: Clock, etcd: str = "") -> Host:
     `etcd` is the program that --etcd names.
     """
     config_text = host.text_of(layout.configuration)
-    # A setup enables this unit as its last step. A witness has no section `postgresql`, and no agent.
+    # Of etcd and the agent, a run enables the agent last. A witness has no section `postgresql`, and no agent.
     last_unit = "pgctl-agent" if configuration.section(config_text or "", "postgresql") else "pgctl-etcd"
     has_owner = _has_user(layout.owner)
     installed = installation.read(layout.owner)

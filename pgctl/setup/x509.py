@@ -38,21 +38,22 @@ _INVALID_INPUT_ERRORS = (ValueError, TypeError, UnsupportedAlgorithm, x509.Inval
 
 
 def new_ca(now: Wall, days: int, name: str = "pgctl") -> tuple[str, str]:
-    """A new key, and the self-signed certificate of a CA for it."""
+    """Returns a new key, and the self-signed certificate of a CA for it."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _subject(name)
-    own = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest
-    return _key_text(key), _sign_to_pem(_as_ca(_builder(subject, key.public_key(), subject, now, days), own, own), key)
+    key_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest
+    builder = _builder(subject, key.public_key(), issuer=subject, now=now, days=days)
+    return _key_text(key), _sign_to_pem(_as_ca(builder, key_id, issuer_id=key_id), key)
 
 
 def new_request(name: str) -> tuple[str, str]:
-    """A new key, and a certificate request for it. Raises PgctlError."""
+    """Returns a new key, and a certificate request for it. Raises PgctlError."""
     key = _key_text(ec.generate_private_key(ec.SECP256R1()))
     return key, request_for(key, name)
 
 
 def request_for(key: str, name: str) -> str:
-    """A certificate request for an existing key. Raises PgctlError."""
+    """Returns a certificate request for an existing key. Raises PgctlError."""
     with _explained(f'cannot request a certificate for "{name}"'):
         return _sign_to_pem(x509.CertificateSigningRequestBuilder().subject_name(_subject(name)), _load_key(key))
 
@@ -60,47 +61,50 @@ def request_for(key: str, name: str) -> str:
 def sign(
     request: str, ca_certificate: str, ca_key: str, *, name: str, addresses: Sequence[str], now: Wall, days: int
 ) -> str:
-    """The certificate of a host. Only subject and key come from the request, never an extension. Raises PgctlError."""
+    """Returns a host's certificate. Only subject and key come from the request, never an extension. Raises PgctlError."""
     with _explained(f"cannot sign the certificate of {name}"):
-        asked, issuer, key = x509.load_pem_x509_csr(request.encode()), _load_certificate(ca_certificate), _load_key(ca_key)
-        if not asked.is_signature_valid:
+        csr = x509.load_pem_x509_csr(request.encode())
+        issuer = _load_certificate(ca_certificate)
+        key = _load_key(ca_key)
+        if not csr.is_signature_valid:
             raise ValueError("the signature of the request is invalid")
         if key.public_key() != issuer.public_key():
             raise ValueError("the CA's key does not match its certificate")
         certificate = (
-            _builder(asked.subject, asked.public_key(), issuer.subject, now, days)
+            _builder(csr.subject, csr.public_key(), issuer.subject, now, days)
             .add_extension(_alternative_names(name, addresses), critical=False)
             .add_extension(_SERVER_AND_CLIENT, critical=False)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=False)
             .add_extension(x509.AuthorityKeyIdentifier(_key_id(issuer), None, None), critical=False)
-            .add_extension(x509.SubjectKeyIdentifier.from_public_key(asked.public_key()), critical=False)
+            .add_extension(x509.SubjectKeyIdentifier.from_public_key(csr.public_key()), critical=False)
         )
         return _sign_to_pem(certificate, key)
 
 
 def cross_sign(certificate: str, ca_certificate: str, ca_key: str, now: Wall) -> str:
-    """Another certificate for the name and key of a CA, until the same day, from this issuer. Raises PgctlError."""
+    """Returns a CA's certificate signed again by this issuer, with the same name, key and expiry. Raises PgctlError."""
     with _explained("cannot sign the certificate of the CA"):
-        known, issuer = _load_certificate(certificate), _load_certificate(ca_certificate)
-        days = (known.not_valid_after_utc.timestamp() - int(now)) / 86400
-        built = _builder(known.subject, known.public_key(), issuer.subject, now, days)
-        return _sign_to_pem(_as_ca(built, _key_id(known), _key_id(issuer)), _load_key(ca_key))
+        original = _load_certificate(certificate)
+        issuer = _load_certificate(ca_certificate)
+        days = (original.not_valid_after_utc.timestamp() - int(now)) / 86400
+        builder = _builder(original.subject, original.public_key(), issuer.subject, now, days)
+        return _sign_to_pem(_as_ca(builder, _key_id(original), _key_id(issuer)), _load_key(ca_key))
 
 
 def plain_key(key: str) -> str:
-    """The key alone, in the form that pgctl writes. Raises PgctlError."""
+    """Returns the key in the form that pgctl writes, without any certificates beside it. Raises PgctlError."""
     with _explained("cannot read the key"):
         return _key_text(_load_key(key))
 
 
 def has_key(certificate: str, key: str) -> bool:
-    """Whether the certificate is for this private key. Raises PgctlError."""
+    """Returns whether the certificate is for this private key. Raises PgctlError."""
     with _explained("cannot compare a key with its certificate"):
         return _load_certificate(certificate).public_key() == _load_key(key).public_key()
 
 
 def is_issued_by(certificate: str, issuer: str) -> bool:
-    """Whether the first certificate of one text is signed by the first of the other."""
+    """Returns whether the first certificate in `certificate` is signed by the first one in `issuer`."""
     try:
         _load_certificate(certificate).verify_directly_issued_by(_load_certificate(issuer))
     except (InvalidSignature, *_INVALID_INPUT_ERRORS):
@@ -109,24 +113,26 @@ def is_issued_by(certificate: str, issuer: str) -> bool:
 
 
 def allowed_depth(certificate: str) -> float:
-    """How many levels of certificates it may have below it: 0 for that of no CA. Raises PgctlError."""
+    """Returns how many levels of certificates may be below this one; 0 if it may not sign any. Raises PgctlError."""
     with _explained("cannot read a certificate"):
-        found = [each.value for each in _load_certificate(certificate).extensions]
-    basic = next((each for each in found if isinstance(each, x509.BasicConstraints)), None)
-    if basic is None or not basic.ca or any(isinstance(each, x509.KeyUsage) and not each.key_cert_sign for each in found):
+        extensions = [extension.value for extension in _load_certificate(certificate).extensions]
+    constraints = next((extension for extension in extensions if isinstance(extension, x509.BasicConstraints)), None)
+    forbids_signing = any(isinstance(extension, x509.KeyUsage) and not extension.key_cert_sign for extension in extensions)
+    if constraints is None or not constraints.ca or forbids_signing:
         return 0
-    return math.inf if basic.path_length is None else basic.path_length + 1
+    return math.inf if constraints.path_length is None else constraints.path_length + 1
 
 
 def identity(certificate: str) -> str:
-    """Its key and its expiry, which stay when it is cross-signed. Raises PgctlError."""
+    """Returns the id of a certificate's key and its expiry, which cross-signing does not change. Raises PgctlError."""
     with _explained("cannot read a certificate"):
-        found = _load_certificate(certificate)
-        return f"{x509.SubjectKeyIdentifier.from_public_key(found.public_key()).digest.hex()} {found.not_valid_after_utc}"
+        parsed = _load_certificate(certificate)
+        key_id = x509.SubjectKeyIdentifier.from_public_key(parsed.public_key()).digest
+        return f"{key_id.hex()} {parsed.not_valid_after_utc}"
 
 
 def subject_of(certificate: str) -> str:
-    """Such as CN=pgctl. Raises PgctlError."""
+    """Returns the subject of a certificate, such as CN=pgctl. Raises PgctlError."""
     with _explained("cannot read a certificate"):
         return _load_certificate(certificate).subject.rfc4514_string()
 
@@ -144,7 +150,7 @@ def _load_certificate(text: str) -> x509.Certificate:
 
 
 def _load_key(text: str) -> _Key:
-    """An operator's own CA may have another type of key than the one that `new_ca` creates."""
+    """Parses a private key. An operator's own CA may have another type of key than the one that `new_ca` creates."""
     key = load_pem_private_key(text.encode(), password=None)
     if not isinstance(key, _Key):
         raise TypeError("it is not an ECDSA, RSA or EdDSA key")
@@ -152,26 +158,29 @@ def _load_key(text: str) -> _Key:
 
 
 def _key_id(certificate: x509.Certificate) -> bytes:
-    named = (each.value for each in certificate.extensions if isinstance(each.value, x509.SubjectKeyIdentifier))
-    return next(named, x509.SubjectKeyIdentifier.from_public_key(certificate.public_key())).digest
+    """Returns the key identifier that the certificate states, or else the one that its key gives."""
+    stated_ids = (
+        extension.value for extension in certificate.extensions if isinstance(extension.value, x509.SubjectKeyIdentifier)
+    )
+    return next(stated_ids, x509.SubjectKeyIdentifier.from_public_key(certificate.public_key())).digest
 
 
-def _as_ca(built: x509.CertificateBuilder, key_id: bytes, issuer_id: bytes) -> x509.CertificateBuilder:
+def _as_ca(builder: x509.CertificateBuilder, key_id: bytes, issuer_id: bytes) -> x509.CertificateBuilder:
     return (
-        built.add_extension(x509.SubjectKeyIdentifier(key_id), critical=False)
+        builder.add_extension(x509.SubjectKeyIdentifier(key_id), critical=False)
         .add_extension(x509.AuthorityKeyIdentifier(issuer_id, None, None), critical=False)
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(_SIGNS_CERTIFICATES, critical=True)
     )
 
 
-def _sign_to_pem(built: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: _Key) -> str:
+def _sign_to_pem(builder: x509.CertificateBuilder | x509.CertificateSigningRequestBuilder, key: _Key) -> str:
     algorithm = hashes.SHA256() if isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey) else None
-    return built.sign(key, algorithm).public_bytes(Encoding.PEM).decode()
+    return builder.sign(key, algorithm).public_bytes(Encoding.PEM).decode()
 
 
 def _alternative_names(name: str, addresses: Sequence[str]) -> x509.SubjectAlternativeName:
-    """The host's name and addresses, and those by which local programs connect."""
+    """Returns the host's name and addresses, and those by which local programs connect, as an extension."""
     others = map(_general_name, (*addresses, "localhost", "127.0.0.1", "::1"))
     return x509.SubjectAlternativeName(dict.fromkeys([x509.DNSName(name), *others]))
 
@@ -184,13 +193,13 @@ def _general_name(text: str) -> x509.GeneralName:
 
 
 def names_in(certificate: str) -> tuple[str, ...]:
-    """The names and addresses for which a certificate is valid; none if it cannot be read."""
+    """Returns the names and addresses for which a certificate is valid; none if it cannot be read."""
     try:
         extensions = x509.load_pem_x509_certificate(certificate.encode()).extensions
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ValueError, x509.ExtensionNotFound):
         return ()
-    return tuple(str(each.value) for each in names if isinstance(each, x509.DNSName | x509.IPAddress))
+    return tuple(str(name.value) for name in names if isinstance(name, x509.DNSName | x509.IPAddress))
 
 
 def _builder(
