@@ -125,9 +125,10 @@ class EtcdMembers:
             self._status_client = MemberClient(
                 CtlSection(cacert=cacert, certfile=cert, keyfile=key, verify="ca"), clock=self._clock
             )
-        calls = [
-            ApiCall(each.name, next(iter(each.client_urls), ""), "POST", _STATUS_PATH, {}, is_poll=True) for each in voters
-        ]
+        calls = []
+        for voter in voters:
+            url = voter.client_urls[0] if voter.client_urls else ""
+            calls.append(ApiCall(voter.name, url, "POST", _STATUS_PATH, {}, is_poll=True))
         return tuple(map(_read_status, self._status_client.call_all(calls, budget=budget)))
 
     def close(self) -> None:

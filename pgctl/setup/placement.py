@@ -116,9 +116,9 @@ def site_warnings(site: str | None, known_sites: Iterable[str]) -> Iterator[str]
     other_sites = sorted(set(known_sites))
     if site is None and other_sites:
         yield f"this host has no site, and others are in {', '.join(other_sites)}: run the same command again with --site"
-    for other_site in other_sites:
-        if site is not None and site != other_site and site.casefold() == other_site.casefold():
-            yield f'"{site}" and "{other_site}" count as two sites: if they are one, run the command again with that spelling'
+    for other in other_sites:
+        if site is not None and site != other and site.casefold() == other.casefold():
+            yield f'"{site}" and "{other}" count as two sites: if they are one, run the command again with that spelling'
 
 
 def site_in(text: str) -> str | None:

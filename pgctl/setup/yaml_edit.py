@@ -41,7 +41,7 @@ def _is_safe_without_quotes(value: str) -> bool:
     if not value.isprintable() or "?" in value:  # only some parsers accept "?" inside brackets
         return False
     with suppress(ValueError):
-        return yaml_text.load(f"[{value}]") == [value] and yaml_text.load(f"- {value}") == [value]
+        return all(yaml_text.load(list_text) == [value] for list_text in (f"[{value}]", f"- {value}"))
     return False
 
 

@@ -171,7 +171,7 @@ class OfCluster(_Standby):
             return member
         theirs = self._take_files(member)
         accounts = tuple(passwords.accounts(theirs))
-        login = next((each for each in accounts if each.place == ("restapi", "authentication")), None)
+        login = next((each for each in accounts if each.path == ("restapi", "authentication")), None)
         if login is None or any(each.previous for each in accounts):
             why = "has no restapi.authentication" if login is None else "is in the middle of `pgctl rotate passwords`"
             raise RequestRefused(f"{self._source} {why}", hint=f"Complete that there. {hosts.CONTINUE}")
@@ -180,8 +180,8 @@ class OfCluster(_Standby):
         own = {"pair": pair_setting.to_mapping(pair), "standby_cluster": following.leader_section(pair)}
         self._entries[_DCS] = following.with_shared_settings(own, primary.settings or {})
         for account in accounts:
-            self._entries[(*account.place, "username")] = account.username
-            self._entries[(*account.place, "password")] = account.password
+            self._entries[(*account.path, "username")] = account.username
+            self._entries[(*account.path, "password")] = account.password
         self._context.print_message(f"{member.scope} is paired with {primary.cluster}, and has its settings and passwords.")
         return member._replace(bin_dir=_bin_dir(primary.version))
 

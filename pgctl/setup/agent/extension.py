@@ -15,9 +15,9 @@ from pgctl.setup.agent import host_care, proxies, rotation
 
 
 def _tell_needs(services: SharedServices, command: Command[Inquiry]) -> Document:
-    own = services.own.read()
-    read_etcd = partial(etcd_members.read_voting_members, own.store.options, services.clock, Seconds(5.0))
-    return Admission(services.store, services.clock).tell_needs(command.body, own, read_etcd)
+    config = services.own.read()
+    read_etcd = partial(etcd_members.read_voting_members, config.store.options, services.clock, Seconds(5.0))
+    return Admission(services.store, services.clock).tell_needs(command.body, config, read_etcd)
 
 
 def _admit(services: SharedServices, command: Command[Request]) -> Answer:
@@ -34,7 +34,7 @@ EXTENSION = Extension(
         Handler(operations.JOIN, beside_loop=_admit),
         Handler(operations.RESTART_ETCD, beside_loop=_restart_etcd, turn=operations.JOIN.path),
         Handler(operations.CHECK_PROXIES, beside_loop=proxies.answer),
-        *(Handler(each, beside_loop=partial(rotation.answer, step)) for step, each in operations.ROTATE.items()),
+        *(Handler(operation, beside_loop=partial(rotation.answer, step)) for step, operation in operations.ROTATE.items()),
     ),
     tasks=(host_care.tasks,),
 )

@@ -1,4 +1,8 @@
-"""Looks after a host that `pgctl setup` made: its etcd, its certificate, and what earlier releases left."""
+"""The agent's periodic tasks on a host that `pgctl setup` or `pgctl join` made.
+
+They update the files of earlier releases, renew the host's certificate, keep the proxies' service informed, poll the
+members of the cluster's own etcd, and move etcd's leader.
+"""
 
 import logging
 from collections.abc import Iterator, Mapping
@@ -23,17 +27,22 @@ _CHECK_INTERVAL = 60.0
 """Seconds between two checks of this host."""
 _REPAIR_INTERVAL = 120.0
 _DEGRADED_ETCD_INTERVAL = 5.0
-"""Seconds for which a member of etcd that is back, or has joined, still counts as missing: too few for an alert."""
+"""Seconds between two polls of etcd while a member has a problem, or while there are only two.
+
+A member that has returned or joined counts as missing until the next poll, and this is too short to cause an alert.
+"""
 _PROXIES_INTERVAL = 5.0
 _RENEWAL_BACKOFF = Backoff(5.0, 5.0)
 _ETCD_CHECKS = ("store", "store-alarm", "vote")
+"""The checks of the verdict whose findings already explain why a task that needs etcd fails."""
 _ETCD_POLL_TIMEOUT = Seconds(2.0)
 _ETCD_POLL_MAX_AGE = 1.0
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
-    own = services.own.read()
-    if not renewal.has_ca(own):
+    """Yields the tasks for this host; none if it was set up by hand."""
+    config = services.own.read()
+    if not renewal.has_ca(config):
         return
     care = HostCare(services)
     for work in (care.repair, care.renew):  # at once, because the first cycle may write the server's files
@@ -42,17 +51,23 @@ def tasks(services: SharedServices) -> Iterator[Task]:
     yield Task("host files", care.repair, _REPAIR_INTERVAL, delay=_CHECK_INTERVAL)
     yield Task("memory", memory.release_unused, _CHECK_INTERVAL, delay=_CHECK_INTERVAL)
     yield Task(
-        "certificate", care.renew, _CHECK_INTERVAL, _clock_offset, backoff=_RENEWAL_BACKOFF, covered_by=("certificate",)
+        "certificate",
+        care.renew,
+        _CHECK_INTERVAL,
+        condition=_clock_offset,
+        backoff=_RENEWAL_BACKOFF,
+        covered_by=("certificate",),
     )
-    yield Task("proxies", care.wake_proxies, _PROXIES_INTERVAL, _version_of_settings)
-    if own.store.options.get("cacert") == own.rest.cafile:
+    yield Task("proxies", care.wake_proxies, _PROXIES_INTERVAL, condition=_version_of_settings)
+    has_own_etcd = config.store.options.get("cacert") == config.rest.cafile
+    if has_own_etcd:
         services.published_state.has_own_etcd = True
         services.published_state.renew_dcs_poll = care.renew_dcs_poll
         yield Task(
             "etcd members",
             care.read_etcd_members,
             _DEGRADED_ETCD_INTERVAL,
-            _member_names,
+            condition=_member_names,
             delay=_DEGRADED_ETCD_INTERVAL,
             covered_by=_ETCD_CHECKS,
         )
@@ -60,7 +75,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
             "etcd leader",
             care.place_etcd_leader,
             etcd_leader.CHECK_INTERVAL,
-            _is_leader,
+            condition=_is_leader,
             delay=etcd_leader.CHECK_INTERVAL,
             covered_by=_ETCD_CHECKS,
         )
@@ -71,41 +86,51 @@ def _is_leader(view: View) -> bool:
 
 
 def _member_names(view: View) -> object:
-    """Returns a value that changes when a host is lost or returns, as its member of etcd then does too."""
+    """Returns a value that changes when a host is lost or returns, and with it that host's member of etcd.
+
+    The value is wrapped in a tuple, because a task runs only while its condition is true.
+    """
     return ([member.name for member in view.cluster.members] if view.cluster else None,)
 
 
 def _clock_offset(view: View) -> object:
-    """Returns a value that changes when the clock is set. A certificate from a clock far ahead would shut the host out."""
+    """Returns a value that changes when the system clock is set: its offset from the monotonic clock, in minutes.
+
+    A certificate that was signed while the clock was far ahead is not valid yet, and would shut the host out.
+    """
     return ((view.wall - view.now) // 60,)
 
 
 def _version_of_settings(view: View) -> object:
-    return view.last_read and (view.last_read.revision(keys.CONFIG), view.last_read.revision(keys.DRAINS))
+    """Returns a value that changes with the cluster's settings and drains; None before the first reading of the DCS."""
+    if view.last_read is None:
+        return None
+    return view.last_read.revision(keys.CONFIG), view.last_read.revision(keys.DRAINS)
 
 
 class HostCare:
-    """Each public method but `renew_dcs_poll` is the work of one task, and raises PgctlError."""
+    """Does the work of the tasks. Each public method but `renew_dcs_poll` is one task, and raises PgctlError."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._own = services.own.read
+        self._read_config = services.own.read
         self._state = services.published_state
-        self._kept_etcd: tuple[Mapping[str, object], EtcdMembers] | None = None
+        self._options_and_client: tuple[Mapping[str, object], EtcdMembers] | None = None
 
     def read_etcd_members(self) -> float:
         """Publishes the members of etcd, and returns the seconds until that is due again."""
         etcd_members = self._poll_etcd()
-        admission.update_etcd_hosts(self._own(), etcd_members)
-        return (
-            _DEGRADED_ETCD_INTERVAL
-            if len(etcd_members) == 2 or any(etcd_member.problem for etcd_member in etcd_members)
-            else _CHECK_INTERVAL
-        )
+        admission.update_etcd_hosts(self._read_config(), etcd_members)
+        is_degraded = len(etcd_members) == 2 or any(etcd_member.problem for etcd_member in etcd_members)
+        return _DEGRADED_ETCD_INTERVAL if is_degraded else _CHECK_INTERVAL
 
     def renew_dcs_poll(self) -> None:
-        """Runs in a thread of the REST API. If it fails, the answer has the last poll, with its age."""
-        if self._services.clock.now() - self._state.dcs_polled_at > _ETCD_POLL_MAX_AGE or not self._state.etcd_members:
+        """Polls etcd for a request to the REST API, in that request's thread, unless the last poll is recent.
+
+        If this fails, the request is answered with the last poll and its age.
+        """
+        poll_age = self._services.clock.now() - self._state.dcs_polled_at
+        if poll_age > _ETCD_POLL_MAX_AGE or not self._state.etcd_members:
             with suppress(PgctlError):
                 self._poll_etcd()
 
@@ -117,18 +142,18 @@ class HostCare:
 
     def renew(self) -> None:
         try:
-            is_renewed = renewal.renew(self._own(), self._services.clock.wall())
+            is_renewed = renewal.renew(self._read_config(), self._services.clock.wall())
         except PgctlError as error:
             message = "the certificate of this host expires soon or is not valid, and cannot be renewed"
             raise PgctlError(message, detail=str(error), hint=error.hint) from error
         if is_renewed:
-            log.info("renewed the certificate of this host  file=%s", self._own().rest.certfile)
+            log.info("renewed the certificate of this host  file=%s", self._read_config().rest.certfile)
             self._services.own.ask_reload()  # the server reads its files with a reload
 
     def repair(self) -> None:
-        own = self._own()
+        config = self._read_config()
         try:
-            repair.repair(admission.layout_of(own), own.postgres.data_dir, own.postgres.config_dir)
+            repair.repair(admission.layout_of(config), config.postgres.data_dir, config.postgres.config_dir)
         except PgctlError as error:
             message = "the files of this host cannot be brought up to date"
             raise PgctlError(
@@ -136,23 +161,30 @@ class HostCare:
             ) from error
 
     def wake_proxies(self) -> float | None:
-        """Without proxies nobody reads the heartbeat, and a change of the settings runs this at once."""
+        """Writes the heartbeat for pgctl-proxy.service, and has that service started if the cluster has proxies.
+
+        Without proxies it returns a longer interval: nobody reads the heartbeat then, and a change of the settings runs
+        this task at once.
+        """
         view = self._state.last_view
         proxies.write_heartbeat(view)
-        proxies.wake_follower(view.cluster, admission.layout_of(self._own()))
+        proxies.wake_follower(view.cluster, admission.layout_of(self._read_config()))
         is_without_proxies = view.cluster is not None and view.cluster.settings.proxy is None
         return _CHECK_INTERVAL if is_without_proxies and not standing.has_follower() else None
 
     def place_etcd_leader(self) -> None:
         view = self._state.last_view
         if view.cluster is not None and _is_leader(view):
-            etcd_leader.move_if_better(view.cluster, self._etcd(), self._own().store.options, self._services.clock)
+            etcd_leader.move_if_better(view.cluster, self._etcd(), self._read_config().store.options, self._services.clock)
 
     def _etcd(self) -> EtcdMembers:
-        """Returns a client that is kept while its options hold, because a TLS handshake costs more than its requests."""
-        options = self._own().store.options
-        if self._kept_etcd is None or self._kept_etcd[0] != options:
-            if self._kept_etcd is not None:
-                self._kept_etcd[1].close()
-            self._kept_etcd = options, EtcdMembers(options, self._services.clock)
-        return self._kept_etcd[1]
+        """Returns a client that is reused until its options change, because a TLS handshake costs more than its requests."""
+        options = self._read_config().store.options
+        if self._options_and_client is not None:
+            old_options, old_client = self._options_and_client
+            if old_options == options:
+                return old_client
+            old_client.close()
+        client = EtcdMembers(options, self._services.clock)
+        self._options_and_client = options, client
+        return client

@@ -1,8 +1,8 @@
-"""The agent's part in the cluster's choice of proxies: it says whether this host can follow, and wakes the follower.
+"""The agent's part in running the proxies: it reports whether this host can run them, and has their service started.
 
-Only root can start the proxies, so pgctl-proxy.service does that, and takes its settings from the DCS alone. A host without
-proxies runs no such process: pgctl-proxy.path starts it when the agent writes a file. Later changes reach it by the
-agent's `heartbeat`.
+Only root can start the proxies, so pgctl-proxy.service does that. It is called the *follower*, because it follows the
+setting `proxy`, which it reads from the DCS alone. On a host without proxies it does not run: pgctl-proxy.path starts it
+when the agent writes the trigger file. It learns of later changes by the agent's `heartbeat`.
 """
 
 from contextlib import suppress
@@ -28,39 +28,43 @@ _HEARTBEAT_SLACK = 15.0
 
 
 def answer(services: SharedServices, command: Command[CheckProxies]) -> Standing:
-    """Changes nothing."""
-    own = services.own.read()
+    """Answers whether this host can run the proxies of the request, and whether it already does. Changes nothing."""
+    config = services.own.read()
     proxy = command.body.proxy
-    if not renewal.has_ca(own):
+    if not renewal.has_ca(config):
         return Standing(abstains="was not made by `pgctl setup` or `pgctl join`")
-    if proxy.hosts and standing.is_removed(admission.layout_of(own)):
+    if proxy.hosts and standing.is_removed(admission.layout_of(config)):
         return Standing(abstains="had its proxies removed")
     try:
         if proxy.hosts:
             proxy_services.check(proxy)
     except PgctlError as error:
-        return Standing(error.message, error.hint)
-    holds = bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
-    return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours(), holds_address=holds)
+        return Standing(error=error.message, hint=error.hint)
+    holds_address = bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
+    return Standing(applied=standing.is_applied(proxy), behaviours=standing.read_behaviours(), holds_address=holds_address)
 
 
-def wake_follower(cluster: Cluster | None, layout: Layout, wanted: Path = _TRIGGER_FILE) -> None:
-    """Repeats that until the follower has enabled itself. An agent that systemd has not started lacks the directory."""
+def wake_follower(cluster: Cluster | None, layout: Layout, trigger_file: Path = _TRIGGER_FILE) -> None:
+    """Writes the trigger file if the cluster has proxies and the follower has not enabled itself yet.
+
+    Once the cluster has no proxies, it deletes the note that this host's were removed. Errors are ignored, because the
+    directory of the trigger file is missing if the agent was not started by systemd.
+    """
     if cluster is None or cluster.config is None:
         return
     with suppress(OSError):
         if not cluster.config.get("proxy"):
             Path(standing.removed_file(layout)).unlink(missing_ok=True)
         elif not standing.has_follower() and not standing.is_removed(layout):
-            wanted.write_bytes(b"")
+            trigger_file.write_bytes(b"")
 
 
 def write_heartbeat(view: View, path: str = heartbeat.PATH) -> None:
-    """Reports which settings and drains that cycle has read. If this fails, pgctl-proxy.service watches the DCS itself."""
+    """Notes which settings and drains the cycle has read. If this fails, pgctl-proxy.service watches the DCS itself."""
     cluster = view.cluster
     if cluster is None or cluster.config is None:
         return
-    # A DCS that was restored from a snapshot uses its revisions again.
+    # The revisions alone would not do, because a DCS that was restored from a snapshot uses them again.
     version = ca.digest(ascii((cluster.revision(keys.CONFIG), cluster.config, cluster.revision(keys.DRAINS))))
     with suppress(OSError):
         heartbeat.write(version, view.now + view.settings.loop_wait + _HEARTBEAT_SLACK, path)

@@ -1,4 +1,4 @@
-"""A member's steps in a change of the passwords or the CA. `pgctl rotate` asks for them, in the order that is safe."""
+"""Carries out a member's steps in a rotation of the passwords or the CA. `pgctl rotate` requests them in a safe order."""
 
 import logging
 import os
@@ -28,152 +28,186 @@ _POLL_INTERVAL = Seconds(0.1)
 
 
 def answer(step: Step, services: SharedServices, command: Command[Rotate]) -> Progress:
-    """Takes that step. Raises PgctlError."""
-    own = services.own.read()
-    body = command.body
-    if not renewal.has_ca(own) or own.source != admission.layout_of(own).configuration:
+    """Carries out the step, and returns how far this member is with the rotation. Raises PgctlError."""
+    config = services.own.read()
+    request = command.body
+    if not renewal.has_ca(config) or config.source != admission.layout_of(config).configuration:
         raise RequestRefused("it was not made by `pgctl setup` or `pgctl join`")
-    if not own.rest.administrator.password:  # or anybody could send a secret
+    if not config.rest.administrator.password:  # otherwise anybody could send a secret
         raise RequestRefused("its file has no restapi.authentication")
-    kind = body.secret
-    secret = _PasswordRotation(services) if kind is Secret.PASSWORDS else _CaRotation(services)
+    kind = request.secret
+    rotation = _PasswordRotation(services) if kind is Secret.PASSWORDS else _CaRotation(services)
     if step is Step.TAKE:
-        secret.take(body.new, body.replaces or None)
+        rotation.take(request.new, request.replaces or None)
         log.info("took a new secret beside the old one  secret=%s", kind)
-    elif step is not Step.REPORT and body.mark != secret.progress().mark:
+    elif step is not Step.REPORT and request.mark != rotation.progress().mark:
         raise RequestRefused("another change is under way")
-    elif step is Step.SPREAD and body.to == own.agent.name:  # a call would wait for this one to end
-        secret.take(secret.newest(), None)
+    elif step is Step.SPREAD and request.to == config.agent.name:  # a request to itself would wait for this one
+        rotation.take(rotation.read_newest_secret(), replaces=None)
     elif step is Step.SPREAD:
-        _send_secret(services, body.to, Rotate(kind, new=secret.newest()))
+        _send_secret(services, request.to, Rotate(kind, new=rotation.read_newest_secret()))
     elif step is Step.USE:
-        secret.use()
+        rotation.use()
     elif step is Step.FINISH:
-        secret.finish()
+        rotation.finish()
         log.info("dropped the old secret  secret=%s", kind)
-    return secret.progress()
+    return rotation.progress()
 
 
-def _send_secret(services: SharedServices, name: str, body: Rotate) -> None:
-    """The client verifies the member's certificate before the secret is sent."""
+def _send_secret(services: SharedServices, name: str, request: Rotate) -> None:
+    """Asks the member `name` to take the secret, but only over a connection on which its certificate is verified."""
     cluster = services.published_state.last_view.cluster
     member = cluster.member_of_pair(name) if cluster else None
     ctl = services.own.read().ctl
-    if member is None or not (member.api_url or "").startswith("https:") or ctl.insecure or not ctl.members_verify:
+    verifies_certificates = not ctl.insecure and ctl.members_verify
+    if member is None or not (member.api_url or "").startswith("https:") or not verifies_certificates:
         raise RequestRefused(f"{name} is not a running member whose certificate is verified")
     services.client.ask(
-        member, operations.ROTATE[Step.TAKE], body, budget=_TAKE_TIMEOUT, otherwise=f"{name} has not taken it"
+        member, operations.ROTATE[Step.TAKE], request, budget=_TAKE_TIMEOUT, otherwise=f"{name} has not taken it"
     )
 
 
 class _Rotation:
+    """What both kinds of rotation share: this member's files, and waiting for a change of them to take effect."""
+
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._own = services.own.read()
-        self._layout = admission.layout_of(self._own)
+        self._config = services.own.read()
+        self._layout = admission.layout_of(self._config)
 
-    def _wait(self, problem: Callable[[], str | None]) -> None:
+    def _wait(self, find_problem: Callable[[], str | None]) -> None:
+        """Waits until `find_problem` returns None. At the time limit, or if the agent stops, raises the last problem."""
         clock = self._services.clock
         deadline = clock.now() + _APPLY_TIMEOUT
-        while (found := problem()) is not None:
+        while (problem := find_problem()) is not None:
             if clock.now() > deadline or self._services.tasks.stopped():
-                raise PgctlError(found, hint="On that host: journalctl -u pgctl-agent -u pgctl-proxy.")
+                raise PgctlError(problem, hint="On that host: journalctl -u pgctl-agent -u pgctl-proxy.")
             clock.sleep(_POLL_INTERVAL)
 
-    def _reload(self, holds: Callable[[Configuration], bool] = lambda _: True) -> None:
-        """Waits until the agent, and with it the server, has read its files again."""
-        own = self._services.own
-        before = own.read()
-        own.ask_reload()
-        self._wait(lambda: None if own.read() is not before and holds(own.read()) else "the agent does not apply its file")
+    def _reload(self, is_applied: Callable[[Configuration], bool] = lambda _: True) -> None:
+        """Has the agent and its server read their files again, and waits until the new configuration `is_applied`."""
+        local = self._services.own
+        old_config = local.read()
+        local.ask_reload()
+
+        def find_problem() -> str | None:
+            has_reloaded = local.read() is not old_config
+            return None if has_reloaded and is_applied(local.read()) else "the agent does not apply its file"
+
+        self._wait(find_problem)
 
 
 class _PasswordRotation(_Rotation):
-    def _text(self) -> str:
+    def _read_file(self) -> str:
         return host.required_text(self._layout.configuration)
 
     def progress(self) -> Progress:
-        return passwords.progress(self._text())
+        return passwords.progress(self._read_file())
 
-    def newest(self) -> object:
-        return passwords.current(self._text())
+    def read_newest_secret(self) -> object:
+        return passwords.current(self._read_file())
 
-    def take(self, new: object, replaces: str | None) -> None:
-        given = {key: value for key, value in json_values.fields(new).items() if isinstance(value, str) and value}
+    def take(self, new_secret: object, replaces: str | None) -> None:
+        new_passwords = {
+            key: value for key, value in json_values.fields(new_secret).items() if isinstance(value, str) and value
+        }
 
-        def change(text: str) -> str:
-            changed = passwords.with_new(text, given)
-            progress.check_take(passwords.progress(text), passwords.progress(changed).mark, replaces)
-            return changed
+        def put_new_passwords(text: str) -> str:
+            new_text = passwords.with_new(text, new_passwords)
+            progress.check_take(passwords.progress(text), passwords.progress(new_text).mark, replaces)
+            return new_text
 
-        self._apply(change)
+        self._apply(put_new_passwords)
 
     def use(self) -> None:
-        """The roles have just changed. pgctl-proxy.service would tell the pooler too, but only seconds later."""
-        role = self._own.postgres.superuser
+        """Gives PgBouncer the superuser's new password, which PostgreSQL has just been given.
+
+        pgctl-proxy.service would do that too, but only seconds later.
+        """
+        superuser = self._config.postgres.superuser
         if os.path.exists(programs.auth_file_path(self._layout)):
-            number = host.main_pid(programs.PGBOUNCER.unit)
+            pooler_pid = host.main_pid(programs.PGBOUNCER.unit)
             with host.locked(self._layout):
-                host.Worker(self._layout).run([programs.auth_file(self._layout, (role.username, role.password))])
-            if number:
+                host.Worker(self._layout).run([programs.auth_file(self._layout, (superuser.username, superuser.password))])
+            if pooler_pid:
                 with suppress(ProcessLookupError):
-                    os.kill(number, signal.SIGHUP)
+                    os.kill(pooler_pid, signal.SIGHUP)
 
     def finish(self) -> None:
         self._apply(passwords.without_previous)
 
     def _apply(self, change: Callable[[str], str]) -> None:
-        """A password from the environment would override the file's, so the running agent must show each."""
+        """Changes pgctl.yaml, and waits until the agent runs with the passwords of the changed file.
+
+        That is checked, because a password from the environment would override the file's.
+        """
         admission.change_file(self._layout, change)
-        wanted = {(each.username, each.password, each.previous) for each in passwords.accounts(self._text())}
+        accounts = passwords.accounts(self._read_file())
+        in_file = {(account.username, account.password, account.previous) for account in accounts}
 
-        def holds(own: Configuration) -> bool:
-            used = (own.postgres.superuser, own.postgres.replication, own.rest.administrator)
-            return all((each.username, each.password, each.previous_password) in wanted for each in used if each.password)
+        def is_applied(config: Configuration) -> bool:
+            logins = (config.postgres.superuser, config.postgres.replication, config.rest.administrator)
+            in_effect = {(login.username, login.password, login.previous_password) for login in logins if login.password}
+            return in_effect <= in_file
 
-        self._reload(holds)
+        self._reload(is_applied)
 
 
 class _CaRotation(_Rotation):
     def progress(self) -> Progress:
         return authority.read_progress(self._layout)
 
-    def newest(self) -> object:
+    def read_newest_secret(self) -> object:
         return host.required_text(self._layout.ca_key)
 
-    def take(self, new: object, replaces: str | None) -> None:
-        authority.take(self._layout, self._own.agent.name, str(new), replaces, self._services.clock.wall())
+    def take(self, new_secret: object, replaces: str | None) -> None:
+        authority.take(self._layout, self._config.agent.name, str(new_secret), replaces, self._services.clock.wall())
         self._reload()
 
     def use(self) -> None:
-        """Waits for the programs that need a reload. The agent and etcd read the files for each connection."""
-        self._wait(lambda: next(filter(None, map(self._outdated, self._listeners())), None))
+        """Waits until PostgreSQL and the proxies present the new certificate, for which they need a reload.
+
+        The agent and etcd need none, because they read their certificate for each connection.
+        """
+        self._wait(self._find_first_problem)
+
+    def _find_first_problem(self) -> str | None:
+        for listener in self._listeners():
+            if problem := self._find_problem(listener):
+                return problem
+        return None
 
     def _listeners(self) -> Iterator[Listener]:
-        address, port = addresses.split(self._own.postgres.connect_address, 5432) or ("localhost", 5432)
+        address, port = addresses.split(self._config.postgres.connect_address, 5432) or ("localhost", 5432)
         yield Listener("PostgreSQL", address, port, presented.SSL_REQUEST)
         if os.path.exists(programs.HAPROXY.path):
             yield Listener("HAProxy", address, MEMBER_PORT, presented.PROXY_HEADER)
         if os.path.exists(programs.PGBOUNCER.path):
             yield Listener("PgBouncer", address, POOLER_PORT, presented.SSL_REQUEST)
 
-    def _outdated(self, listener: Listener) -> str | None:
-        """A program that does not run reads the new files when it starts. One with the user's own certificate keeps it."""
+    def _find_problem(self, listener: Listener) -> str | None:
+        """Returns a sentence if the program does not answer, or still presents a certificate of the old CA.
+
+        A program that does not run is no problem, because it reads the new files when it starts. Neither is one that
+        presents a certificate of the user's own.
+        """
         try:
-            shown = presented.read_certificate(listener, self._layout)
+            certificate = presented.read_certificate(listener, self._layout)
         except ConnectionRefusedError:
             return None
         except OSError as error:
             return f"{listener.name} does not answer on port {listener.port}: {error}"
-        old = shown is not None and any(
-            ca.is_issued_by(shown, each) for each in authority.read_previous_anchors(self._layout)
+        if certificate is None:
+            return None
+        is_from_old_ca = any(
+            ca.is_issued_by(certificate, anchor) for anchor in authority.read_previous_anchors(self._layout)
         )
-        return f"{listener.name} still presents a certificate of the old CA" if old else None
+        return f"{listener.name} still presents a certificate of the old CA" if is_from_old_ca else None
 
     def finish(self) -> None:
         authority.drop_previous(self._layout)
         self._reload()
-        if self.progress().pending and (
-            problem := etcd_program.restart(self._own, self._services.clock, dry_run=False).problem
-        ):
-            raise PgctlError("its etcd cannot restart now", detail=problem)
+        if self.progress().pending:  # etcd trusts the old CA until it restarts
+            report = etcd_program.restart(self._config, self._services.clock, dry_run=False)
+            if report.problem:
+                raise PgctlError("its etcd cannot restart now", detail=report.problem)

@@ -1,9 +1,9 @@
-"""The behaviours of the proxies that a client can notice, and that an earlier release lacked. Pure.
+"""Lists the behaviours of the proxies that a client can notice, and that an earlier release lacked. Pure.
 
-Installing a package must change nothing for clients, and yet the new release writes the proxies' files from then on. So each
-such behaviour is a cluster-wide setting, which is on by default. If a host's files lack a behaviour on which the settings
-are silent, the host stores `pending` before it writes any file. Hosts that join or are rebuilt then do the same as the
-others. `pgctl upgrade` names what is pending, and asks.
+Installing a package must change nothing for clients, and yet the new release writes the proxies' files from then on. So
+each such behaviour has a cluster-wide setting, which is on by default. If that setting is not stored, and a host's present
+files lack the behaviour, the host stores the value `pending` before it writes any file. The behaviour then stays off, also
+on hosts that join or are rebuilt. `pgctl upgrade` lists the pending behaviours, and asks whether to turn them on.
 
 A change to `programs` that a client can notice needs a row here.
 """
@@ -28,53 +28,63 @@ class Behaviour(NamedTuple):
 
 ALL = (
     Behaviour(
-        "pooler_reset",
-        PGBOUNCER,
-        "server_reset_query_always = 1",
-        "The pooler will reset a session after each transaction, so that no client gets another's settings or prepared "
-        "statements. An application that sets its search_path, role or isolation level once then loses that without an "
-        "error, so move it to port 5000 first. A short transaction will take about twice the processor time.",
+        setting="pooler_reset",
+        program=PGBOUNCER,
+        evidence="server_reset_query_always = 1",
+        effect="The pooler will reset a session after each transaction, so that no client gets another's settings or "
+        "prepared statements. An application that sets its search_path, role or isolation level once then loses that "
+        "without an error, so move it to port 5000 first. A short transaction will take about twice the processor time.",
     ),
     Behaviour(
-        "pooler_refusal",
-        PGBOUNCER,
-        programs.REFUSAL_COMMENT,
-        "A pooler that has reached no primary for 20 s will end its sessions and refuse connections, so that clients try "
-        "the next host of their connection string.",
+        setting="pooler_refusal",
+        program=PGBOUNCER,
+        evidence=programs.REFUSAL_COMMENT,
+        effect="A pooler that has reached no primary for 20 s will end its sessions and refuse connections, so that clients "
+        "try the next host of their connection string.",
     ),
     Behaviour(
-        "read_port_lag_check",
-        HAPROXY,
-        "lag_time=",
-        "Port 5001 will leave out standbys that are delayed or far behind. If none is left, it leads to the primary.",
+        setting="read_port_lag_check",
+        program=HAPROXY,
+        evidence="lag_time=",
+        effect="Port 5001 will leave out standbys that are delayed or far behind. If none is left, it leads to the primary.",
     ),
     Behaviour(
-        "read_port_affinity",
-        HAPROXY,
-        "balance source",
-        "Port 5001 will lead all sessions from one address to the same standby, so that a query can be cancelled.",
+        setting="read_port_affinity",
+        program=HAPROXY,
+        evidence="balance source",
+        effect="Port 5001 will lead all sessions from one address to the same standby, so that a query can be cancelled.",
     ),
 )
 
 
 def to_preserve(config: Mapping[str, object], files: Mapping[Program, str | None]) -> dict[str, str]:
-    """Returns the settings to store, so that new files behave as these present ones. A missing file has the text None.
+    """Returns the settings to store as `pending`, so that new files behave as the present ones do.
 
-    A value that is absent or unreadable is no consent.
+    `files` has the text of each program's main file, or None if that is missing. A setting whose value in `config` is
+    absent or is not a boolean counts as undecided.
     """
-    undecided = (each for each in ALL if parse_bool(config.get(each.setting)) is None)
-    lacking = (each for each in undecided if (text := files[each.program]) and each.evidence not in text)
-    return {each.setting: Consent.PENDING.value for each in lacking}
+    settings_to_store = {}
+    for behaviour in ALL:
+        if parse_bool(config.get(behaviour.setting)) is not None:
+            continue
+        text = files[behaviour.program]
+        if text and behaviour.evidence not in text:
+            settings_to_store[behaviour.setting] = Consent.PENDING.value
+    return settings_to_store
 
 
 def turned_on(settings: Settings) -> tuple[str, ...]:
     """Returns the names of the behaviours that the settings ask for."""
-    return tuple(each.setting for each in ALL if getattr(settings, each.setting) is Consent.ON)
+    return tuple(behaviour.setting for behaviour in ALL if getattr(settings, behaviour.setting) is Consent.ON)
 
 
 def pending(settings: Settings) -> tuple[Behaviour, ...]:
     """Returns the pending behaviours of the programs that the cluster runs. In a pair the primary cluster decides."""
     if settings.pair is not None and not settings.pair.is_primary:
         return ()
-    running = programs.needed(settings.proxy) if settings.proxy and settings.proxy.hosts else ()
-    return tuple(each for each in ALL if each.program in running and getattr(settings, each.setting) is Consent.PENDING)
+    running_programs = programs.needed(settings.proxy) if settings.proxy and settings.proxy.hosts else ()
+    return tuple(
+        behaviour
+        for behaviour in ALL
+        if behaviour.program in running_programs and getattr(settings, behaviour.setting) is Consent.PENDING
+    )

@@ -1,7 +1,8 @@
-"""The file by which an agent reports that it watches the cluster's settings, so that no second process has to.
+"""The file by which the agent reports that it watches the cluster's settings, so that pgctl-proxy.service need not.
 
-It is one line: the agent's process id, the time by the host's monotonic clock until which the line counts, and a version of
-the settings. It only decides when the DCS is read. Nothing of it goes into the proxies' files, or to root.
+It has one line: the agent's process id, the time by the host's monotonic clock until which the line is valid, and a version
+of the settings. The line only decides when that service reads the DCS. None of its content goes into the proxies' files, or
+to a process that runs as root.
 """
 
 import os
@@ -21,6 +22,7 @@ def read(now: float, path: str = PATH) -> str | None:
     try:
         with open(path, encoding="ascii") as file:
             pid, good_until, version = file.read(200).split()
-        return version if now < float(good_until) and os.path.exists(f"/proc/{int(pid)}") else None
+        is_valid = now < float(good_until) and os.path.exists(f"/proc/{int(pid)}")
+        return version if is_valid else None
     except (OSError, ValueError):
         return None

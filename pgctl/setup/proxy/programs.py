@@ -1,4 +1,4 @@
-"""The configuration of HAProxy, PgBouncer and keepalived on one host. Pure.
+"""Builds the configuration files of HAProxy, PgBouncer and keepalived for one host. Pure.
 
     client ──► HAProxy :5000 ──► HAProxy :5002 of the primary's host ──► PostgreSQL
     client ──► PgBouncer :6432 ──► the same, by a socket of HAProxy
@@ -34,7 +34,7 @@ _HEADING = "# Written by pgctl-proxy.service from the cluster's setting `proxy`.
 
 
 class Program(NamedTuple):
-    """`name` is also that of Debian's package."""
+    """One of the three proxy programs. `name` is also that of Debian's package, and `file` is its main configuration."""
 
     name: str
     file: str
@@ -53,11 +53,11 @@ HAPROXY = Program("haproxy", "haproxy.cfg", (WRITE_PORT, READ_PORT, MEMBER_PORT,
 PGBOUNCER = Program("pgbouncer", "pgbouncer.ini", (POOLER_PORT,))
 KEEPALIVED = Program("keepalived", "keepalived.conf", ())
 ALL = (HAPROXY, PGBOUNCER, KEEPALIVED)
-"""In the order in which they start."""
+"""The programs in the order in which they start."""
 
 
 class ThisHost(NamedTuple):
-    """What the files need to know of this host, besides the setting."""
+    """The facts about this host and its cluster that go into the files, besides the setting `proxy`."""
 
     name: str
     interface: str
@@ -66,7 +66,9 @@ class ThisHost(NamedTuple):
     """The network device on which the virtual address belongs; empty if there is none."""
     has_ipv6: bool
     port: int
+    """The port of PostgreSQL."""
     superuser: tuple[str, str]
+    """The superuser's name and password."""
     pg_hba: tuple[str, ...]
     rest_port: int = REST_PORT
     partner_hosts: tuple[tuple[str, str], ...] = ()
@@ -76,76 +78,88 @@ class ThisHost(NamedTuple):
 
 
 def needed(proxy: Proxy) -> tuple[Program, ...]:
-    return tuple(program for program, runs in zip(ALL, (True, proxy.pooler, proxy.virtual_address), strict=True) if runs)
+    """Returns the programs that this setting calls for, in the order in which they start."""
+    programs = [HAPROXY]
+    if proxy.pooler:
+        programs.append(PGBOUNCER)
+    if proxy.virtual_address:
+        programs.append(KEEPALIVED)
+    return tuple(programs)
 
 
-def files(program: Program, proxy: Proxy, site: ThisHost, layout: Layout) -> tuple[File, ...]:
-    """The program's files. Its main one comes last, as its unit starts only if that exists."""
+def files(program: Program, proxy: Proxy, this_host: ThisHost, layout: Layout) -> tuple[File, ...]:
+    """Returns the program's files. The main one comes last, because the program's unit starts as soon as that exists."""
     if program is HAPROXY:
-        return (File(program.path, _haproxy_config(proxy, site, layout), 0o644),)
+        return (File(program.path, _haproxy_config(proxy, this_host, layout), 0o644),)
     if program is KEEPALIVED:
         return File(f"{DIRECTORY}/healthy.sh", _HEALTH_SCRIPT, 0o755), File(
-            program.path, _keepalived_config(proxy, site), 0o644
+            program.path, _keepalived_config(proxy, this_host), 0o644
         )
-    console = (
-        f'hostssl pgbouncer "{site.superuser[0]}" {address} scram-sha-256'
+    superuser_name, _ = this_host.superuser
+    admin_console_rules = (
+        f'hostssl pgbouncer "{superuser_name}" {address} scram-sha-256'
         for address in map(ipaddress.ip_network, proxy.hosts.values())
     )
-    rules = access.pooler_rules((*console, *site.pg_hba), site.interface, proxy.virtual_address)
+    rules = access.pooler_rules((*admin_console_rules, *this_host.pg_hba), this_host.interface, proxy.virtual_address)
     return (
-        auth_file(layout, site.superuser),
+        auth_file(layout, this_host.superuser),
         File(f"{DIRECTORY}/pgbouncer.hba", _HEADING + "".join(f"{rule}\n" for rule in rules), 0o644),
         File(f"{DIRECTORY}/pgbouncer.local.ini", _LOCAL_INI, 0o644, keep=True),
-        File(program.path, _pgbouncer_config(site, layout), 0o644),
+        File(program.path, _pgbouncer_config(this_host, layout), 0o644),
     )
 
 
 def auth_file(layout: Layout, superuser: tuple[str, str]) -> File:
-    """PgBouncer's auth_file, from a name and a password."""
-    return File(auth_file_path(layout), " ".join('"' + each.replace('"', '""') + '"' for each in superuser) + "\n")
+    """Returns PgBouncer's auth_file, which has only the superuser's name and password."""
+    quoted_fields = ['"' + field.replace('"', '""') + '"' for field in superuser]
+    return File(auth_file_path(layout), " ".join(quoted_fields) + "\n")
 
 
 def auth_file_path(layout: Layout) -> str:
-    """It has the superuser's password, so it is kept with the cluster's other secrets."""
+    """Returns the path of PgBouncer's auth_file. It is with the cluster's other secrets, because it has a password."""
     return f"{layout.directory}/pgbouncer.users"
 
 
-def _haproxy_config(proxy: Proxy, site: ThisHost, layout: Layout) -> str:
-    own = proxy.hosts[site.name]
-    ca = f"verify required ca-file {layout.ca_certificate}"
+def _haproxy_config(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
+    """Returns the text of haproxy.cfg. The comments in that text explain its sections."""
+    own_address = proxy.hosts[this_host.name]
+    verify_options = f"verify required ca-file {layout.ca_certificate}"
 
-    def bind(port: int) -> str:
-        return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if site.has_ipv6 else "")
+    def bind_lines(port: int) -> str:
+        return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if this_host.has_ipv6 else "")
 
-    everywhere = {**dict(site.partner_hosts), **proxy.hosts}
+    all_hosts = {**dict(this_host.partner_hosts), **proxy.hosts}
 
-    def servers(hosts: Mapping[str, str], options: str) -> str:
-        places = {name: addresses.join(host, MEMBER_PORT) for name, host in hosts.items()}
-        return "\n    ".join(f"server {name} {place} {options.format(name)}" for name, place in places.items())
+    def server_lines(hosts: Mapping[str, str], options: str) -> str:
+        """Returns a line for the HAProxy of each host. `{}` in the options stands for the member's name."""
+        endpoints = {name: addresses.join(host, MEMBER_PORT) for name, host in hosts.items()}
+        return "\n    ".join(f"server {name} {endpoint} {options.format(name)}" for name, endpoint in endpoints.items())
 
-    def checks(hosts: Mapping[str, str]) -> str:
+    def check_lines(hosts: Mapping[str, str]) -> str:
         return "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in hosts.items())
 
-    read_check = f"{READ_CHECK}&" if site.settings.read_port_lag_check is Consent.ON else "/replica?"
-    read_balance = READ_BALANCE if site.settings.read_port_affinity is Consent.ON else "    balance leastconn"
-    tls = f"ssl {ca} crt {layout.certificate}"
-    agents = "\n".join(_agent_relay(name, host, site.rest_port, tls) for name, host in everywhere.items())
-    hop = f"default-server ssl {ca} crt {layout.certificate} send-proxy-v2"
-    clients = f"""\
+    read_check = f"{READ_CHECK}&" if this_host.settings.read_port_lag_check is Consent.ON else "/replica?"
+    read_balance = READ_BALANCE if this_host.settings.read_port_affinity is Consent.ON else "    balance leastconn"
+    tls_options = f"ssl {verify_options} crt {layout.certificate}"
+    agent_relays = "\n".join(_agent_relay(name, host, this_host.rest_port, tls_options) for name, host in all_hosts.items())
+    member_server_defaults = f"default-server ssl {verify_options} crt {layout.certificate} send-proxy-v2"
+    client_address_rules = f"""\
 acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
     tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
-    tcp-request connection set-dst str({own}) if here
-    tcp-request connection set-src str({own}) if here"""
-    awaited = "\n    ".join(f"server {name} {SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in everywhere)
+    tcp-request connection set-dst str({own_address}) if here
+    tcp-request connection set-src str({own_address}) if here"""
+    waiting_servers = "\n    ".join(
+        f"server {name} {SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in all_hosts
+    )
     # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
-    to_primary = f"""\
-{hop}
+    primary_servers = f"""\
+{member_server_defaults}
     # In these versions the option can leave a client hanging that still waits for the server.
 .if version_before(2.7) || version_atleast(3.2)
     default-server on-marked-down shutdown-sessions
 .endif
     # No check watches sessions from before a reload: tcp-ut ends them.
-    {servers(everywhere, "track is_primary/{} tcp-ut 30s")}
+    {server_lines(all_hosts, "track is_primary/{} tcp-ut 30s")}
     {_DUMMY_SERVER} no-ssl"""
     return f"""\
 {_HEADING}global
@@ -177,27 +191,27 @@ backend is_primary
     # A member is given up five to six seconds after its host was lost, or a good two after its agent ended, but not when
     # that is slow. pgctl-proxy.service does so sooner once another member is the primary.
     default-server inter 250ms fastinter 1100ms downinter 250ms rise 1 fall 3
-    {checks(everywhere)}
+    {check_lines(all_hosts)}
 
 backend is_standby
     {_held_check(read_check)}
     default-server inter 1s rise 1 fall 3
-    {checks(proxy.hosts)}
+    {check_lines(proxy.hosts)}
 
 # The checks reach the agents through these. A check of its own would have only `inter` for its TLS handshake, which is too
 # short for a busy agent, and would make a new one each time.
-{agents}
+{agent_relays}
 # --- The way of clients. ---
 
 frontend write
-    {bind(WRITE_PORT)}
+    {bind_lines(WRITE_PORT)}
     # A client on this host counts as coming from this host's address, as it would without the proxy.
-    {clients}
+    {client_address_rules}
     {_ROUTE_TO_PRIMARY}
 
 frontend read
-    {bind(READ_PORT)}
-    {clients}
+    {bind_lines(READ_PORT)}
+    {client_address_rules}
     default_backend standbys
 
 frontend pooler
@@ -219,65 +233,69 @@ frontend again
 backend waiting
     timeout connect 50ms
     retries 600
-    {awaited}
+    {waiting_servers}
     {_DUMMY_SERVER}
 
 backend primary
     # No client waits long for a lost host.
     timeout connect 250ms
     retries 120
-    {to_primary}
+    {primary_servers}
 
 backend awaited
     # All who have waited come at once. With a short timeout none of their TLS handshakes might end, however often they try.
     timeout connect 3s
     retries 10
-    {to_primary}
+    {primary_servers}
 
 backend pooled
     timeout connect 250ms
     retries 120
-    {hop}
+    {member_server_defaults}
     # PgBouncer does not see the network, so a silent primary is noticed here.
-    {servers(everywhere, "track is_primary/{} tcp-ut 5s")}
+    {server_lines(all_hosts, "track is_primary/{} tcp-ut 5s")}
     {_DUMMY_SERVER} no-ssl
 
 backend standbys
 {read_balance}
     server _primary {SOCKETS}/primary send-proxy-v2 backup
-    {hop} on-marked-down shutdown-sessions
-    {servers(proxy.hosts, "track is_standby/{} tcp-ut 30s")}
+    {member_server_defaults} on-marked-down shutdown-sessions
+    {server_lines(proxy.hosts, "track is_standby/{} tcp-ut 30s")}
 
 # From the HAProxy of any host to this host's server, which sees the client's own address.
 frontend member
-    bind {addresses.join(own, MEMBER_PORT)} accept-proxy ssl crt {layout.certificate} {ca}
+    bind {addresses.join(own_address, MEMBER_PORT)} accept-proxy ssl crt {layout.certificate} {verify_options}
     use_backend server6 if {{ src -m sub : }}
     default_backend server4
 
 backend server4
     retries 0
-    server postgres 127.0.0.50:{site.port} source 0.0.0.0 usesrc clientip
+    server postgres 127.0.0.50:{this_host.port} source 0.0.0.0 usesrc clientip
 
 backend server6
     retries 0
-    server postgres [::1]:{site.port} source [::]:0 usesrc clientip
+    server postgres [::1]:{this_host.port} source [::]:0 usesrc clientip
 
 # 200 while this host's proxies work, wherever the primary is.
 frontend health
     mode http
-    {bind(HEALTH_PORT)}
+    {bind_lines(HEALTH_PORT)}
     timeout client 5s
     monitor-uri /health
-{_pooler_check(site) if proxy.pooler else ""}"""
+{_pooler_check(this_host) if proxy.pooler else ""}"""
 
 
 _CHECK_HOLD_SECONDS = 20
+"""An agent holds a health check open for this long, unless its answer changes sooner."""
 _CHECK_TIMEOUT = _CHECK_HOLD_SECONDS + 5
 _HANDSHAKE_TIMEOUT = 3
 
 
 def _held_check(target: str) -> str:
-    """Returns the lines of a check that the agent holds. `target` is a path, up to where a parameter may follow."""
+    """Returns the lines of a health check that the agent holds open until its answer changes.
+
+    `target` is a path that ends in ? or &, so that another parameter can follow.
+    """
     return f"""\
 option httpchk
     http-check send meth OPTIONS uri {target}wait={_CHECK_HOLD_SECONDS}s ver HTTP/1.1 hdr host localhost
@@ -290,11 +308,11 @@ option httpchk
 
 
 def _agent_socket(host: str) -> str:
-    """A member's name may be too long for the path of a socket, and its address is not."""
+    """Returns the socket that relays checks to a host's agent. A member's name could be too long for such a path."""
     return f"{SOCKETS}/agent-{host}"
 
 
-def _agent_relay(name: str, host: str, port: int, tls: str) -> str:
+def _agent_relay(name: str, host: str, port: int, tls_options: str) -> str:
     """Returns the section that passes the checks on to a member's agent, over connections that stay open."""
     return f"""\
 listen agent_{name}
@@ -307,7 +325,7 @@ listen agent_{name}
     timeout server {_CHECK_TIMEOUT}s
     # The kernel notices a lost host within two seconds of a held check, and within one of a new connection.
     srvtcpka-idle 1s
-    server agent {addresses.join(host, port)} {tls} tcp-ut 1s
+    server agent {addresses.join(host, port)} {tls_options} tcp-ut 1s
 """
 
 
@@ -320,14 +338,21 @@ _ROUTE_TO_PRIMARY = f"""\
     default_backend primary"""
 
 _DUMMY_SERVER = f"server _nobody 127.0.0.50:{MEMBER_PORT} backup"
-"""Nothing listens there, so a client that is sent to it tries again after a pause. No member has such a name."""
+"""A backup server at an address where nothing listens, so that HAProxy holds the client and tries again after a pause.
+
+Its name cannot be that of a member.
+"""
 
 
-def _pooler_check(site: ThisHost) -> str:
-    """A pooler that is stopped for lack of a primary must not cost the readers the virtual address."""
-    has_primary = " { nbsrv(is_primary) gt 0 }" if site.settings.pooler_refusal is Consent.ON else ""
+def _pooler_check(this_host: ThisHost) -> str:
+    """Returns the lines by which /health fails while PgBouncer is down, so that keepalived moves the virtual address.
+
+    If the pooler is stopped on purpose whenever there is no primary (`refusal`), /health fails only while there is one.
+    Otherwise readers would lose the virtual address too.
+    """
+    only_with_primary = " { nbsrv(is_primary) gt 0 }" if this_host.settings.pooler_refusal is Consent.ON else ""
     return f"""\
-    monitor fail if {{ nbsrv(pgbouncer) eq 0 }}{has_primary}
+    monitor fail if {{ nbsrv(pgbouncer) eq 0 }}{only_with_primary}
 
 backend pgbouncer
     # It declines a GSSENCRequest, without a login.
@@ -353,6 +378,7 @@ server_reset_query_always = 1
 """
 
 REFUSAL_COMMENT = "# pgctl-proxy.service stops this pooler while it reaches no primary.\n"
+"""The line in pgbouncer.ini by which `behaviours` sees that this host has the behaviour `pooler_refusal`."""
 
 _LOCAL_INI = """\
 # Your own settings for this host's PgBouncer. After a change: systemctl reload pgctl-pgbouncer
@@ -362,9 +388,10 @@ max_client_conn = 2000
 """
 
 
-def _pgbouncer_config(site: ThisHost, layout: Layout) -> str:
-    reset = _RESET_SETTINGS if site.settings.pooler_reset is Consent.ON else ""
-    refusal = REFUSAL_COMMENT if site.settings.pooler_refusal is Consent.ON else ""
+def _pgbouncer_config(this_host: ThisHost, layout: Layout) -> str:
+    superuser_name, _ = this_host.superuser
+    reset = _RESET_SETTINGS if this_host.settings.pooler_reset is Consent.ON else ""
+    refusal = REFUSAL_COMMENT if this_host.settings.pooler_refusal is Consent.ON else ""
     return f"""\
 {_HEADING}{refusal}[databases]
 * = host={SOCKETS} port={WRITE_PORT}
@@ -383,9 +410,9 @@ log_stats = 0
 auth_type = hba
 auth_hba_file = {DIRECTORY}/pgbouncer.hba
 auth_file = {auth_file_path(layout)}
-auth_user = {site.superuser[0]}
+auth_user = {superuser_name}
 auth_query = {_AUTH_QUERY}
-admin_users = {site.superuser[0]}
+admin_users = {superuser_name}
 
 client_tls_sslmode = allow
 client_tls_cert_file = {layout.certificate}
@@ -412,10 +439,14 @@ read -r _ status _ <&3
 """
 
 
-def _keepalived_config(proxy: Proxy, site: ThisHost) -> str:
-    """Priorities differ, so that hosts do not take the address at the same moment."""
+def _keepalived_config(proxy: Proxy, this_host: ThisHost) -> str:
+    """Returns the text of keepalived.conf. The hosts' priorities differ, so that no two take the address at once."""
     address = ipaddress.ip_address(proxy.virtual_address)
+    # This keeps the host from using a virtual IPv6 address as the source of its own connections.
     not_as_source = " preferred_lft 0" if address.version == 6 else ""
+    last_byte = address.packed[-1]
+    router_id = proxy.router_id or last_byte or 255  # 0 is not a valid id
+    priority = max(1, 250 - 25 * list(proxy.hosts).index(this_host.name))
     return f"""\
 {_HEADING}global_defs {{
     vrrp_version 3
@@ -434,9 +465,9 @@ vrrp_script proxies {{
 }}
 
 vrrp_instance pgctl {{
-    interface {site.device}
-    virtual_router_id {proxy.router_id or address.packed[-1] or 255}
-    priority {max(1, 250 - 25 * list(proxy.hosts).index(site.name))}
+    interface {this_host.device}
+    virtual_router_id {router_id}
+    priority {priority}
     advert_int 0.5
     # A host that comes back leaves the address, and its sessions, where they are.
     state BACKUP

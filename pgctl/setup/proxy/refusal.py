@@ -1,7 +1,7 @@
-"""Stops this host's PgBouncer while it reaches no primary, so that its clients try the next host of their string.
+"""Stops this host's PgBouncer while it reaches no primary, so that its clients try the next host that they know.
 
 PgBouncer would accept them and fail their login. libpq takes that error as final, although another host, or another site,
-may reach the primary. As in `takeover`, the evidence is HAProxy's own, and no DCS is needed.
+may reach the primary. Like `takeover`, this relies only on what HAProxy reports, and needs no DCS.
 
 A pooler that is paused for a switchover or an upgrade asks for no server, so it keeps its clients however long that takes.
 """
@@ -13,15 +13,18 @@ from pgctl.setup.proxy.takeover import Takeover
 
 REFUSE_AFTER = 20.0
 """The pooler stops after so many seconds without a primary. A failover is over sooner, and logins fail after 30 s."""
+_ESTABLISHED = "[8,"
+"""How the field `scb` of a session begins once HAProxy is connected to the server."""
 
 
 def is_starved(sessions: str) -> bool:
-    """Returns whether the answer to `show sess` has a pooler that waits for a server, and is connected to none.
+    """Returns whether the pooler waits for a server and is connected to none. `sessions` is the answer to `show sess`.
 
-    A server whose agent has ended fails its checks, but still serves the pooler's established (state 8) connections.
+    Failed health checks alone do not show that: a server whose agent has ended still serves its established connections.
     """
-    states = (fields.get("scb", "") for _, fields in takeover.read_sessions(sessions) if fields.get("be") == "pooled")
-    return " fe=pooler " in sessions and not any(state.startswith("[8,") for state in states)
+    has_pooler_session = " fe=pooler " in sessions
+    pooled_sessions = (fields for _, fields in takeover.read_sessions(sessions) if fields.get("be") == "pooled")
+    return has_pooler_session and not any(fields.get("scb", "").startswith(_ESTABLISHED) for fields in pooled_sessions)
 
 
 class Refusal:
@@ -54,7 +57,8 @@ class Refusal:
             return None
         self._has_stopped_pooler = True
         self._control("stop")
-        self._primary_lost_at = now  # its connections linger in HAProxy, and a new configuration may start it again
+        # The wait begins again: the pooler's connections linger in HAProxy, and a new configuration may restart it.
+        self._primary_lost_at = now
         return "this host reaches no primary, so its pooler is stopped until there is one"
 
     def _accept_clients_again(self) -> str | None:

@@ -1,6 +1,7 @@
 """Brings this host's proxies in line with the setting `proxy`: their files, their units, and the host's certificate.
 
-Each step can be repeated. A program is reloaded only if what it reads has changed since its last reload.
+Each step can be repeated. A program is reloaded only if the files that it reads have changed. To know that, each unit has a
+*stamp*: a file with a digest of what the unit has last loaded.
 """
 
 import ipaddress
@@ -30,50 +31,54 @@ _DEBIAN_POOLER_INI = "/etc/pgbouncer/pgbouncer.ini"
 _CONNECT_TIMEOUT = 1.5
 
 Interfaces = Mapping[str, str]
-"""An address of this host with its prefix length → its device."""
+"""Maps each address of this host with its prefix length, such as 192.0.2.1/24, to its network device."""
 
 
 def read_interfaces() -> Interfaces:
-    """Raises PgctlError."""
-    devices = json.loads(host.run(("ip", "-json", "address"), timeout=10))
-    return {
-        f"{each['local']}/{each['prefixlen']}": device["ifname"]
-        for device in devices
-        for each in device.get("addr_info", ())
-    }
+    """Reads the addresses of this host's network devices. Raises PgctlError."""
+    interfaces = {}
+    for device in json.loads(host.run(("ip", "-json", "address"), timeout=10)):
+        for address in device.get("addr_info", ()):
+            interfaces[f"{address['local']}/{address['prefixlen']}"] = device["ifname"]
+    return interfaces
 
 
 def interface_of(address: str, interfaces: Interfaces) -> str:
-    """The address with its prefix length."""
-    return next((each for each in interfaces if each.startswith(f"{address}/")), address)
+    """Returns the address with its prefix length, or unchanged if this host does not have it."""
+    return next((interface for interface in interfaces if interface.startswith(f"{address}/")), address)
 
 
 def device_for(address: str, interfaces: Interfaces) -> str:
-    """The device whose network has the address; empty if there is none, or the address is not one for a host."""
-    wanted = ipaddress.ip_address(address)
-    for each, device in interfaces.items() if not (wanted.is_loopback or wanted.is_link_local) else ():
-        network = ipaddress.ip_interface(each).network
-        if wanted in network and wanted not in (network.network_address, network.broadcast_address):
+    """Returns the device in whose network a host could have this address; empty if there is none."""
+    ip = ipaddress.ip_address(address)
+    if ip.is_loopback or ip.is_link_local:
+        return ""
+    for interface, device in interfaces.items():
+        network = ipaddress.ip_interface(interface).network
+        if ip in network and ip not in (network.network_address, network.broadcast_address):
             return device
     return ""
 
 
 def read(proxy: Proxy) -> ProxyHost:
-    """Reads what this host has for these proxies. One that is configured already needs only to be there."""
+    """Reads the programs, ports and network that this host has for these proxies.
+
+    For a program that pgctl has configured already, it only checks that the program is still installed.
+    """
     versions: dict[str, str | None] = {}
     ports: tuple[int, ...] = ()
-    taken: tuple[int, ...] = ()
+    taken_ports: tuple[int, ...] = ()
     for program in programs.needed(proxy):
         is_new = not os.path.exists(program.path)
         if is_new or not _is_installed(program.name):
             versions[program.name] = host.version_of(program.name, "--version" if program is PGBOUNCER else "-v")
         if is_new and not _replaces_debian_pooler(program):
-            taken += tuple(port for port in program.ports if not machine.ThisMachine().port_free("0.0.0.0", port))
+            taken_ports += tuple(port for port in program.ports if not machine.ThisMachine().port_free("0.0.0.0", port))
         ports += program.ports
     if not _is_installed("ip"):
-        return ProxyHost({**versions, "iproute2": None}, ports, taken)
+        return ProxyHost({**versions, "iproute2": None}, ports, taken_ports)
     has_network = not proxy.virtual_address or bool(device_for(proxy.virtual_address, read_interfaces()))
-    return ProxyHost(versions, ports, taken, has_network)
+    return ProxyHost(versions, ports, taken_ports, has_network)
 
 
 def _is_installed(name: str) -> bool:
@@ -85,14 +90,14 @@ def check(proxy: Proxy) -> None:
     _raise_if_any(*obstacles.check_proxies(read(proxy), proxy, distribution.read()))
 
 
-def _raise_if_any(*found: Obstacle) -> None:
-    if found:
-        hints = (". ".join(filter(None, (each.command, each.advice))) for each in found)
-        raise ConfigError("; ".join(each.problem for each in found), hint="; ".join(hints))
+def _raise_if_any(*found_obstacles: Obstacle) -> None:
+    if found_obstacles:
+        hints = (". ".join(filter(None, (obstacle.command, obstacle.advice))) for obstacle in found_obstacles)
+        raise ConfigError("; ".join(obstacle.problem for obstacle in found_obstacles), hint="; ".join(hints))
 
 
 def is_address_in_use(address: str) -> bool:
-    """Whether a host answers at the address, be it by a refusal. One behind a firewall is not noticed."""
+    """Returns whether a host answers at the address, if only by refusing. One behind a firewall is not noticed."""
     try:
         socket.create_connection((address, WRITE_PORT), _CONNECT_TIMEOUT).close()
     except OSError as error:
@@ -107,45 +112,61 @@ def check_unused(address: str) -> None:
 
 
 def _replaces_debian_pooler(program: Program) -> bool:
-    """Whether this is PgBouncer, and the one that Debian's package starts on the same port serves no database."""
-    text = None
-    with suppress(PgctlError):
-        text = host.text_of(_DEBIAN_POOLER_INI) if program is PGBOUNCER else None
-    return text is not None and not serves_databases(text)
+    """Returns whether this is PgBouncer, and the one that Debian's package starts on the same port serves no database."""
+    if program is not PGBOUNCER:
+        return False
+    try:
+        ini = host.text_of(_DEBIAN_POOLER_INI)
+    except PgctlError:
+        return False
+    return ini is not None and not serves_databases(ini)
 
 
 def serves_databases(ini: str) -> bool:
-    """Whether a configuration of PgBouncer names a database, or may do so in another file."""
+    """Returns whether a configuration of PgBouncer names a database, or includes a file that may name one."""
     section = ""
     for line in map(str.strip, ini.removeprefix("\ufeff").splitlines()):
+        is_entry = bool(line) and not line.startswith((";", "#"))
         if line.startswith("["):
             section = line[1:].partition("]")[0].strip().lower()
-        elif line.startswith("%include") or (section == "databases" and line[:1] not in ";#"):
+        elif line.startswith("%include") or (section == "databases" and is_entry):
             return True
     return False
 
 
-def apply(proxy: Proxy, site: ThisHost, layout: Layout, now: Wall) -> tuple[str, ...]:
-    """Returns the units that were started or reloaded. Raises PgctlError; the programs before the failed one run."""
-    wanted = programs.needed(proxy)
-    stop([program for program in programs.ALL if program not in wanted], layout)
-    certificate = certify(proxy, site, layout, now)
-    changed = _load_if_changed("pgctl-agent", (), certificate, [systemctl("try-reload-or-restart", "pgctl-agent")], layout)
-    for program in wanted:
-        missing = {} if _is_installed(program.name) else {program.name: None}
-        found = ProxyHost(missing, has_network=program is not KEEPALIVED or bool(site.device))
-        _raise_if_any(*obstacles.check_proxies(found, proxy, distribution.read()))
+def apply(proxy: Proxy, this_host: ThisHost, layout: Layout, now: Wall) -> tuple[str, ...]:
+    """Makes this host run the proxies of the setting, and returns the units that were started or reloaded.
+
+    Raises PgctlError. The programs that come before the failed one keep running then.
+    """
+    needed_programs = programs.needed(proxy)
+    stop([program for program in programs.ALL if program not in needed_programs], layout)
+    certificate = certify(proxy, this_host, layout, now)
+    reload_agent = systemctl("try-reload-or-restart", "pgctl-agent")
+    loaded_units = _load_if_changed("pgctl-agent", files=(), tls_text=certificate, steps=[reload_agent], layout=layout)
+    for program in needed_programs:
+        _check_can_run(program, proxy, this_host)
         steps: list[Step] = [systemctl("reload-or-restart", program.unit)]
-        if not os.path.exists(_stamp_path(program.unit)) and _replaces_debian_pooler(program):
+        is_first_start = not os.path.exists(_stamp_path(program.unit))
+        if is_first_start and _replaces_debian_pooler(program):
             steps.insert(0, systemctl("disable", "--now", program.name))
-        read = "" if program is KEEPALIVED else certificate + host.required_text(layout.ca_certificate)
-        changed += _load_if_changed(program.unit, programs.files(program, proxy, site, layout), read, steps, layout)
-    _run_as_root([standing.behaviours_file(behaviours.turned_on(site.settings)), standing.applied_file(proxy)])
-    return changed
+        tls_text = "" if program is KEEPALIVED else certificate + host.required_text(layout.ca_certificate)
+        files = programs.files(program, proxy, this_host, layout)
+        loaded_units += _load_if_changed(program.unit, files, tls_text, steps, layout)
+    _run_as_root([standing.behaviours_file(behaviours.turned_on(this_host.settings)), standing.applied_file(proxy)])
+    return loaded_units
+
+
+def _check_can_run(program: Program, proxy: Proxy, this_host: ThisHost) -> None:
+    """Raises ConfigError if the program is not installed, or if it is keepalived and has no network device."""
+    missing_programs = {} if _is_installed(program.name) else {program.name: None}
+    has_network = program is not KEEPALIVED or bool(this_host.device)
+    proxy_host = ProxyHost(versions=missing_programs, has_network=has_network)
+    _raise_if_any(*obstacles.check_proxies(proxy_host, proxy, distribution.read()))
 
 
 def enable_follower() -> None:
-    """From now on the proxies start at boot, with or without the DCS."""
+    """Enables pgctl-proxy.service. From then on the proxies start at boot, even if the DCS is unreachable."""
     _run_as_root([systemctl("enable", FOLLOWER)])
 
 
@@ -154,44 +175,51 @@ def give_up_address() -> None:
     _run_as_root([systemctl("try-restart", KEEPALIVED.unit)])
 
 
-def certify(proxy: Proxy, site: ThisHost, layout: Layout, now: Wall) -> str:
+def certify(proxy: Proxy, this_host: ThisHost, layout: Layout, now: Wall) -> str:
     """Returns this host's certificate. It is signed again if it lacks a name by which clients reach the cluster.
 
     The proxies of a paired cluster lead to this host's server too, whenever that is the primary.
     """
-    partner = site.settings.pair.proxy if site.settings.pair else Proxy()
-    return renewal.ensure_names(layout, site.name, (*proxy.entries, *proxy.names, *partner.entries, *partner.names), now)
+    partner = this_host.settings.pair.proxy if this_host.settings.pair else Proxy()
+    return renewal.ensure_names(
+        layout, this_host.name, (*proxy.entries, *proxy.names, *partner.entries, *partner.names), now
+    )
 
 
 def _load_if_changed(
-    unit: str, files: Sequence[File], also_read: str, steps: Sequence[Step], layout: Layout
+    unit: str, files: Sequence[File], tls_text: str, steps: Sequence[Step], layout: Layout
 ) -> tuple[str, ...]:
-    """Writes the files and runs the steps, unless that was done for the same texts. Returns the unit if it did."""
-    digest = stamp_text(files, also_read)
+    """Writes the files and runs the steps, unless the unit's stamp shows that it has loaded the same texts.
+
+    `tls_text` is the text of the certificates that the unit reads besides its files. The result has the unit if the steps
+    were run, and is empty otherwise.
+    """
+    digest = stamp_text(files, tls_text)
     with privileges.as_root():
         if host.text_of(_stamp_path(unit)) == digest and all(os.path.exists(file.path) for file in files):
             return ()
+    root_files = [file for file in files if file.path.startswith(f"{DIRECTORY}/")]
+    owner_files = [file for file in files if file not in root_files]
     with host.locked(layout):  # the agent writes the pooler's password too
-        host.Worker(layout).run([file for file in files if not file.path.startswith(f"{DIRECTORY}/")])
+        host.Worker(layout).run(owner_files)
     try:
-        _run_as_root(
-            [*(file for file in files if file.path.startswith(f"{DIRECTORY}/")), *steps, File(_stamp_path(unit), digest)]
-        )
+        _run_as_root([*root_files, *steps, File(_stamp_path(unit), digest)])
     except PgctlError as error:
         raise PgctlError(error.message, detail=error.detail, hint=f"`journalctl -u {unit}` may say why.") from error
     return (unit,)
 
 
-def stamp_text(files: Sequence[File], also_read: str) -> str:
+def stamp_text(files: Sequence[File], tls_text: str) -> str:
     """Returns the digest of what a unit has loaded.
 
-    It is stored, so its input is spelled alike in all releases. Otherwise installing a package would reload every proxy.
+    The digest is stored, so its input must be the same text in all releases: the `repr` of a tuple, as an earlier release
+    had it. Otherwise installing a package would reload every proxy.
     """
-    spelled = ", ".join(
-        f"File(path={each.path!r}, text={each.text!r}, mode={each.mode}, keep={each.keep})" for each in files
+    files_text = ", ".join(
+        f"File(path={file.path!r}, text={file.text!r}, mode={file.mode}, keep={file.keep})" for file in files
     )
     comma = "," if len(files) == 1 else ""
-    return ca.digest(f"(({spelled}{comma}), {also_read!r})")
+    return ca.digest(f"(({files_text}{comma}), {tls_text!r})")
 
 
 def _stamp_path(unit: str) -> str:
@@ -204,7 +232,7 @@ def _run_as_root(steps: Sequence[Step]) -> None:
 
 
 def stop(unwanted: Sequence[Program], layout: Layout) -> None:
-    """Stops these programs, the holder of the address first. Without their files they do not start at boot."""
+    """Stops these programs, keepalived first, and removes their main files, so that they do not start at boot."""
     for program in reversed(unwanted):
         if os.path.exists(program.path):
             _run_as_root([systemctl("stop", program.unit), Command(("rm", "-f", _stamp_path(program.unit), program.path))])
@@ -214,13 +242,17 @@ def stop(unwanted: Sequence[Program], layout: Layout) -> None:
 
 
 def removal(layout: Layout, *, by_follower: bool = False) -> tuple[Step, ...]:
-    """The steps that remove all that `apply` has made, except the names in the certificate. The follower ends last."""
-    steps = (
-        *(() if by_follower else (systemctl("disable", "--now", FOLLOWER),)),
+    """Returns the steps that remove all that `apply` has made, except the names in the certificate.
+
+    pgctl-proxy.service is stopped first, unless it runs these steps itself (`by_follower`). Then it must end last.
+    """
+    remove_proxies = (
         systemctl("stop", *(program.unit for program in programs.ALL)),
         Command(("rm", "-f", programs.auth_file_path(layout))),
         Command(("rm", "-rf", DIRECTORY), root=True),
     )
     if by_follower:
-        return *steps, systemctl("disable", "--now", "--no-block", FOLLOWER)
-    return steps if standing.has_follower() else ()
+        return *remove_proxies, systemctl("disable", "--now", "--no-block", FOLLOWER)
+    if not standing.has_follower():
+        return ()
+    return systemctl("disable", "--now", FOLLOWER), *remove_proxies

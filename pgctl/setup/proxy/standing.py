@@ -1,4 +1,7 @@
-"""How far this host is with the cluster's choice of proxies. Its agent and its follower both judge that here."""
+"""Tells whether this host's proxies run as the setting `proxy` says, from the small files that record it.
+
+The agent reads these files, and the *follower*, pgctl-proxy.service, which configures the proxies, writes most of them.
+"""
 
 import os
 from collections.abc import Sequence
@@ -15,14 +18,15 @@ _APPLIED = f"{DIRECTORY}/.applied"
 
 
 class Standing(NamedTuple):
-    """A member's answer about one value of the setting `proxy`."""
+    """A member's answer to whether its host can run the proxies of a given setting, and whether it already does."""
 
     error: str = ""
     """Why its host cannot run these proxies."""
     hint: str = ""
     abstains: str = ""
-    """Why it does not follow the setting at all, after its name in a sentence."""
+    """Why the member ignores the setting, as words that follow its name, such as "had its proxies removed"."""
     applied: bool = False
+    """Whether its proxies run with exactly this setting."""
     behaviours: tuple[str, ...] = ()
     """The names of the `behaviours` with which its proxies run."""
     holds_address: bool = False
@@ -30,7 +34,10 @@ class Standing(NamedTuple):
 
 
 def removed_file(layout: Layout) -> str:
-    """An empty file that `pgctl proxy remove` leaves, for as long as the other hosts have proxies."""
+    """Returns the path of the empty file by which `pgctl proxy remove` keeps the proxies off this host.
+
+    The file stays for as long as the other hosts have proxies.
+    """
     return f"{layout.directory}/proxies.removed"
 
 
@@ -39,24 +46,30 @@ def is_removed(layout: Layout) -> bool:
 
 
 def has_follower() -> bool:
-    """Whether pgctl-proxy.service is enabled, which makes the directory and removes it."""
+    """Returns whether pgctl-proxy.service is enabled. That service creates the proxies' directory, and removes it."""
     return os.path.isdir(DIRECTORY)
 
 
 def applied_file(proxy: Proxy) -> File:
-    """Root writes it when all programs run with this setting."""
+    """Returns the file that records the setting. Root writes it once all programs run with that setting."""
     return File(_APPLIED, f"{proxy._replace(hosts=dict(proxy.hosts))}\n", 0o644)
 
 
 def is_applied(proxy: Proxy) -> bool:
+    """Returns whether the proxies run with this setting. A setting without hosts is applied once they are removed."""
+    if not proxy.hosts:
+        return not has_follower()
     try:
-        return host.text_of(_APPLIED) == applied_file(proxy).text if proxy.hosts else not has_follower()
+        return host.text_of(_APPLIED) == applied_file(proxy).text
     except PgctlError:
         return False
 
 
 def behaviours_file(names: Sequence[str]) -> File:
-    """Returns the file that root writes beside `applied_file`, whose text the agents of earlier releases compare."""
+    """Returns the file that records the behaviours in effect.
+
+    They are not part of `applied_file`, because the agents of earlier releases compare its whole text.
+    """
     return File(BEHAVIOURS, "".join(f"{name}\n" for name in names), 0o644)
 
 

@@ -1,14 +1,14 @@
-"""Has this host's HAProxy give up the former primary as soon as another member answers as the primary.
+"""Makes this host's HAProxy drop the former primary as soon as another member answers as the primary.
 
-Left alone, HAProxy drops a silent server after five seconds, so that a slow agent ends no session. Once another member holds
-the leader lock, that patience only keeps clients waiting for answers that never come. The evidence is HAProxy's own health
-checks: no DCS is needed, and no old reading of it can cut off a primary. HAProxy logs each new result to a socket, and only
-then is it asked.
+By itself, HAProxy drops an unreachable server only after five seconds, so that a slow agent ends no session. Once another
+member holds the leader lock, that delay only keeps clients waiting for answers that never come. This module relies on
+HAProxy's own health checks: it needs no DCS, so an outdated reading of the DCS cannot disconnect a primary. HAProxy logs
+each new result of a check to a socket, and such a message is the signal to ask it for its servers.
 
 The commands go to HAProxy's master process, which also reaches the workers that still carry sessions from before a reload.
 Source: HAProxy 2.6, Management Guide, sections 9.1, 9.3 and 9.4.
 
-It runs in the `watcher`, which says why it imports so little.
+This code runs in the `watcher`, whose docstring says why it imports so little.
 """
 
 import _socket
@@ -17,38 +17,39 @@ from collections import namedtuple
 from collections.abc import Collection, Iterator, Sequence
 
 _POLL_INTERVAL_WITHOUT_LOG = 0.1
-"""Seconds between two polls if its messages cannot be received."""
+"""Seconds between two polls of HAProxy if its log messages cannot be received."""
 _ANSWER_TIMEOUT = 2.0
 _BATCH_SIZE = 50
-"""Commands in one line, which must fit into HAProxy's buffer."""
+"""The commands in one line, which must fit into HAProxy's buffer. Also the log messages that are read at once."""
 _IS_PRIMARY_BY_CHECK_STATUS = {"L7OK": True, "L7OKC": False}
+"""L7OK means that the agent answered 200, and L7OKC that it answered with another status."""
 _PRIMARY_BACKENDS = ("primary", "awaited", "pooled")
 """The backends that lead to the primary."""
 _CONNECTING_STATES = tuple(f"[{state}," for state in range(8))
+"""How the field `scb` of a session begins while HAProxy still connects to the server. State 8 is established."""
 
 Server = namedtuple("Server", ("name", "gets_clients", "is_primary"))
-"""A member in the backend `is_primary`.
+"""A member as a server of HAProxy's backend `is_primary`.
 
-The last field is what it answered to its last check, or None if that got no answer. The next may be held for many seconds.
+`gets_clients` says whether HAProxy counts it as up. `is_primary` is its answer to the last completed check, or None if it
+gave none. That answer can be many seconds old, because the agent holds each check open.
 """
 
 
 def read_servers(statistics: str) -> tuple[Server, ...]:
-    """From the answer to `show stat`. A check that is under way has "* " before the last one's result.
+    """Parses the servers of the backend `is_primary` from the CSV that `show stat` returns.
 
-    The columns that are read come before any that may contain a comma.
+    Splitting at commas is enough, because the columns that are read come before any that may contain a comma.
     """
-    head, _, body = statistics.removeprefix("# ").partition("\n")
-    rows = (dict(zip(head.split(","), line.split(","), strict=False)) for line in body.splitlines())
-    return tuple(
-        Server(
-            row["svname"],
-            row["status"].startswith("UP"),
-            _IS_PRIMARY_BY_CHECK_STATUS.get(row["check_status"].removeprefix("* ")),
-        )
-        for row in rows
-        if row.get("pxname") == "is_primary" and row.get("check_status")
-    )
+    header, _, body = statistics.removeprefix("# ").partition("\n")
+    servers = []
+    for line in body.splitlines():
+        row = dict(zip(header.split(","), line.split(","), strict=False))
+        if row.get("pxname") == "is_primary" and row.get("check_status"):
+            last_result = row["check_status"].removeprefix("* ")  # the star means that the next check is under way
+            is_primary = _IS_PRIMARY_BY_CHECK_STATUS.get(last_result)
+            servers.append(Server(row["svname"], gets_clients=row["status"].startswith("UP"), is_primary=is_primary))
+    return tuple(servers)
 
 
 def read_sessions(answer: str) -> Iterator[tuple[str, dict[str, str]]]:
@@ -59,34 +60,38 @@ def read_sessions(answer: str) -> Iterator[tuple[str, dict[str, str]]]:
             yield session, dict(field.split("=", 1) for field in fields.split() if "=" in field)
 
 
-def present_primary(servers: Sequence[Server], earlier: Collection[str]) -> str | None:
-    """Returns the member whose claim to be the primary counts, or None if there is none or that is in dispute.
+def present_primary(servers: Sequence[Server], earlier_primaries: Collection[str]) -> str | None:
+    """Returns the member that is the primary by the health checks; None if no member or several claim to be.
 
-    `earlier` are those that were the primary and have not denied it since. The claim of a lost one stands until its held
-    check fails, so a new claim goes before theirs: only one member at a time can hold the leader lock.
+    `earlier_primaries` were the primary and have not denied it since. The claim of a lost member stands until its open
+    check fails. So a new claim overrides theirs, because only one member at a time can hold the leader lock.
     """
-    claims: list[str] = [each.name for each in servers if each.is_primary and each.gets_clients]
-    if len(claims) > 1:
-        claims = [name for name in claims if name not in earlier]
-    return claims[0] if len(claims) == 1 else None
+    claimants: list[str] = [server.name for server in servers if server.is_primary and server.gets_clients]
+    if len(claimants) > 1:
+        claimants = [name for name in claimants if name not in earlier_primaries]
+    return claimants[0] if len(claimants) == 1 else None
 
 
-def stranded_sessions(sessions: str, former: Sequence[str]) -> list[str]:
-    """From the answer to `show sess`: the sessions that were led to one of these members as the primary.
+def stranded_sessions(sessions: str, former_primaries: Sequence[str]) -> list[str]:
+    """Returns the ids of the sessions that were led to one of these members as the primary.
 
-    One that is still connecting (a state below 8) is spared: its next attempt finds the new primary, and HAProxy 3.0 would
-    leave its client hanging.
+    `sessions` is the answer to `show sess`. A session that is still connecting is left out: its next attempt finds the new
+    primary, and if it were shut down, HAProxy 3.0 would leave its client hanging.
     """
-    return [
-        session
-        for session, fields in read_sessions(sessions)
-        if fields.get("be") in _PRIMARY_BACKENDS and fields.get("srv") in former
-        if not fields.get("scb", "").startswith(_CONNECTING_STATES)
-    ]
+    session_ids = []
+    for session_id, fields in read_sessions(sessions):
+        leads_to_former_primary = fields.get("be") in _PRIMARY_BACKENDS and fields.get("srv") in former_primaries
+        is_connecting = fields.get("scb", "").startswith(_CONNECTING_STATES)
+        if leads_to_former_primary and not is_connecting:
+            session_ids.append(session_id)
+    return session_ids
 
 
 class CheckResults:
-    """Waits for HAProxy's log messages on a UDP port of the loopback. Any local user can send there, so none is read."""
+    """Waits for HAProxy's log messages on a UDP port of the loopback address.
+
+    Any local user can send to that port, so a message only serves as a signal, and its content is ignored.
+    """
 
     def __init__(self, port: int) -> None:
         self._port = port
@@ -124,37 +129,40 @@ class CheckResults:
 
 
 class Takeover:
-    """`path` is the socket of HAProxy's master process."""
+    """Watches HAProxy's health checks, and closes the sessions to a former primary. `path` is HAProxy's master socket."""
 
     def __init__(self, path: str) -> None:
         self._path = path
         self._primary: str | None = None
-        self._earlier: set[str] = set()
+        self._earlier_primaries: set[str] = set()
 
     def poll(self) -> str | None:
-        """Returns what was done, if anything. Without the socket HAProxy keeps its own pace."""
+        """Drops the other members if there is a new primary, and returns a line for the log if that changed anything.
+
+        If HAProxy's socket does not answer, nothing is done, and HAProxy drops the former primary after its own delay.
+        """
         servers = self.servers()
-        self._earlier -= {each.name for each in servers if each.is_primary is False}
-        primary = present_primary(servers, self._earlier)
+        self._earlier_primaries -= {server.name for server in servers if server.is_primary is False}
+        primary = present_primary(servers, self._earlier_primaries)
         if primary is None:
             return None
         try:
-            done = self._drop_others(servers, primary) if primary != self._primary else None
+            message = self._drop_others(servers, primary) if primary != self._primary else None
         except OSError:
             return None
         self._primary = primary
-        self._earlier.add(primary)
-        return done
+        self._earlier_primaries.add(primary)
+        return message
 
     def servers(self) -> tuple[Server, ...]:
-        """Empty while HAProxy does not answer."""
+        """Returns the servers of the backend `is_primary`; none while HAProxy does not answer."""
         try:
-            return read_servers(self._ask("@1 show stat is_primary 4 -1"))
+            return read_servers(self._ask("@1 show stat is_primary 4 -1"))  # 4: only servers; -1: all of them
         except OSError:
             return ()
 
     def workers(self) -> list[str]:
-        """Their process ids; empty while HAProxy reloads."""
+        """Returns the process ids of HAProxy's workers; none while HAProxy reloads."""
         try:
             processes = [line.split() for line in self._ask("show proc").splitlines()]
         except OSError:
@@ -169,20 +177,27 @@ class Takeover:
             return ""
 
     def _drop_others(self, servers: Sequence[Server], primary: str) -> str | None:
-        """A member that is marked down returns with its first check that succeeds."""
-        others = [each for each in servers if each.name != primary]
-        down = [each.name for each in others if each.gets_clients]
-        for name in down:
+        """Marks all members but the primary as down, and closes the sessions that were led to them as the primary.
+
+        A member that is marked as down comes back with its first check that succeeds.
+        """
+        other_members = [server.name for server in servers if server.name != primary]
+        members_to_mark = [server.name for server in servers if server.name != primary and server.gets_clients]
+        for name in members_to_mark:
             self._ask(f"@1 set server is_primary/{name} health down")
-        closed = 0
+        closed_count = 0
         for worker in self.workers():
-            sessions = stranded_sessions(self._ask(f"@!{worker} show sess"), [each.name for each in others])
-            for start in range(0, len(sessions), _BATCH_SIZE):
-                self._ask("; ".join(f"@!{worker} shutdown session {each}" for each in sessions[start : start + _BATCH_SIZE]))
-            closed += len(sessions)
-        return f"{primary} is the primary, so sessions to the former one were closed" if down or closed else None
+            session_ids = stranded_sessions(self._ask(f"@!{worker} show sess"), other_members)
+            for start in range(0, len(session_ids), _BATCH_SIZE):
+                batch = session_ids[start : start + _BATCH_SIZE]
+                self._ask("; ".join(f"@!{worker} shutdown session {session_id}" for session_id in batch))
+            closed_count += len(session_ids)
+        if members_to_mark or closed_count:
+            return f"{primary} is the primary, so sessions to the former one were closed"
+        return None
 
     def _ask(self, command: str) -> str:
+        """Returns HAProxy's answer to a command. The prefix `@1` sends it to the current worker, and `@!PID` to any."""
         master = _socket.socket(_socket.AF_UNIX)
         try:
             master.settimeout(_ANSWER_TIMEOUT)

@@ -1,11 +1,11 @@
-"""The small process that `pgctl proxy follow` turns into, and that stays in pgctl-proxy.service.
+"""The small process that runs permanently in pgctl-proxy.service. `pgctl proxy follow` replaces itself with it.
 
-It reacts to HAProxy's health checks itself (`takeover`, `refusal`). Reading the DCS and writing the proxies' files takes
-the whole command line, with ten times the memory. So that runs as a child, the *follower*: after a change, and for as long
-as no agent watches the settings (`heartbeat`).
+It reacts to HAProxy's health checks itself (`takeover`, `refusal`). Reading the DCS and writing the proxies' files needs
+all the code of the command line, and ten times the memory. So a child process does that, the *follower*. It runs after a
+change, and for as long as no agent watches the settings (`heartbeat`).
 
-Like the fence, it does without `typing`, `re`, `socket` and `subprocess`, and without the modules of pgctl that need them.
-They would double its memory.
+Like the agent's fence process, the watcher does not import `typing`, `re`, `socket` and `subprocess`, or the modules of
+pgctl that need them. They would double its memory.
 
 It runs as the cluster's owner, whose files and socket it opens. Only its children are root again, for two fixed commands.
 """
@@ -30,7 +30,7 @@ _SYSTEMCTL_TIMEOUT = 10
 
 
 class Follower:
-    """Starts the follower whenever it may have work.
+    """Starts the follower process whenever the settings, or one of the `files` that it reads, may have changed.
 
     No change is missed: the inputs are noted before the follower starts and reads them, and compared after it has ended.
     """
@@ -39,21 +39,24 @@ class Follower:
         self._files = files
         self._heartbeat_path = heartbeat_path
         self._pid: int | None = None
-        self._followed: object = None
+        self._inputs_at_last_start: object = None
 
     def poll(self, now: float) -> int | None:
-        """Returns the exit status of a follower that has just ended. Raises OSError if none can be started."""
+        """Starts a follower if one is needed, and returns the exit status of one that has just ended; else None.
+
+        Raises OSError if none can be started.
+        """
         if self._pid is not None:
-            ended, status = os.waitpid(self._pid, os.WNOHANG)
-            if not ended:
+            ended_pid, status = os.waitpid(self._pid, os.WNOHANG)
+            if not ended_pid:
                 return None
             self._pid = None
             return os.waitstatus_to_exitcode(status)
         settings_version = heartbeat.read(now, self._heartbeat_path)
         inputs = (settings_version, *map(_file_version, self._files))
-        if settings_version is None or inputs != self._followed:
+        if settings_version is None or inputs != self._inputs_at_last_start:
             self._pid = _start_as_root([sys.executable, "-I", "-m", "pgctl.cli.main", "proxy", "follow", UNTIL_APPLIED])
-            self._followed = inputs
+            self._inputs_at_last_start = inputs
         return None
 
 
@@ -66,9 +69,10 @@ def _file_version(path: str) -> object:
 
 
 def replace_this_process(owner: str, files: Sequence[str]) -> None:
-    """Executes the watcher in the place of the command line, which must be root. The follower reads these files."""
+    """Replaces this process, which must be root, with the watcher. A change of the `files` starts the follower."""
     code = f"import sys; sys.path.append(sys.argv[1]); from {__name__} import main; sys.exit(main(*sys.argv[2:]))"
-    os.execv(sys.executable, [sys.executable, "-I", "-S", "-c", code, __file__.rpartition("/pgctl/")[0], owner, *files])
+    package_parent = __file__.rpartition("/pgctl/")[0]  # with -S, Python would not find pgctl by itself
+    os.execv(sys.executable, [sys.executable, "-I", "-S", "-c", code, package_parent, owner, *files])
 
 
 def _become(user: pwd.struct_passwd) -> None:
@@ -80,7 +84,7 @@ def _become(user: pwd.struct_passwd) -> None:
 
 
 def _start_as_root(command: list[str], timeout: int = 0) -> int:
-    """Returns the id of a child that runs the command, and that SIGALRM ends after a timeout. Raises OSError."""
+    """Forks a child that runs the command, and returns its id. SIGALRM ends it after a `timeout`. Raises OSError."""
     if pid := os.fork():
         return pid
     try:
@@ -96,7 +100,8 @@ def _start_as_root(command: list[str], timeout: int = 0) -> int:
 def _control_pooler(verb: str) -> None:
     """Has systemd start or stop PgBouncer, and does not wait for that. Raises OSError."""
     pid = _start_as_root(["/bin/systemctl", verb, "--no-block", "pgctl-pgbouncer"], _SYSTEMCTL_TIMEOUT)
-    if os.waitpid(pid, 0)[1]:
+    _, wait_status = os.waitpid(pid, 0)
+    if wait_status:
         raise ChildProcessError(f"systemctl {verb} pgctl-pgbouncer failed")
 
 
@@ -114,7 +119,7 @@ def _log(message: str | None) -> None:
 
 
 def _watch(follower: Follower) -> None:
-    """Returns when the follower has removed the proxies. Raises OSError if it has failed."""
+    """Runs the watcher's loop until the follower has removed the proxies. Raises OSError if the follower fails."""
     takeover = Takeover(places.MASTER_SOCKET)
     results = CheckResults(places.WAKE_PORT)
     refusal = Refusal(takeover, _is_refusal_wanted, _control_pooler)
@@ -129,10 +134,10 @@ def _watch(follower: Follower) -> None:
                 _log(refusal.poll(now))
             except OSError as error:
                 _log(f"warning: {error}")
-        status = follower.poll(now)
-        if status:
-            raise ChildProcessError(f"the process that writes their files has ended with status {status}")
-        if status is not None and not os.path.isdir(places.DIRECTORY):
+        exit_status = follower.poll(now)
+        if exit_status:
+            raise ChildProcessError(f"the process that writes their files has ended with status {exit_status}")
+        if exit_status is not None and not os.path.isdir(places.DIRECTORY):
             return
 
 

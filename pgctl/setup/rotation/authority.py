@@ -1,4 +1,8 @@
-"""Changes the CA in one host's files. `succession` has their format. All functions raise PgctlError."""
+"""Rotates the CA in the files of one host. All functions raise PgctlError.
+
+An *anchor* is a CA's certificate as `ca.crt` holds it. During a rotation that file has the new anchor and the previous one.
+`succession` describes the format of the new `ca.key`.
+"""
 
 import ssl
 from contextlib import suppress
@@ -14,75 +18,96 @@ from pgctl.setup.rotation.progress import Progress
 from pgctl.setup.steps import File
 
 _CA_CHANGED = "ca\n"
-"""In `etcd.changed`: the running etcd still trusts the old CA."""
+"""The content of the file `etcd.changed` while the running etcd still trusts the old CA."""
 _MAX_ROUND_TRIPS = 3
-"""A TLS handshake has no more round trips."""
+"""A TLS handshake needs at most this many round trips."""
 
 
 def read_anchor(layout: Layout) -> str:
-    """The certificate of the CA with which this host signs."""
+    """Returns the certificate of the CA with which this host signs."""
     return ca.chain(host.required_text(layout.ca_certificate), host.required_text(layout.ca_key))[-1]
 
 
 def read_progress(layout: Layout) -> Progress:
+    """Returns this host's progress. The rotation is pending while `ca.crt` or the running etcd trusts the old CA."""
     pending = bool(read_previous_anchors(layout)) or host.text_of(layout.etcd_changed) == _CA_CHANGED
     return Progress(ca.mark(read_anchor(layout)), pending)
 
 
 def read_previous_anchors(layout: Layout) -> tuple[str, ...]:
-    """The trusted CA that has cross-signed the present one. Others in `ca.crt` are the user's, and stay."""
-    trusted = host.required_text(layout.ca_certificate)
-    key = host.required_text(layout.ca_key)
-    *links, anchor = ca.chain(trusted, key)
-    others = (each for each in certificates.split(trusted) if each != anchor)
-    return tuple(each for each in others if links and ca.is_issued_by(links[-1], each))
+    """Returns the certificates in `ca.crt` of the CA that has cross-signed the present one.
+
+    Any other certificates in that file were added by the user, and are not touched.
+    """
+    trusted_text = host.required_text(layout.ca_certificate)
+    ca_key = host.required_text(layout.ca_key)
+    *links, anchor = ca.chain(trusted_text, ca_key)
+    other_anchors = [trusted for trusted in certificates.split(trusted_text) if trusted != anchor]
+    if not links:
+        return ()
+    cross_signed = links[-1]
+    return tuple(other for other in other_anchors if ca.is_issued_by(cross_signed, other))
 
 
-def take(layout: Layout, name: str, key: str, replaces: str | None, now: Wall) -> None:
-    """Trusts the CA in `key` too, and gets a certificate from it. `ca.key` comes first, as it marks the change."""
+def take(layout: Layout, name: str, new_ca_key: str, replaces: str | None, now: Wall) -> None:
+    """Makes the host `name` trust the new CA besides the old one, and gives the host a certificate from the new one.
+
+    `replaces` is as for `progress.check_take`. `ca.key` is written first, because it shows that the rotation has begun.
+    """
     with host.locked(layout):
-        trusted, anchor = host.required_text(layout.ca_certificate), ca.chain("", key)[-1]
-        progress.check_take(read_progress(layout), ca.mark(anchor), replaces)
+        old_trusted_text = host.required_text(layout.ca_certificate)
+        new_chain = ca.chain("", new_ca_key)
+        new_anchor = new_chain[-1]
+        progress.check_take(read_progress(layout), ca.mark(new_anchor), replaces)
         certificate = host.required_text(layout.certificate)
-        if certificates.split(certificate)[1:] != ca.chain("", key):  # each new one makes the proxies reload
-            certificate = renewal.sign_certificate(layout, key, name, (), now)
-        for each in (trusted, anchor):
-            _check_accepted(layout, certificate, each)
-        both = "".join(dict.fromkeys((anchor, *certificates.split(trusted))))
+        is_from_new_ca = certificates.split(certificate)[1:] == new_chain
+        if not is_from_new_ca:  # a repeated call must not sign again, since each new certificate makes the proxies reload
+            certificate = renewal.sign_certificate(layout, new_ca_key, name, names=(), now=now)
+        _check_accepted(layout, certificate, old_trusted_text)
+        _check_accepted(layout, certificate, new_anchor)
+        new_trusted_text = "".join(dict.fromkeys((new_anchor, *certificates.split(old_trusted_text))))
         host.Worker(layout).run(
             [
-                File(layout.ca_key, key),
-                File(layout.ca_certificate, both, 0o644),
+                File(layout.ca_key, new_ca_key),
+                File(layout.ca_certificate, new_trusted_text, 0o644),
                 File(layout.certificate, certificate, 0o644),
             ]
         )
 
 
 def drop_previous(layout: Layout) -> None:
-    """etcd needs a restart after it."""
+    """Removes the previous CA from `ca.crt`, and notes that etcd needs a restart to stop trusting it."""
     with host.locked(layout):
-        trusted = host.required_text(layout.ca_certificate)
-        if old := read_previous_anchors(layout):
-            kept = "".join(each for each in certificates.split(trusted) if each not in old)
-            marks = [File(layout.etcd_changed, _CA_CHANGED)] if Path(layout.etcd).exists() else []
-            host.Worker(layout).run([*marks, File(layout.ca_certificate, kept, 0o644)])
+        trusted_text = host.required_text(layout.ca_certificate)
+        if previous_anchors := read_previous_anchors(layout):
+            remaining_text = "".join(anchor for anchor in certificates.split(trusted_text) if anchor not in previous_anchors)
+            restart_note = [File(layout.etcd_changed, _CA_CHANGED)] if Path(layout.etcd).exists() else []
+            host.Worker(layout).run([*restart_note, File(layout.ca_certificate, remaining_text, 0o644)])
 
 
-def _check_accepted(layout: Layout, certificate: str, trusted: str) -> None:
-    """Raises RequestRefused unless two members that trust `trusted` would accept this certificate from each other."""
-    trial = f"{layout.certificate}.trial"
-    host.Worker(layout).run([File(trial, certificate)])
+def _check_accepted(layout: Layout, certificate: str, trusted_text: str) -> None:
+    """Raises RequestRefused unless two members that trust these CAs would accept this certificate from each other."""
+    trial_file = f"{layout.certificate}.trial"
+    host.Worker(layout).run([File(trial_file, certificate)])
+
+    def new_context(protocol: int) -> ssl.SSLContext:
+        context = ssl.SSLContext(protocol)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.load_verify_locations(cadata="".join(certificates.split(trusted_text)))
+        context.load_cert_chain(trial_file, layout.key)
+        return context
+
     try:
-        there, back, ends = ssl.MemoryBIO(), ssl.MemoryBIO(), []
-        for protocol, pipes in ((ssl.PROTOCOL_TLS_CLIENT, (back, there)), (ssl.PROTOCOL_TLS_SERVER, (there, back))):
-            context = ssl.SSLContext(protocol)
-            context.check_hostname, context.verify_mode = False, ssl.CERT_REQUIRED
-            context.load_verify_locations(cadata="".join(certificates.split(trusted)))
-            context.load_cert_chain(trial, layout.key)
-            ends.append(context.wrap_bio(*pipes, server_side=protocol == ssl.PROTOCOL_TLS_SERVER))
-        for end in ends * _MAX_ROUND_TRIPS:
-            with suppress(ssl.SSLWantReadError):
-                end.do_handshake()
+        # A client and a server make a real handshake, through two buffers in memory.
+        to_server = ssl.MemoryBIO()
+        to_client = ssl.MemoryBIO()
+        client = new_context(ssl.PROTOCOL_TLS_CLIENT).wrap_bio(incoming=to_client, outgoing=to_server, server_side=False)
+        server = new_context(ssl.PROTOCOL_TLS_SERVER).wrap_bio(incoming=to_server, outgoing=to_client, server_side=True)
+        for _ in range(_MAX_ROUND_TRIPS):
+            for side in (client, server):
+                with suppress(ssl.SSLWantReadError):
+                    side.do_handshake()
     except ssl.SSLError as error:
         raise RequestRefused(
             "the members would refuse a certificate from this CA",
@@ -90,4 +115,4 @@ def _check_accepted(layout: Layout, certificate: str, trusted: str) -> None:
             hint="The CA must permit servers and clients with the hosts' names and addresses, localhost included.",
         ) from error
     finally:
-        Path(trial).unlink(missing_ok=True)
+        Path(trial_file).unlink(missing_ok=True)

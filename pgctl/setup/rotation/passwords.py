@@ -1,4 +1,4 @@
-"""The passwords in a member's file, and how they are replaced. Pure.
+"""Reads and replaces the passwords in a member's pgctl.yaml, whose text the parameter `text` holds. Pure.
 
 The role `pooler` is left out: it belongs to a PgBouncer whose file pgctl does not write.
 """
@@ -11,7 +11,7 @@ from pgctl.setup import ca, yaml_edit
 from pgctl.setup.rotation.progress import Progress
 
 Passwords = Mapping[str, str]
-"""By `Account.key`."""
+"""Passwords by the `key` of their `Account`."""
 
 SUPERUSER = ("postgresql", "authentication", "superuser")
 _REPLICATION = ("postgresql", "authentication", "replication")
@@ -28,60 +28,66 @@ _ACCOUNT_PATHS = (
 
 
 class Account(NamedTuple):
-    """A role, or an account of the REST API, at one place of the file."""
+    """A PostgreSQL role, or an account of the REST API, as one section of the file names it."""
 
-    place: tuple[str, ...]
+    path: tuple[str, ...]
+    """The keys that lead to the section."""
     username: str
     password: str
     previous: str
+    """The password before a rotation that is not finished; else empty."""
 
     @property
     def is_role(self) -> bool:
-        return self.place[0] == "postgresql"
+        return self.path[0] == "postgresql"
 
     @property
     def key(self) -> str:
-        """The same for all places that name one account."""
+        """Returns a name that is the same in all sections that name this account."""
         return f"{'role' if self.is_role else 'api'} {self.username}"
 
 
 def accounts(text: str) -> Iterator[Account]:
-    """Those that have a name and a password. Raises ConfigError."""
+    """Yields the accounts that have a user name and a password. Raises ConfigError."""
     document = yaml_edit.read(text)
-    for place in _ACCOUNT_PATHS:
-        found: Mapping[str, object] = document
-        for name in place:
-            found = json_values.fields(found.get(name))
-        username, password, previous = (str(found.get(key) or "") for key in ("username", "password", "previous_password"))
+    for path in _ACCOUNT_PATHS:
+        section: Mapping[str, object] = document
+        for name in path:
+            section = json_values.fields(section.get(name))
+        username, password, previous = (str(section.get(key) or "") for key in ("username", "password", "previous_password"))
         if username and password:
-            yield Account(place, username, password, previous)
+            yield Account(path, username, password, previous)
 
 
 def current(text: str) -> Passwords:
-    return {each.key: each.password for each in accounts(text)}
+    return {account.key: account.password for account in accounts(text)}
 
 
 def generate(text: str, new_password: Callable[[], str]) -> Passwords:
+    """Returns a new password for each account in the file."""
     return {key: new_password() for key in current(text)}
 
 
 def progress(text: str) -> Progress:
-    """The mark covers the passwords that must be the same on all members."""
-    found = tuple(accounts(text))
-    shared = [each.password for each in found if each.place in (SUPERUSER, _REPLICATION, _ADMINISTRATOR)]
-    return Progress(ca.digest(repr(shared)), any(each.previous for each in found))
+    """Returns the file's progress in a rotation. Its hash covers the passwords that must be the same on all members."""
+    all_accounts = tuple(accounts(text))
+    shared_passwords = [
+        account.password for account in all_accounts if account.path in (SUPERUSER, _REPLICATION, _ADMINISTRATOR)
+    ]
+    return Progress(mark=ca.digest(repr(shared_passwords)), pending=any(account.previous for account in all_accounts))
 
 
 def with_new(text: str, passwords: Passwords) -> str:
-    """The file with these passwords, and with those that they replace as `previous_password`."""
-    for each in accounts(text):
-        if (new := passwords.get(each.key, each.password)) != each.password:
-            text = yaml_edit.put(text, (*each.place, "previous_password"), each.password)
-            text = yaml_edit.put(text, (*each.place, "password"), new)
+    """Returns the file with these passwords. Each password that is replaced is kept as `previous_password`."""
+    for account in accounts(text):
+        new_password = passwords.get(account.key, account.password)
+        if new_password != account.password:
+            text = yaml_edit.put(text, (*account.path, "previous_password"), account.password)
+            text = yaml_edit.put(text, (*account.path, "password"), new_password)
     return text
 
 
 def without_previous(text: str) -> str:
-    for each in accounts(text):
-        text = yaml_edit.put(text, (*each.place, "previous_password"), None)
+    for account in accounts(text):
+        text = yaml_edit.put(text, (*account.path, "previous_password"), None)
     return text

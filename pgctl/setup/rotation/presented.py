@@ -7,13 +7,14 @@ from typing import NamedTuple
 from pgctl.config.layout import Layout
 
 SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
-"""SSLRequest, which one byte answers."""
+"""The message by which a client of PostgreSQL asks for TLS. The answer is one byte: S for yes, N for no."""
 PROXY_HEADER = b"PROXY UNKNOWN\r\n"
+"""The header of the PROXY protocol, which HAProxy expects first on its port for members."""
 _TIMEOUT = 3.0
 
 
 class Listener(NamedTuple):
-    """`opening` precedes the handshake."""
+    """A program that accepts TLS connections. `opening` is what a client must send before the handshake."""
 
     name: str
     address: str
@@ -22,13 +23,14 @@ class Listener(NamedTuple):
 
 
 def read_certificate(listener: Listener, layout: Layout) -> str | None:
-    """Its own certificate, unverified; None if it has no TLS. Raises OSError."""
+    """Returns the certificate that the program presents, unverified; None if it has no TLS. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     context.load_cert_chain(layout.certificate, layout.key)
-    with socket.create_connection((listener.address, listener.port), _TIMEOUT) as plain:
-        plain.sendall(listener.opening)
-        if listener.opening == SSL_REQUEST and plain.recv(1) == b"N":
+    with socket.create_connection((listener.address, listener.port), _TIMEOUT) as connection:
+        connection.sendall(listener.opening)
+        if listener.opening == SSL_REQUEST and connection.recv(1) == b"N":
             return None
-        with context.wrap_socket(plain) as secured:
-            return ssl.DER_cert_to_PEM_cert(secured.getpeercert(binary_form=True) or b"")
+        with context.wrap_socket(connection) as tls_connection:
+            return ssl.DER_cert_to_PEM_cert(tls_connection.getpeercert(binary_form=True) or b"")

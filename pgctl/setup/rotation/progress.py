@@ -1,4 +1,4 @@
-"""How far each host is with a change, and where the change continues. Pure."""
+"""The steps of a rotation, how far a host has got, and the member from which an unfinished rotation continues. Pure."""
 
 from collections.abc import Mapping
 from enum import StrEnum
@@ -13,29 +13,34 @@ class Secret(StrEnum):
 
 
 class Step(StrEnum):
-    """What a member is asked to do. Each can be repeated, and is answered with its `Progress`."""
+    """What a member is asked to do. Each step can be repeated, and the member answers with its `Progress`."""
 
     REPORT = "report"
     TAKE = "take"
-    """Take the new secret beside the old one."""
+    """Accept the new secret in addition to the old one."""
     SPREAD = "spread"
-    """Have another member take this one's. So no answer ever contains a secret."""
+    """Send this member's new secret to another member, as a TAKE. That way no answer ever contains a secret."""
     USE = "use"
     """Have this host's programs use the new secret."""
     FINISH = "finish"
-    """Drop the old one."""
+    """Drop the old secret."""
 
 
 class Progress(NamedTuple):
-    """`mark` is a hash of the host's newest secret. `pending`: the one before it still counts there."""
+    """How far one host is with a rotation."""
 
     mark: str = ""
+    """A hash of the host's newest secret."""
     pending: bool = False
+    """Whether the host still accepts the previous secret too."""
 
 
 def source_of_unfinished_change(hosts: Mapping[str, Progress]) -> str | None:
-    """The member whose secret an unfinished change spreads; None if there is no such change. Raises RequestRefused."""
-    pending = sorted(name for name, each in hosts.items() if each.pending)
+    """Returns a member that has the new secret of an unfinished rotation; None if no rotation is unfinished.
+
+    Raises RequestRefused if the members are in the middle of different rotations.
+    """
+    pending = sorted(name for name, progress in hosts.items() if progress.pending)
     if len({hosts[name].mark for name in pending}) > 1:
         raise RequestRefused(
             f"{', '.join(pending)} are in the middle of different changes",
@@ -44,7 +49,13 @@ def source_of_unfinished_change(hosts: Mapping[str, Progress]) -> str | None:
     return next(iter(pending), None)
 
 
-def check_take(own: Progress, new: str, replaces: str | None) -> None:
-    """Raises RequestRefused if another change got here first. Each begins on the same member, with `replaces`."""
-    if own.mark != new and (own.pending or replaces not in (None, own.mark)):
+def check_take(current: Progress, new_mark: str, replaces: str | None) -> None:
+    """Raises RequestRefused if another rotation has reached this member first.
+
+    Every rotation begins on the same member, and there `replaces` is the hash of the secret that it expects to find. So
+    of two rotations that begin at the same time, one is refused.
+    """
+    is_repetition = current.mark == new_mark
+    has_unexpected_secret = replaces is not None and replaces != current.mark
+    if not is_repetition and (current.pending or has_unexpected_secret):
         raise RequestRefused("another change is under way")

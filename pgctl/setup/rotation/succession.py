@@ -1,17 +1,21 @@
-"""The CA that replaces the cluster's, as the text of its `ca.key`. Reads and writes no file.
+"""Builds the text of `ca.key` for a CA that replaces the cluster's. Reads and writes no file.
 
-    key · the organisation's certificates, if any · the topmost one, cross-signed by the old CA · the new anchor
+The new CA is made by pgctl, or is an intermediate CA of the user's organisation. The text has, in this order:
+
+  1. the new CA's key
+  2. the organisation's certificates, if any, except the topmost one
+  3. the topmost certificate, cross-signed by the old CA
+  4. the new *anchor*, which is the certificate that `ca.crt` will hold
 
 Hosts present these certificates after their own. So whoever trusts the old CA accepts them from the first moment: a client,
-a member that has not got the news, and etcd, which reads its CAs only when it starts.
+a member that the rotation has not reached, and etcd, which reads its CAs only when it starts.
 
-The anchor is what `ca.crt` holds. For an intermediate it is a self-signed certificate of that key, and not the
-organisation's root: etcd lets in every certificate below its anchor.
+The anchor of an intermediate CA is a self-signed certificate for its key. It must not be the organisation's root, because
+etcd admits every certificate below its anchor.
 """
 
 import math
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise
 
 from pgctl.primitives.errors import ConfigError
 from pgctl.primitives.units import Wall
@@ -19,45 +23,49 @@ from pgctl.rest import certificates
 from pgctl.setup import ca, x509
 
 _MIN_VALIDITY = timedelta(days=30)
-"""With less `doctor` would ask for the next change at once."""
+"""A new CA must be valid for this long. With less, `doctor` would ask for the next rotation at once."""
 _ORDER_HINT = "Name a file with the CA's certificate, followed by those above it, up to the root."
 
 
 def new_ca(now: Wall) -> tuple[str, str]:
-    """Key and certificate. Its name differs from the old CA's, as some clients find an issuer by name alone."""
+    """Returns a new CA's key and certificate. Its name has the time, as some clients find an issuer by name alone."""
     return x509.new_ca(Wall(now - ca.BACKDATED), ca.CA_DAYS, f"pgctl {datetime.fromtimestamp(now, UTC):%Y-%m-%d %H:%M:%S}")
 
 
-def check(key: str, given: str, now: Wall) -> None:
+def check(key: str, chain_text: str, now: Wall) -> None:
     """Raises PgctlError unless this key and these certificates are those of a CA that can sign for the hosts."""
-    found = certificates.split(given)
+    chain = certificates.split(chain_text)
     moment = datetime.fromtimestamp(now, UTC)
-    if not found:
+    if not chain:
         raise ConfigError("--cert has no certificate in PEM", hint="Convert one in DER by `openssl x509 -inform der`.")
     if "ENCRYPTED" in key or "PRIVATE KEY-----" not in key:
         raise ConfigError("--key has no unencrypted key in PEM", hint="Convert it: openssl pkey -in FILE -out plain.key")
-    if not x509.has_key(found[0], key):
+    if not x509.has_key(chain[0], key):
         raise ConfigError("--key is not the key of the first certificate in --cert", hint=_ORDER_HINT)
-    for level, (each, issuer) in enumerate(pairwise((*found, found[-1])), start=1):
-        name = x509.subject_of(each)
-        if x509.allowed_depth(each) < level:
+    issuers = (*chain[1:], chain[-1])  # the root is its own issuer
+    for levels_below, (certificate, issuer) in enumerate(zip(chain, issuers, strict=True), start=1):
+        name = x509.subject_of(certificate)
+        if x509.allowed_depth(certificate) < levels_below:
             raise ConfigError(f'"{name}" may not sign certificates', hint="Ask for one with CA:TRUE and keyCertSign.")
-        if not x509.is_issued_by(each, issuer):
+        if not x509.is_issued_by(certificate, issuer):
             raise ConfigError(f'the issuer of "{name}" does not follow it in --cert', hint=_ORDER_HINT)
-        start = certificates.starts(each)[0]
-        end = certificates.ends(each)[0]
+        start = certificates.starts(certificate)[0]
+        end = certificates.ends(certificate)[0]
         if not start <= moment < end - _MIN_VALIDITY:
             hint = f"It must be valid now, and for {_MIN_VALIDITY.days} more days."
             raise ConfigError(f'"{name}" is valid from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M} UTC', hint=hint)
 
 
-def new_key_file(key: str, given: str, ca_certificate: str, ca_key: str, now: Wall) -> str:
-    """The new `ca.key`, from a CA that has passed `check` and the present two files. Raises PgctlError."""
-    found = certificates.split(given)
+def new_key_file(key: str, chain_text: str, old_ca_certificate: str, old_ca_key: str, now: Wall) -> str:
+    """Returns the text of the new `ca.key`. Raises PgctlError.
+
+    `key` and `chain_text` are those of the new CA, and must have passed `check`.
+    """
+    chain = certificates.split(chain_text)
     start = Wall(now - ca.BACKDATED)
-    crossed = x509.cross_sign(found[-1], ca.chain(ca_certificate, ca_key)[-1], ca_key, start)
-    as_it_is = (
-        len(found) == 1 and x509.allowed_depth(found[0]) == math.inf
-    )  # a limit would keep it from signing its own successor
-    anchor = found[0] if as_it_is else x509.cross_sign(found[0], found[0], key, start)
-    return "".join((x509.plain_key(key), *found[:-1], crossed, anchor))
+    old_anchor = ca.chain(old_ca_certificate, old_ca_key)[-1]
+    cross_signed = x509.cross_sign(chain[-1], old_anchor, old_ca_key, start)
+    # An anchor with a limit on its path length could not cross-sign its own successor in the next rotation.
+    is_unlimited_root = len(chain) == 1 and x509.allowed_depth(chain[0]) == math.inf
+    anchor = chain[0] if is_unlimited_root else x509.cross_sign(chain[0], chain[0], key, start)
+    return "".join((x509.plain_key(key), *chain[:-1], cross_signed, anchor))

@@ -80,7 +80,7 @@ def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool)
 def _passwords(context: CommandContext, text: str, *, yes: bool) -> None:
     change = Rotation(context, Secret.PASSWORDS)
     found = tuple(passwords.accounts(text))
-    if not any(each.place == passwords.SUPERUSER for each in found):
+    if not any(each.path == passwords.SUPERUSER for each in found):
         raise ConfigError(f"{LAYOUT.configuration} has no name and password of the superuser", hint=_BY_HAND)
     roles, api = (", ".join({each.username: 0 for each in found if each.is_role == role}) for role in (True, False))
     plan = f"The roles {roles} and the REST accounts {api} get new passwords on {', '.join(change.members)}."
