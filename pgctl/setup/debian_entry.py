@@ -16,7 +16,7 @@ from pathlib import Path
 
 from pgctl.postgresql import files
 from pgctl.postgresql.config import config_text, own_file
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes, postmasters
 from pgctl.primitives.errors import ServerError
 from pgctl.setup.facts import DEBIAN_CONFIG_DIR, ENTRY_FILES
 from pgctl.setup.steps import RETIRED_SUFFIX
@@ -129,7 +129,7 @@ def _redirect_postmaster_opts(entry_conf: Path, data_dir: Path) -> None:
 def _runs_with(entry_conf: Path, data_dir: Path) -> bool:
     """Returns whether the server runs, and was started with this configuration file."""
     pid_file = postmasters.read_pid_file(data_dir / "postmaster.pid")
-    return pid_file is not None and str(entry_conf) in postmasters.title(pid_file.pid)
+    return pid_file is not None and str(entry_conf) in os_processes.title(pid_file.pid)
 
 
 def _retire(entry: Path) -> None:

@@ -20,7 +20,7 @@ from pgctl.ha.types.jobs import Bootstrap, Job
 from pgctl.ha.types.view import JobState
 from pgctl.model.server.server_config import ServerConfig, SlotPlan
 from pgctl.model.server.server_state import Phase, ServerState
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes
 from pgctl.primitives.units import Seconds
 from tests.contract.lab import Commit, Fate
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, DYNAMIC, Member, member, soon
@@ -164,7 +164,7 @@ class RealLab:
     def _processes(self, member: str) -> list[int]:
         postmaster = self.look(member).postmaster
         assert postmaster is not None
-        return [postmaster.pid, *postmasters.children(postmaster.pid)]
+        return [postmaster.pid, *os_processes.children(postmaster.pid)]
 
     def hang(self, member: str) -> None:
         self._stopped[member] = self._processes(member)

@@ -27,7 +27,7 @@ from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.postgresql import pg_options, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import bootstrap
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import leftovers, postmasters
 from pgctl.postgresql.server import Server
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import Row
@@ -111,7 +111,7 @@ class TriedServer(Server):
     def kill(self) -> None:
         """The postmaster and all its children."""
         postmasters.kill_tree(self._instance, postmasters.find(self._instance))
-        postmasters.end_orphans(self._instance)
+        leftovers.end_orphans(self._instance)
 
 
 @dataclass

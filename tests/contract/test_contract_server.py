@@ -23,7 +23,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import settings_copy
 from pgctl.postgresql.messages import complaints, tail
 from pgctl.postgresql.operations import remove_data, staging
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes, postmasters
 from pgctl.postgresql.sql import queries
 from pgctl.postgresql.version import DECODING_ON_DEMAND
 from pgctl.postgresql.wal import archive_backlog, reserved_timelines
@@ -440,7 +440,7 @@ def test_a_frozen_server_hangs_and_the_look_does_not(alpha: Member) -> None:
     state = alpha.look()
     assert state.postmaster is not None
     os.kill(state.postmaster.pid, signal.SIGSTOP)
-    family = (*postmasters.children(state.postmaster.pid), state.postmaster.pid)  # a child that ends stays as a zombie
+    family = (*os_processes.children(state.postmaster.pid), state.postmaster.pid)  # a child that ends stays as a zombie
     for pid in family:
         os.kill(pid, signal.SIGSTOP)
     hung = alpha.server.probe(Seconds(0.5))
@@ -502,7 +502,7 @@ def test_a_server_that_recovers_from_the_crash_of_a_child_can_be_stopped(alpha: 
     children = Path(f"/proc/{postmaster.pid}/task/{postmaster.pid}/children")
 
     def named(word: str) -> list[int]:
-        return [pid for pid in map(int, children.read_text().split()) if word in postmasters.title(pid)]
+        return [pid for pid in map(int, children.read_text().split()) if word in os_processes.title(pid)]
 
     os.kill(named("walwriter")[0], signal.SIGKILL)
     until = soon()

@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes
 from tests.e2e.synchrony import WAITING, standbys, synchronous
 from tests.signals import send_all
 
@@ -26,7 +26,7 @@ def test_a_voter_confirms_nothing_for_a_primary_that_was_only_frozen(build):
     cluster.wait("both standbys vote", synchronous(cluster, 2))
     cluster.query(former, "CREATE TABLE t (n int)")
     postmaster = cluster.server(former).pid
-    server = [postmaster, *postmasters.children(postmaster)]
+    server = [postmaster, *os_processes.children(postmaster)]
     candidate, voter = standbys(cluster)
     cluster.signal_agent(former, signal.SIGSTOP)
     cluster.kill_fence(former)

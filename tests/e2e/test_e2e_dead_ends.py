@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes
 from tests.signals import send_all
 
 pytestmark = [pytest.mark.e2e, pytest.mark.store("etcd3")]
@@ -21,8 +21,8 @@ def synchronous_standby(cluster, other_than=""):
 def test_a_lost_standby_is_replaced_while_a_restart_waits_for_its_checkpoint(build):
     cluster = build({"synchronous_mode": True}).start()
     leader, lost = cluster.wait_leader(), synchronous_standby(cluster)
-    processes = postmasters.children(cluster.server(leader).pid)
-    checkpointer = [pid for pid in processes if "checkpointer" in postmasters.title(pid)]
+    processes = os_processes.children(cluster.server(leader).pid)
+    checkpointer = [pid for pid in processes if "checkpointer" in os_processes.title(pid)]
     with ThreadPoolExecutor(1) as pool:
         send_all(checkpointer, signal.SIGSTOP)
         try:

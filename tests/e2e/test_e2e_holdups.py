@@ -10,7 +10,7 @@ import psycopg2
 import pytest
 from psycopg2.extras import LogicalReplicationConnection
 
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes
 from pgctl.primitives.errors import StoreUnreachable
 from tests.e2e import editing
 from tests.e2e.cluster import Cluster
@@ -63,7 +63,7 @@ def deaf_consumer(cluster: Cluster, leader: str) -> Iterator[None]:
 @contextmanager
 def receiver_frozen(cluster: Cluster, name: str) -> Iterator[None]:
     """The standby stays connected and answers queries, and confirms nothing, as when its disk stalls."""
-    receiver = [pid for pid in postmasters.children(cluster.server(name).pid) if "walreceiver" in postmasters.title(pid)]
+    receiver = [pid for pid in os_processes.children(cluster.server(name).pid) if "walreceiver" in os_processes.title(pid)]
     send_all(receiver, signal.SIGSTOP)
     try:
         yield

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes
 from pgctl.postgresql.process.serving import PROBE_FILE
 from tests import process
 from tests.contract.hanging_disk import hanging_disk
@@ -49,7 +49,7 @@ def test_a_primary_whose_disk_hangs_is_replaced_and_no_commit_is_lost(build) -> 
     server = cluster.server(first)
     with Writer(cluster) as writer:
         pause(cluster)
-        with hanging_disk(server.pid, *postmasters.children(server.pid)):
+        with hanging_disk(server.pid, *os_processes.children(server.pid)):
             wait_reported(cluster, first, "its disk does not complete writes")
             assert cluster.pgctl("resume").returncode == 0
             cluster.wait("another member leads", lambda: cluster.leader() == second)

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes
 from tests.e2e.cluster import Cluster
 from tests.e2e.conftest import Build
 from tests.e2e.split_brain import SplitBrainDetector
@@ -97,7 +97,7 @@ def frozen_server(cluster: Cluster, name: str) -> Iterator[None]:
     """All processes of a member's server stand still; its agent works, and PostgreSQL's connections stay open."""
     server = cluster.server(name)
     assert server is not None
-    family = [server.pid, *postmasters.children(server.pid)]
+    family = [server.pid, *os_processes.children(server.pid)]
     send_all(family, signal.SIGSTOP)
     try:
         yield

@@ -26,7 +26,7 @@ from pgctl.postgresql import files, listening, run
 from pgctl.postgresql.config import config_text, parameters
 from pgctl.postgresql.instance import Instance, script_environment
 from pgctl.postgresql.operations import login
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import leftovers
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import show_bytes, show_count, show_duration
@@ -154,7 +154,7 @@ class PgBackRest:
 
     def clear_scratch(self) -> None:
         if self.scratch.exists():
-            postmasters.end_all_in(self.instance, self.scratch)
+            leftovers.end_all_in(self.instance, self.scratch)
             with files.writing(self.scratch):
                 shutil.rmtree(self.scratch)
 

@@ -31,7 +31,7 @@ from pgctl.model.wal.timelines import TimelineHistory
 from pgctl.postgresql import files, run
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import staging
-from pgctl.postgresql.process import controldata, postmasters, start
+from pgctl.postgresql.process import controldata, leftovers, postmasters, start
 from pgctl.postgresql.slots import physical_slots
 from pgctl.postgresql.sql import connection, queries
 from pgctl.postgresql.sql.connection import Connection
@@ -295,7 +295,7 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
     tool.make_scratch()
     with files.writing(instance.data_dir):
         for left in instance.data_dir.glob(f"{staging.PREFIX}*"):  # the server of an interrupted clone
-            postmasters.end_all_in(instance, left)
+            leftovers.end_all_in(instance, left)
         staged = staging.prepare(instance.data_dir, [], 0)
         restored = instance.at(staged)
         try:

@@ -25,7 +25,7 @@ from pgctl.postgresql.config import config_files, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, outside, remove_data, script, source_size, staging
 from pgctl.postgresql.operations.disk_space import Need
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import leftovers
 from pgctl.postgresql.slots import physical_slots
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import timeline_history
@@ -111,7 +111,7 @@ def end_abandoned(instance: Instance) -> None:
     # These are parts of command lines, in which a NUL separates the arguments.
     pg_basebackup = f"\0--pgdata={data_dir / staging.PREFIX}"
     custom_method = f"\0--role=replica\0--datadir={data_dir}\0"
-    postmasters.end_programs(instance, (pg_basebackup, custom_method))
+    leftovers.end_programs(instance, (pg_basebackup, custom_method))
 
 
 def usable_methods(instance: Instance, source: Upstream | None, methods: tuple[str, ...] | None) -> list[str]:
@@ -171,7 +171,7 @@ def _guard_disk_space(instance: Instance, source: Upstream | None, method: str) 
         needs, _ = measure(instance, source, method)
         # An interrupted clone takes disk space, and a server may still run in it.
         for staged in instance.data_dir.glob(f"{staging.PREFIX}*"):
-            postmasters.end_all_in(instance, staged)
+            leftovers.end_all_in(instance, staged)
         staging.discard(instance.data_dir, [need.directory for need in needs])
         volumes = disk_space.volumes(needs, {})
         if is_built_in and (refusal := clone_plan.why_too_large(volumes)):

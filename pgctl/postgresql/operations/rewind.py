@@ -19,7 +19,7 @@ from pgctl.postgresql import conninfo, files, pg_options, version
 from pgctl.postgresql.config import config_files, config_text, paths, settings_copy
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import disk_space, login, rewind_source, rewind_undo
-from pgctl.postgresql.process import fallback, permissions, postmasters, rewinding
+from pgctl.postgresql.process import fallback, leftovers, permissions, rewinding
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import archive, waldump
 from pgctl.primitives import linux
@@ -64,8 +64,8 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
 
     `timeline` is the source's timeline, and `control` is the local pg_control.
     """
-    postmasters.end_orphans(instance)
-    postmasters.remove_empty_locks(instance)
+    leftovers.end_orphans(instance)
+    leftovers.remove_empty_locks(instance)
     permissions.restrict(instance)
     rewind_undo.complete_version_files(instance.data_dir)
     is_untouched = not rewinding.was_interrupted(instance.data_dir)  # otherwise pg_wal has parts of another server's files
@@ -120,7 +120,7 @@ def _finish_recovery(instance: Instance) -> None:
     instance.progress("replaying the WAL since the last checkpoint")
     arguments = [*fallback.former_values(instance), _KEEP_ALL_WAL]  # a changed parameter may keep it from starting
     single_user = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
-    variables = postmasters.stale_lock_environment(instance, ())
+    variables = leftovers.stale_lock_environment(instance, ())
     result = instance.run([*single_user, *arguments, "template1"], None, variables=variables, cancelled=instance.cancelled)
     result.require("could not finish the recovery before the rewind")
 
@@ -161,7 +161,7 @@ def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: Se
     with login.files_for([(source.host, source.port)], role) as environment:
         # The source would take longer to compile pg_rewind's query for its files than to run it.
         environment |= {"PGOPTIONS": f"-c jit=off {options}"}
-        environment |= postmasters.stale_lock_environment(instance, ())
+        environment |= leftovers.stale_lock_environment(instance, ())
         command_line = command(instance, source, conf)
         while True:
             result = instance.run(command_line, None, variables=environment, on_line=on_line, cancelled=instance.cancelled)

@@ -30,7 +30,7 @@ from pgctl.model.failover.holdups import CANDIDATE_WITHIN, CONFIRM_WITHIN, SESSI
 from pgctl.model.server.server_state import ServerState
 from pgctl.model.stored import sync
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, postmasters
+from pgctl.postgresql.process import controldata, os_processes, postmasters
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant, Seconds
 
@@ -187,7 +187,7 @@ class ShutdownWatch:
         postmaster = postmasters.find(instance)
         control = controldata.read_if_possible(instance)
         checkpoint_waits = control is not None and control.state in _STATES_BEFORE_CHECKPOINT
-        living_pids = postmasters.children(postmaster.pid) if postmaster is not None and checkpoint_waits else []
+        living_pids = os_processes.children(postmaster.pid) if postmaster is not None and checkpoint_waits else []
         self._receivers = {pid: receiver for pid, receiver in self._receivers.items() if pid in living_pids}
         for pid in self._receivers.keys() & overdue:
             with suppress(ProcessLookupError):

@@ -17,7 +17,7 @@ from pgctl.model.server.server_config import Upstream
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.config import config_files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata, postmasters
+from pgctl.postgresql.process import controldata, os_processes, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.wal import resets, segments
 from pgctl.primitives.units import Instant
@@ -88,6 +88,6 @@ def awaited_at_start(instance: Instance) -> tuple[str, bool]:
     titles = postmasters.titles(postmasters.find(instance))
     suffix_by_pid = {pid: match[1] for pid, title in titles.items() if (match := _STARTUP_TITLE.search(title))}
     is_trying_source = any("walreceiver" in title for title in titles.values()) or any(
-        map(postmasters.children, suffix_by_pid)
+        map(os_processes.children, suffix_by_pid)
     )
     return next(iter(suffix_by_pid.values()), ""), is_trying_source

@@ -8,19 +8,17 @@ import logging
 import os
 import select
 import signal
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
 
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import ControlData, Postmaster
 from pgctl.postgresql import run
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import controldata
-from pgctl.primitives import linux
+from pgctl.postgresql.process import controldata, os_processes
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError, explained
 from pgctl.primitives.threads import Call
@@ -40,8 +38,6 @@ _LOGIN_WITHIN = 1.0
 """Seconds in which a client connects, finds that the server is read-only, and leaves."""
 _CACHE_SERVES_FOR_S = 0.01
 _PID_FILE_TIMEOUT_S = 0.5
-_MAX_NAME_CHARS = 15
-"""The kernel cuts a process's name to this length."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,22 +51,13 @@ class PidFile:
     """`starting`, `stopping`, `ready`, `standby` (up, but no hot standby), or empty when not yet written."""
 
 
-def _text(path: str | Path) -> str:
-    """Reads a small file with only three system calls. A health check reads two files, and each call releases the GIL."""
-    file = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return os.read(file, 4096).decode("utf-8", "replace")
-    finally:
-        os.close(file)
-
-
 def read_pid_file(path: Path, sign: int = 1) -> PidFile | None:
     """Returns None if the file is absent or half written, or if its pid has the other sign.
 
     A single-user server writes a negative pid; pass `sign=-1` to read that. Source: PostgreSQL, pidfile.h.
     """
     try:
-        lines = _text(path).split("\n")
+        lines = os_processes.read_small_file(path).split("\n")
         pid = sign * int(lines[0])
         start_time = int(lines[2])
     except (OSError, ValueError, IndexError):
@@ -99,11 +86,11 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
     """
     if pid_file.pid in (os.getpid(), os.getppid()):
         return None
-    process = _stat(pid_file.pid)
+    process = os_processes.find(pid_file.pid)
     if process is None or works_elsewhere(instance, pid_file.pid):
         return None
     program = instance.section.bin_names.get("postgres", "postgres")  # only the name matters; the path would need a search
-    has_server_name = process.name in ("postgres", "postmaster", os.path.basename(program)[:_MAX_NAME_CHARS])
+    has_server_name = process.name in ("postgres", "postmaster", os.path.basename(program)[: os_processes.MAX_NAME_CHARS])
     boot_time = instance.clock.wall() - instance.clock.now()
     has_other_start_time = abs(boot_time + process.started - pid_file.start_time) > _CLOCK_TOLERANCE_S
     if not has_server_name and has_other_start_time:
@@ -111,98 +98,21 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
     return Postmaster(pid_file.pid, process.started)
 
 
-def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path]) -> dict[str, str]:
-    """Returns the environment variables that make a new server ignore the lock files of its dead predecessor.
-
-    Their pid may belong to another program by now, or to a zombie in a container without an init. The server ignores a lock
-    file that names its grandparent. Source: PostgreSQL, miscinit.c.
-    """
-    data_dir = os.path.realpath(instance.data_dir)
-    for path in _lock_files(instance, socket_directories):
-        lock = read_pid_file(path) or read_pid_file(path, sign=-1)
-        if lock is None or os.path.realpath(lock.data_dir) != data_dir or not Path(f"/proc/{lock.pid}").exists():
-            continue
-        if verify(instance, lock) is None:
-            return {"PG_GRANDPARENT_PID": str(lock.pid)}
-    return {}
-
-
-def remove_empty_locks(instance: Instance) -> None:
-    """Removes the lock files that a power cut has left empty, with which PostgreSQL refuses to start.
-
-    A starting server's file is empty for an instant too, so a new one stays.
-    """
-    for path in _lock_files(instance, instance.socket_directories):
-        with suppress(OSError):
-            is_old = abs(instance.clock.wall() - path.stat().st_mtime) > _CLOCK_TOLERANCE_S
-            if is_old and not _text(path).strip("\0"):
-                path.unlink()
-                log.warning('removed the empty lock file "%s"', path)
-
-
-def _lock_files(instance: Instance, socket_directories: Iterable[Path]) -> list[Path]:
-    return [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
-
-
-class Process(NamedTuple):
-    """This is what /proc/<pid>/stat says about a living process."""
-
-    pid: int
-    name: str
-    state: str
-    parent: int
-    started: float
-    """This is in seconds since the host booted."""
-
-
-def _stat(pid: int) -> Process | None:
-    """Returns the process, or None if it is gone or a zombie."""
-    try:
-        text = _text(f"/proc/{pid}/stat")
-    except OSError:
-        return None
-    name, _, after_name = text.partition("(")[2].rpartition(")")
-    fields = after_name.split()
-    if len(fields) < 20 or fields[0] in "ZX":
-        return None
-    started = int(fields[19]) / os.sysconf("SC_CLK_TCK")
-    return Process(pid, name, state=fields[0], parent=int(fields[1]), started=started)
-
-
-def _processes() -> Iterator[Process]:
-    """Yields all living processes."""
-    for entry in os.listdir("/proc"):
-        if entry.isdigit() and (process := _stat(int(entry))) is not None:
-            yield process
-
-
-def children(pid: int) -> list[int]:
-    """Returns the processes whose parent is `pid`."""
-    return [process.pid for process in _processes() if process.parent == pid]
-
-
 def started_since(postmaster: Postmaster, since: Instant) -> list[int]:
     """Returns the postmaster's children that have started at or after `since`. The kernel rounds a start down to a tick."""
     earliest = since - 1 / os.sysconf("SC_CLK_TCK")
-    return [pid for pid in children(postmaster.pid) if (process := _stat(pid)) is not None and process.started >= earliest]
-
-
-def is_runnable(pid: int) -> bool:
-    """Returns whether a process runs, or waits only for a processor."""
-    process = _stat(pid)
-    return process is not None and process.state == "R"
-
-
-def title(pid: int) -> str:
-    """Returns the title of a server process, as `ps` shows it; empty if it is gone."""
-    with suppress(OSError):
-        return Path(f"/proc/{pid}/cmdline").read_bytes().replace(b"\0", b" ").decode("utf-8", "replace").strip()
-    return ""
+    return [
+        pid
+        for pid in os_processes.children(postmaster.pid)
+        if (process := os_processes.find(pid)) is not None and process.started >= earliest
+    ]
 
 
 def titles(postmaster: Postmaster | None) -> dict[int, str]:
     """Returns the title of each of the server's processes by pid, such as `postgres: prod: checkpointer`."""
-    return {pid: title(pid) for pid in children(postmaster.pid)} if postmaster is not None else {}
+    if postmaster is None:
+        return {}
+    return {pid: os_processes.title(pid) for pid in os_processes.children(postmaster.pid)}
 
 
 def works_elsewhere(instance: Instance, pid: int) -> bool:
@@ -214,7 +124,7 @@ def works_elsewhere(instance: Instance, pid: int) -> bool:
 
 def is_alive(postmaster: Postmaster) -> bool:
     """Returns whether this process still runs, and its pid has not been reused."""
-    process = _stat(postmaster.pid)
+    process = os_processes.find(postmaster.pid)
     return process is not None and process.started == postmaster.started
 
 
@@ -223,8 +133,8 @@ def has_died(postmaster: Postmaster) -> bool:
 
     Its children notice its death while the kernel still lists it. It has no memory then, and so no title.
     """
-    if not title(postmaster.pid) and (fd := open_pidfd(postmaster)) is not None:
-        exited(fd, _EXITS_WITHIN_MS)
+    if not os_processes.title(postmaster.pid) and (fd := open_pidfd(postmaster)) is not None:
+        os_processes.exited(fd, _EXITS_WITHIN_MS)
         os.close(fd)
     return not is_alive(postmaster)
 
@@ -272,18 +182,11 @@ def open_pidfd(postmaster: Postmaster | None) -> int | None:
     """Returns a pidfd of this very process, readable when it exits; None when it is gone. The caller closes it."""
     if postmaster is None:
         return None
-    for fd in _pidfds([postmaster.pid]):
+    for fd in os_processes.open_pidfds([postmaster.pid]):
         if is_alive(postmaster):
             return fd
         os.close(fd)
     return None
-
-
-def exited(fd: int, milliseconds: float) -> bool:
-    """Waits for the process behind a pidfd, and returns whether it has exited."""
-    poller = select.poll()
-    poller.register(fd, select.POLLIN)
-    return bool(poller.poll(max(0.0, milliseconds)))
 
 
 class ExitWatch:
@@ -300,9 +203,9 @@ class ExitWatch:
         if (postmaster_fd := open_pidfd(postmaster)) is not None:
             self._pidfds.append(postmaster_fd)
             if child is not None:
-                self._pidfds += _pidfds([child])
+                self._pidfds += os_processes.open_pidfds([child])
         for pidfd in self._pidfds:
-            if not exited(pidfd, 0):
+            if not os_processes.exited(pidfd, 0):
                 self._epoll.register(pidfd, select.EPOLLIN)
 
     def fileno(self) -> int | None:
@@ -318,15 +221,10 @@ class ExitWatch:
             os.close(pidfd)
 
 
-def _send(fd: int, number: signal.Signals) -> None:
-    with suppress(ProcessLookupError):
-        linux.pidfd_send_signal(fd, number)
-
-
 def send_signal(postmaster: Postmaster | None, number: signal.Signals) -> None:
     """Signals the postmaster, if there is one."""
     if (fd := open_pidfd(postmaster)) is not None:
-        _send(fd, number)
+        os_processes.signal_pidfd(fd, number)
         os.close(fd)
 
 
@@ -368,12 +266,12 @@ def stop(
         log.info("the server recovers from a crash, and has nothing to finish: an immediate stop")
         mode = StopMode.IMMEDIATE
     try:
-        _send(fd, SIGNALS[mode])
+        os_processes.signal_pidfd(fd, SIGNALS[mode])
         if _wait_for_exit(instance, fd, is_overdue, on_safe, watch):
             return
         log.warning("the server did not stop before the deadline: an immediate stop follows")
-        _send(fd, signal.SIGQUIT)
-        if exited(fd, _IMMEDIATE_STOP_TIMEOUT_S * 1000):
+        os_processes.signal_pidfd(fd, signal.SIGQUIT)
+        if os_processes.exited(fd, _IMMEDIATE_STOP_TIMEOUT_S * 1000):
             return
         log.error("the server did not end %s after the immediate stop: killing it", show_duration(_IMMEDIATE_STOP_TIMEOUT_S))
         kill_tree(instance, postmaster)
@@ -394,8 +292,8 @@ def drain(instance: Instance) -> None:
     began_at = instance.clock.now()
     until = instance.after(_LOGIN_WITHIN)
     try:
-        _send(fd, SIGNALS[StopMode.SMART])
-        while instance.clock.now() < until and not exited(fd, _POLL_INTERVAL_MS):
+        os_processes.signal_pidfd(fd, SIGNALS[StopMode.SMART])
+        while instance.clock.now() < until and not os_processes.exited(fd, _POLL_INTERVAL_MS):
             refuses_logins = not accepts_connections(instance.pid_file, postmaster)
             if refuses_logins and not started_since(postmaster, Instant(began_at - _LOGIN_WITHIN)):
                 return
@@ -427,7 +325,7 @@ def _wait_for_exit(
     Calls `on_safe` at most once. Raises ServerError if cancelled.
     """
     last_content = controldata.content(instance)
-    while not exited(fd, _POLL_INTERVAL_MS):
+    while not os_processes.exited(fd, _POLL_INTERVAL_MS):
         if instance.cancelled():
             raise ServerError("the stop was cancelled", detail="the server is still stopping")
         if is_overdue():
@@ -448,8 +346,8 @@ def kill_tree(instance: Instance, postmaster: Postmaster | None) -> None:
     SIGSTOP comes first, so that the postmaster starts no more children.
     """
     if postmaster is not None and (fd := open_pidfd(postmaster)) is not None:
-        _send(fd, signal.SIGSTOP)
-        _kill_all(instance, [fd, *_pidfds(children(postmaster.pid))])
+        os_processes.signal_pidfd(fd, signal.SIGSTOP)
+        kill_all(instance, [fd, *os_processes.open_pidfds(os_processes.children(postmaster.pid))])
 
 
 def kill_at_once(postmaster: Postmaster) -> None:
@@ -463,83 +361,19 @@ def kill_at_once(postmaster: Postmaster) -> None:
         if is_alive(postmaster):
             os.kill(postmaster.pid, signal.SIGSTOP)
             for _ in range(2):  # the postmaster may have been forking another child
-                for child in children(postmaster.pid):
+                for child in os_processes.children(postmaster.pid):
                     with suppress(ProcessLookupError):
                         os.kill(child, signal.SIGKILL)
             os.kill(postmaster.pid, signal.SIGKILL)
 
 
-def orphans(instance: Instance) -> list[int]:
-    """Returns the server processes of this data directory. While there is no postmaster, they are the ones that outlived it.
-
-    A process in another container may work in another directory of the same name, so the directories are compared.
-    """
-    names = {"postgres", os.path.basename(instance.program("postgres"))[:_MAX_NAME_CHARS]}
-    return [process.pid for process in _processes() if process.name in names and _works_in(process.pid, instance.data_dir)]
-
-
-def end_orphans(instance: Instance) -> None:
-    """Sends SIGKILL to processes that outlived their postmaster: they may still write, and prevent a new start.
-
-    Raises ServerError if they do not end.
-    """
-    if find(instance) is not None:
-        return
-    if fds := _pidfds(orphans(instance)):
-        log.warning("killing %d server processes that outlived their postmaster", len(fds))
-    _kill_all(instance, fds)
-
-
-def end_all_in(instance: Instance, directory: Path) -> None:
-    """Sends SIGKILL to every process that works in a directory or below it, and to those that they start meanwhile.
-
-    Raises ServerError if they do not end.
-    """
-    while fds := _pidfds(process.pid for process in _processes() if _works_in(process.pid, directory, or_below=True)):
-        _kill_all(instance, fds)
-
-
-def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
-    """Kills the programs that have one of these texts in their command lines, each with the session that it leads.
-
-    A program in another container may name another data directory by the same path, and is spared. Raises ServerError.
-    """
-    directory = instance.data_dir if instance.data_dir.exists() else instance.data_dir.parent
-    session_by_pid = {}
-    matching_pids = set()
-    for process in _processes():
-        pid = process.pid
-        with suppress(OSError):
-            session_by_pid[pid] = os.getsid(pid)
-            command = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
-            if any(argument in command for argument in arguments) and os.path.samefile(
-                f"/proc/{pid}/root{directory}", directory
-            ):
-                matching_pids.add(pid)
-    if fds := _pidfds(pid for pid, session in session_by_pid.items() if pid in matching_pids or session in matching_pids):
-        log.warning("killing %d processes that an earlier agent has left", len(fds))
-    _kill_all(instance, fds)
-
-
-def _works_in(pid: int, directory: Path, *, or_below: bool = False) -> bool:
-    """Returns whether the process's working directory is this one, or with `or_below` lies below it. It compares inodes."""
-    path = f"/proc/{pid}/cwd"
-    with suppress(OSError):
-        while not os.path.samefile(path, directory):
-            if not or_below or os.path.samefile(path, f"{path}/.."):
-                return False
-            path += "/.."
-        return True
-    return False
-
-
-def _kill_all(instance: Instance, fds: list[int]) -> None:
-    """Kills the processes, waits for them, closes their pidfds."""
+def kill_all(instance: Instance, fds: list[int]) -> None:
+    """Kills the processes behind these pidfds, waits for them, and closes the pidfds. Raises ServerError if one survives."""
     try:
         for fd in fds:
-            _send(fd, signal.SIGKILL)
+            os_processes.signal_pidfd(fd, signal.SIGKILL)
         until = instance.clock.now() + _KILL_TIMEOUT_S
-        if not all(exited(fd, (until - instance.clock.now()) * 1000) for fd in fds):
+        if not all(os_processes.exited(fd, (until - instance.clock.now()) * 1000) for fd in fds):
             raise ServerError(
                 "the server cannot be killed",
                 detail="one of its processes did not end after SIGKILL",
@@ -548,12 +382,3 @@ def _kill_all(instance: Instance, fds: list[int]) -> None:
     finally:
         for fd in fds:
             os.close(fd)
-
-
-def _pidfds(pids: Iterable[int]) -> list[int]:
-    """Opens a pidfd for each process that still exists."""
-    fds = []
-    for pid in pids:
-        with suppress(OSError):
-            fds.append(linux.pidfd_open(pid))
-    return fds

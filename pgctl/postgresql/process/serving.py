@@ -14,7 +14,7 @@ from pgctl.model.server.server_state import Postmaster
 from pgctl.model.server.serving import Cause
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import os_processes, postmasters
 from pgctl.postgresql.sql import connection
 from pgctl.postgresql.sql.connection import NoAnswer, SessionRefused
 from pgctl.primitives.errors import ServerError
@@ -123,10 +123,10 @@ def is_only_busy(instance: Instance, backend: int | None) -> bool:
     postmaster = postmasters.find(instance)
     if postmaster is None:
         return False
-    if backend is not None and postmasters.title(backend).endswith(" waiting"):
+    if backend is not None and os_processes.title(backend).endswith(" waiting"):
         return True
     recent_pids = postmasters.started_since(postmaster, instance.after(-_RECENT_LOGIN_S))
-    return any(map(postmasters.is_runnable, recent_pids)) or _logins_wait_for_lock(postmaster)
+    return any(map(os_processes.is_runnable, recent_pids)) or _logins_wait_for_lock(postmaster)
 
 
 def _logins_wait_for_lock(postmaster: Postmaster) -> bool:

@@ -13,7 +13,16 @@ from pgctl.postgresql import files, run
 from pgctl.postgresql.config import parameters, paths
 from pgctl.postgresql.instance import Instance, child_environment
 from pgctl.postgresql.messages.tail import Tail
-from pgctl.postgresql.process import controldata, permissions, postmasters, rewinding, server_lock, start_errors
+from pgctl.postgresql.process import (
+    controldata,
+    leftovers,
+    os_processes,
+    permissions,
+    postmasters,
+    rewinding,
+    server_lock,
+    start_errors,
+)
 from pgctl.postgresql.wal import truncated
 from pgctl.primitives import linux
 from pgctl.primitives.errors import ServerError, StillStarting
@@ -98,12 +107,12 @@ def _start_and_wait(
 ) -> None:
     if postmasters.has_single_user_server(instance):
         raise ServerError("a single-user server uses the data directory", hint="End that server first.")
-    postmasters.end_orphans(instance)
-    postmasters.remove_empty_locks(instance)
+    leftovers.end_orphans(instance)
+    leftovers.remove_empty_locks(instance)
     _make_directories(instance)
     tail = Tail(first_searched=0)
     tail.read(instance)  # skips the log of earlier starts
-    extra_variables = postmasters.stale_lock_environment(instance, instance.socket_directories)
+    extra_variables = leftovers.stale_lock_environment(instance, instance.socket_directories)
     if instance.options.krbsrvname:
         extra_variables["PGKRBSRVNAME"] = instance.options.krbsrvname
     old_pid_file = postmasters.read_pid_file(instance.pid_file)
@@ -143,7 +152,7 @@ def wait_until_ready(
     ready_statuses = ("ready", "standby") if recovering is None else ("ready",)
     next_call_at = instance.clock.now() + _RECOVERING_INTERVAL
     try:
-        while not postmasters.exited(fd, _POLL_INTERVAL_MS):
+        while not os_processes.exited(fd, _POLL_INTERVAL_MS):
             pid_file = postmasters.read_pid_file(instance.pid_file)
             if pid_file not in (None, stale) and pid_file.pid == pid and pid_file.status in ready_statuses:
                 return True

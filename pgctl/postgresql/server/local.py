@@ -54,6 +54,7 @@ from pgctl.postgresql.process import (
     controldata,
     fallback,
     holdups,
+    leftovers,
     missing_wal,
     parameter_check,
     postmasters,
@@ -175,7 +176,7 @@ class Server:
 
     def end_orphans(self) -> None:
         """Kills server processes that have no postmaster, or none that postmaster.pid names. Raises ServerError."""
-        postmasters.end_orphans(self._instance)
+        leftovers.end_orphans(self._instance)
 
     def upstream_history(self, upstream: Upstream, budget: Seconds, *, replayed: Lsn | None = None) -> TimelineHistory:
         """Another server's timeline and history, and whether the local WAL has diverged from it. Raises ServerError.
@@ -619,7 +620,7 @@ class Server:
         if replacing is None:
             clone.clone(self.configured(conf), source, conf.create_replica_methods)
         else:
-            postmasters.end_orphans(self._instance)
+            leftovers.end_orphans(self._instance)
             reclone.reclone(self.configured(conf), source, conf.create_replica_methods, replacing)
         self._state.problem = ""
 
@@ -704,7 +705,7 @@ class Server:
         If renaming is impossible it raises ServerError with `required`, and otherwise returns an empty text.
         """
         self.require(Operation.REMOVE)
-        postmasters.end_orphans(self._instance)
+        leftovers.end_orphans(self._instance)
         host_files.save(self.configured())
         try:
             suffix = f"pg{files.known_major(self._instance.data_dir)}" if former else set_aside.DIVERGED

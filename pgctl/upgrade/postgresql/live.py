@@ -13,7 +13,7 @@ from pgctl.model.server.server_config import ServerConfig, Upstream
 from pgctl.postgresql import conninfo, files, programs
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import clone
-from pgctl.postgresql.process import controldata, postmasters
+from pgctl.postgresql.process import controldata, leftovers
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, Seconds, show_bytes
@@ -176,7 +176,7 @@ class LiveUpgrade:
         gone, or in place.
         """
         try:
-            postmasters.end_orphans(self.instance)
+            leftovers.end_orphans(self.instance)
             return str(place.exchange(self.instance.data_dir, self.instance.clock.wall()))
         except ServerError:
             place.settle(self.instance)

@@ -21,7 +21,7 @@ from pathlib import Path
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.operations import remove_data, staging
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import leftovers, os_processes, postmasters
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Wall
 
@@ -200,9 +200,9 @@ def settle(instance: Instance, *, keep_copy: bool = False) -> str:
 
 def _end_programs(instance: Instance, work: Path) -> None:
     """Ends pg_upgrade, which outlives a killed agent, and the servers that it started."""
-    postmasters.end_all_in(instance, work)
+    leftovers.end_all_in(instance, work)
     postmaster = postmasters.find(instance)
-    if postmaster is not None and " -b " in postmasters.title(postmaster.pid):  # as pg_upgrade alone starts it
+    if postmaster is not None and " -b " in os_processes.title(postmaster.pid):  # as pg_upgrade alone starts it
         postmasters.kill_tree(instance, postmaster)
 
 

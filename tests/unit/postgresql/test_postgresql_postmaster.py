@@ -13,7 +13,7 @@ import pytest
 from pgctl.config.sections import PostgresSection
 from pgctl.model.server.server_state import Postmaster
 from pgctl.postgresql.instance import Instance
-from pgctl.postgresql.process import postmasters
+from pgctl.postgresql.process import leftovers, os_processes, postmasters
 from pgctl.primitives import linux
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Seconds
@@ -106,11 +106,11 @@ def test_a_single_user_server_is_seen_while_it_runs(instance: Instance) -> None:
     assert not postmasters.has_single_user_server(instance)
     with program(instance.data_dir) as pid:
         note(instance, -pid)
-        assert postmasters.has_single_user_server(instance) and not postmasters.stale_lock_environment(instance, ())
+        assert postmasters.has_single_user_server(instance) and not leftovers.stale_lock_environment(instance, ())
     with program(instance.data_dir.parent) as pid:
         note(instance, -pid)
         assert not postmasters.has_single_user_server(instance)
-        assert postmasters.stale_lock_environment(instance, ()) == {"PG_GRANDPARENT_PID": str(pid)}
+        assert leftovers.stale_lock_environment(instance, ()) == {"PG_GRANDPARENT_PID": str(pid)}
 
 
 def test_an_exit_is_waited_for(instance: Instance) -> None:
@@ -119,18 +119,18 @@ def test_an_exit_is_waited_for(instance: Instance) -> None:
         found = postmasters.find(instance)
         assert found is not None
         fd = postmasters.open_pidfd(found)
-        assert fd is not None and not postmasters.exited(fd, 10)
+        assert fd is not None and not os_processes.exited(fd, 10)
         os.kill(pid, 9)
-        assert postmasters.exited(fd, 5000)
+        assert os_processes.exited(fd, 5000)
         os.close(fd)
         assert postmasters.open_pidfd(found) is None
 
 
 def test_what_outlived_its_postmaster_is_ended_and_nothing_else(instance: Instance, tmp_path: Path) -> None:
     with program(instance.data_dir) as orphan, program(instance.data_dir, "psql") as other, program(tmp_path) as elsewhere:
-        assert postmasters.orphans(instance) == [orphan]
-        postmasters.end_orphans(instance)
-        assert postmasters.orphans(instance) == []
+        assert leftovers.orphans(instance) == [orphan]
+        leftovers.end_orphans(instance)
+        assert leftovers.orphans(instance) == []
         assert Path(f"/proc/{other}/cwd").exists() and Path(f"/proc/{elsewhere}/cwd").exists()
 
 
@@ -145,17 +145,17 @@ def test_another_directory_of_the_same_path_is_not_taken_for_it(tmp_path: Path) 
         assert os.readlink(f"/proc/{stranger}/cwd") == str(data)
         note(instance, stranger)
         assert postmasters.find(instance) is None
-        postmasters.end_orphans(instance)
-        postmasters.end_all_in(instance, data)
-        assert postmasters.orphans(instance) == [] and Path(f"/proc/{stranger}/cwd").exists()
+        leftovers.end_orphans(instance)
+        leftovers.end_all_in(instance, data)
+        assert leftovers.orphans(instance) == [] and Path(f"/proc/{stranger}/cwd").exists()
 
 
 def test_what_works_below_a_directory_is_ended(instance: Instance, tmp_path: Path) -> None:
     (below := instance.data_dir / "a" / "b").mkdir(parents=True)
     with program(below) as inside, program(instance.data_dir) as there, program(tmp_path) as above:
         fds = [linux.pidfd_open(pid) for pid in (inside, there, above)]
-        postmasters.end_all_in(instance, instance.data_dir)
-        assert [postmasters.exited(fd, 0) for fd in fds] == [True, True, False]
+        leftovers.end_all_in(instance, instance.data_dir)
+        assert [os_processes.exited(fd, 0) for fd in fds] == [True, True, False]
         for fd in fds:
             os.close(fd)
 
@@ -163,8 +163,8 @@ def test_what_works_below_a_directory_is_ended(instance: Instance, tmp_path: Pat
 def test_children_of_a_living_postmaster_are_no_orphans(instance: Instance) -> None:
     with program(instance.data_dir) as postmaster, program(instance.data_dir) as child:
         note(instance, postmaster)
-        postmasters.end_orphans(instance)
-        assert set(postmasters.orphans(instance)) == {postmaster, child}
+        leftovers.end_orphans(instance)
+        assert set(leftovers.orphans(instance)) == {postmaster, child}
 
 
 def test_killing_takes_the_children_along(instance: Instance) -> None:
@@ -175,10 +175,10 @@ def test_killing_takes_the_children_along(instance: Instance) -> None:
         assert parent.stdout is not None
         child = int(parent.stdout.readline())
         fd = linux.pidfd_open(child)
-        assert postmasters.children(parent.pid) == [child]
+        assert os_processes.children(parent.pid) == [child]
         ticks = int(Path(f"/proc/{parent.pid}/stat").read_text().rpartition(")")[2].split()[19])
         postmasters.kill_tree(instance, Postmaster(parent.pid, ticks / os.sysconf("SC_CLK_TCK")))
-        assert postmasters.exited(fd, 1000)
+        assert os_processes.exited(fd, 1000)
         os.close(fd)
     assert parent.returncode == -9
 
@@ -187,23 +187,23 @@ def test_locks_that_a_dead_server_left_are_passed_over(instance: Instance, tmp_p
     lock = tmp_path / ".s.PGSQL.5432.lock"
     with program(tmp_path, "bash") as pid:
         note(instance, pid, started=1)
-        assert postmasters.stale_lock_environment(instance, ()) == {"PG_GRANDPARENT_PID": str(pid)}
+        assert leftovers.stale_lock_environment(instance, ()) == {"PG_GRANDPARENT_PID": str(pid)}
         instance.pid_file.rename(lock)
-        assert postmasters.stale_lock_environment(instance, [tmp_path]) == {"PG_GRANDPARENT_PID": str(pid)}
+        assert leftovers.stale_lock_environment(instance, [tmp_path]) == {"PG_GRANDPARENT_PID": str(pid)}
         lock.write_text(lock.read_text().replace(str(instance.data_dir), "/another"))
-        assert postmasters.stale_lock_environment(instance, [tmp_path]) == {}
+        assert leftovers.stale_lock_environment(instance, [tmp_path]) == {}
 
 
 def test_locks_of_a_living_server_are_believed(instance: Instance) -> None:
     with program(instance.data_dir) as pid:
         note(instance, pid)
-        assert postmasters.stale_lock_environment(instance, ()) == {}
+        assert leftovers.stale_lock_environment(instance, ()) == {}
 
 
 def test_killing_what_is_gone_is_done_already(instance: Instance) -> None:
     with program(instance.data_dir) as pid:
         postmasters.kill_tree(instance, Postmaster(pid, 0.0))
-        assert postmasters.orphans(instance) == [pid]
+        assert leftovers.orphans(instance) == [pid]
 
 
 def test_one_that_ends_or_has_ended_serves_nobody(instance: Instance) -> None:

@@ -1,0 +1,106 @@
+"""Cleans up what a dead server or an earlier agent has left behind: lock files, and processes that still run."""
+
+import logging
+import os
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+from pgctl.postgresql.instance import Instance
+from pgctl.postgresql.process import os_processes, postmasters
+
+log = logging.getLogger(__name__)
+
+_MIN_EMPTY_LOCK_AGE_S = 3.0
+
+
+def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path]) -> dict[str, str]:
+    """Returns the environment variables that make a new server ignore the lock files of its dead predecessor.
+
+    Their pid may belong to another program by now, or to a zombie in a container without an init. The server ignores a lock
+    file that names its grandparent. Source: PostgreSQL, miscinit.c.
+    """
+    data_dir = os.path.realpath(instance.data_dir)
+    for path in _lock_files(instance, socket_directories):
+        lock = postmasters.read_pid_file(path) or postmasters.read_pid_file(path, sign=-1)
+        if lock is None or os.path.realpath(lock.data_dir) != data_dir or not Path(f"/proc/{lock.pid}").exists():
+            continue
+        if postmasters.verify(instance, lock) is None:
+            return {"PG_GRANDPARENT_PID": str(lock.pid)}
+    return {}
+
+
+def remove_empty_locks(instance: Instance) -> None:
+    """Removes the lock files that a power cut has left empty, with which PostgreSQL refuses to start.
+
+    A starting server's file is empty for an instant too, so a new one stays.
+    """
+    for path in _lock_files(instance, instance.socket_directories):
+        with suppress(OSError):
+            is_old = abs(instance.clock.wall() - path.stat().st_mtime) > _MIN_EMPTY_LOCK_AGE_S
+            if is_old and not os_processes.read_small_file(path).strip("\0"):
+                path.unlink()
+                log.warning('removed the empty lock file "%s"', path)
+
+
+def _lock_files(instance: Instance, socket_directories: Iterable[Path]) -> list[Path]:
+    return [instance.pid_file, *(path / f".s.PGSQL.{instance.section.port}.lock" for path in socket_directories)]
+
+
+def orphans(instance: Instance) -> list[int]:
+    """Returns the server processes of this data directory. While there is no postmaster, they are the ones that outlived it.
+
+    A process in another container may work in another directory of the same name, so the directories are compared.
+    """
+    names = {"postgres", os.path.basename(instance.program("postgres"))[: os_processes.MAX_NAME_CHARS]}
+    return [
+        process.pid
+        for process in os_processes.all_living()
+        if process.name in names and os_processes.works_in(process.pid, instance.data_dir)
+    ]
+
+
+def end_orphans(instance: Instance) -> None:
+    """Sends SIGKILL to processes that outlived their postmaster: they may still write, and prevent a new start.
+
+    Raises ServerError if they do not end.
+    """
+    if postmasters.find(instance) is not None:
+        return
+    if fds := os_processes.open_pidfds(orphans(instance)):
+        log.warning("killing %d server processes that outlived their postmaster", len(fds))
+    postmasters.kill_all(instance, fds)
+
+
+def end_all_in(instance: Instance, directory: Path) -> None:
+    """Sends SIGKILL to every process that works in a directory or below it, and to those that they start meanwhile.
+
+    Raises ServerError if they do not end.
+    """
+    while fds := os_processes.open_pidfds(
+        process.pid for process in os_processes.all_living() if os_processes.works_in(process.pid, directory, or_below=True)
+    ):
+        postmasters.kill_all(instance, fds)
+
+
+def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
+    """Kills the programs that have one of these texts in their command lines, each with the session that it leads.
+
+    A program in another container may name another data directory by the same path, and is spared. Raises ServerError.
+    """
+    directory = instance.data_dir if instance.data_dir.exists() else instance.data_dir.parent
+    session_by_pid = {}
+    matching_pids = set()
+    for process in os_processes.all_living():
+        pid = process.pid
+        with suppress(OSError):
+            session_by_pid[pid] = os.getsid(pid)
+            command = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
+            if any(argument in command for argument in arguments) and os.path.samefile(
+                f"/proc/{pid}/root{directory}", directory
+            ):
+                matching_pids.add(pid)
+    pids = [pid for pid, session in session_by_pid.items() if pid in matching_pids or session in matching_pids]
+    if fds := os_processes.open_pidfds(pids):
+        log.warning("killing %d processes that an earlier agent has left", len(fds))
+    postmasters.kill_all(instance, fds)
