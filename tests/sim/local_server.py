@@ -595,7 +595,7 @@ def _log_in(instance: LocalServer, *_: object) -> serving.LoginProbe:
     return serving.LoginProbe()
 
 
-SERVING = SimpleNamespace(write=_write, log_in=_log_in, LOGIN_WITHIN=serving.LOGIN_WITHIN)
+SERVING = SimpleNamespace(write_block=_write, log_in=_log_in, LOGIN_WITHIN=serving.LOGIN_WITHIN)
 POSTMASTERS = SimpleNamespace(is_alive=lambda postmaster: True)
 
 
