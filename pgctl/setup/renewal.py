@@ -1,4 +1,4 @@
-"""Replaces this host's certificate, which no other module signs again. Each server can do that, as it has the CA's key.
+"""Issues a new certificate for this host. Every host with a server can do that itself, because it has the CA's key.
 
 etcd, the REST API and PostgreSQL all take the new certificate without an interruption; PostgreSQL needs a reload.
 """

@@ -109,7 +109,7 @@ def find_binaries(*extra_dirs: str) -> dict[str, int]:
 def read_directory(path: str) -> Directory:
     """Reads the state of a directory.
 
-    As for the agent, it counts as empty if it has only hidden files, lost+found, or a mount point pg_wal.
+    It counts as empty if it has only hidden files, lost+found, or a mount point pg_wal. The agent has the same rule.
     """
     path = os.path.realpath(path)
     nearest_existing = privileges.existing(path)

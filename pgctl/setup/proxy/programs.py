@@ -88,13 +88,12 @@ def needed(proxy: Proxy) -> tuple[Program, ...]:
 
 
 def files(program: Program, proxy: Proxy, this_host: ThisHost, layout: Layout) -> tuple[File, ...]:
-    """Returns the program's files. The main one comes last, because the program's unit starts as soon as that exists."""
+    """Returns the program's files. The main one comes last, because the program's unit starts only if that exists."""
     if program is HAPROXY:
         return (File(program.path, _haproxy_config(proxy, this_host, layout), 0o644),)
     if program is KEEPALIVED:
-        return File(f"{DIRECTORY}/healthy.sh", _HEALTH_SCRIPT, 0o755), File(
-            program.path, _keepalived_config(proxy, this_host), 0o644
-        )
+        health_script = File(f"{DIRECTORY}/healthy.sh", _HEALTH_SCRIPT, 0o755)
+        return health_script, File(program.path, _keepalived_config(proxy, this_host), 0o644)
     superuser_name, _ = this_host.superuser
     admin_console_rules = (
         f'hostssl pgbouncer "{superuser_name}" {address} scram-sha-256'
@@ -122,47 +121,18 @@ def auth_file_path(layout: Layout) -> str:
 
 def _haproxy_config(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
     """Returns the text of haproxy.cfg. The comments in that text explain its sections."""
-    own_address = proxy.hosts[this_host.name]
-    verify_options = f"verify required ca-file {layout.ca_certificate}"
-
-    def bind_lines(port: int) -> str:
-        return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if this_host.has_ipv6 else "")
-
-    all_hosts = {**dict(this_host.partner_hosts), **proxy.hosts}
-
-    def server_lines(hosts: Mapping[str, str], options: str) -> str:
-        """Returns a line for the HAProxy of each host. `{}` in the options stands for the member's name."""
-        endpoints = {name: addresses.join(host, MEMBER_PORT) for name, host in hosts.items()}
-        return "\n    ".join(f"server {name} {endpoint} {options.format(name)}" for name, endpoint in endpoints.items())
-
-    def check_lines(hosts: Mapping[str, str]) -> str:
-        return "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in hosts.items())
-
-    read_check = f"{READ_CHECK}&" if this_host.settings.read_port_lag_check is Consent.ON else "/replica?"
-    read_balance = READ_BALANCE if this_host.settings.read_port_affinity is Consent.ON else "    balance leastconn"
-    tls_options = f"ssl {verify_options} crt {layout.certificate}"
-    agent_relays = "\n".join(_agent_relay(name, host, this_host.rest_port, tls_options) for name, host in all_hosts.items())
-    member_server_defaults = f"default-server ssl {verify_options} crt {layout.certificate} send-proxy-v2"
-    client_address_rules = f"""\
-acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
-    tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
-    tcp-request connection set-dst str({own_address}) if here
-    tcp-request connection set-src str({own_address}) if here"""
-    waiting_servers = "\n    ".join(
-        f"server {name} {SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in all_hosts
+    return (
+        _HEADING
+        + _HAPROXY_DEFAULTS
+        + _role_checks(proxy, this_host, layout)
+        + _client_frontends(proxy, this_host)
+        + _client_backends(proxy, this_host, layout)
+        + _local_sections(proxy, this_host, layout)
     )
-    # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
-    primary_servers = f"""\
-{member_server_defaults}
-    # In these versions the option can leave a client hanging that still waits for the server.
-.if version_before(2.7) || version_atleast(3.2)
-    default-server on-marked-down shutdown-sessions
-.endif
-    # No check watches sessions from before a reload: tcp-ut ends them.
-    {server_lines(all_hosts, "track is_primary/{} tcp-ut 30s")}
-    {_DUMMY_SERVER} no-ssl"""
-    return f"""\
-{_HEADING}global
+
+
+_HAPROXY_DEFAULTS = """\
+global
     max-spread-checks 1ms
     ssl-load-extra-del-ext
 
@@ -181,6 +151,20 @@ defaults
     srvtcpka-idle 2s
     srvtcpka-intvl 1s
 
+"""
+
+
+def _role_checks(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
+    """Returns the sections by which HAProxy asks the agents which member is the primary, and which are standbys."""
+    all_hosts = _all_hosts(proxy, this_host)
+
+    def check_lines(hosts: Mapping[str, str]) -> str:
+        return "\n    ".join(f"server {name} {_agent_socket(host)} check" for name, host in hosts.items())
+
+    read_check = f"{READ_CHECK}&" if this_host.settings.read_port_lag_check is Consent.ON else "/replica?"
+    tls_options = f"ssl {_verify_options(layout)} crt {layout.certificate}"
+    agent_relays = "\n".join(_agent_relay(name, host, this_host.rest_port, tls_options) for name, host in all_hosts.items())
+    return f"""\
 # --- Which member has which role. An agent holds each check until the answer changes, or for {_CHECK_HOLD_SECONDS} s. ---
 
 backend is_primary
@@ -201,16 +185,28 @@ backend is_standby
 # The checks reach the agents through these. A check of its own would have only `inter` for its TLS handshake, which is too
 # short for a busy agent, and would make a new one each time.
 {agent_relays}
+"""
+
+
+def _client_frontends(proxy: Proxy, this_host: ThisHost) -> str:
+    """Returns the frontends that accept the connections of clients and of PgBouncer."""
+    own_address = proxy.hosts[this_host.name]
+    client_address_rules = f"""\
+acl here src 127.0.0.0/8 ::1 {proxy.virtual_address}
+    tcp-request connection reject if {{ src {access.POOLER_SOURCE} }}
+    tcp-request connection set-dst str({own_address}) if here
+    tcp-request connection set-src str({own_address}) if here"""
+    return f"""\
 # --- The way of clients. ---
 
 frontend write
-    {bind_lines(WRITE_PORT)}
+    {_bind_lines(WRITE_PORT, this_host)}
     # A client on this host counts as coming from this host's address, as it would without the proxy.
     {client_address_rules}
     {_ROUTE_TO_PRIMARY}
 
 frontend read
-    {bind_lines(READ_PORT)}
+    {_bind_lines(READ_PORT, this_host)}
     {client_address_rules}
     default_backend standbys
 
@@ -229,6 +225,34 @@ frontend again
     use_backend pooled if {{ src {access.POOLER_SOURCE} }}
     default_backend awaited
 
+"""
+
+
+def _client_backends(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
+    """Returns the backends that lead a client to the HAProxy on the host of the primary, or of a standby."""
+    all_hosts = _all_hosts(proxy, this_host)
+
+    def server_lines(hosts: Mapping[str, str], options: str) -> str:
+        """Returns a line for the HAProxy of each host. `{}` in the options stands for the member's name."""
+        endpoints = {name: addresses.join(host, MEMBER_PORT) for name, host in hosts.items()}
+        return "\n    ".join(f"server {name} {endpoint} {options.format(name)}" for name, endpoint in endpoints.items())
+
+    read_balance = READ_BALANCE if this_host.settings.read_port_affinity is Consent.ON else "    balance leastconn"
+    member_server_defaults = f"default-server ssl {_verify_options(layout)} crt {layout.certificate} send-proxy-v2"
+    waiting_servers = "\n    ".join(
+        f"server {name} {SOCKETS}/primary send-proxy-v2 track is_primary/{name}" for name in all_hosts
+    )
+    # tcp-ut stands on each server's line: HAProxy 2.6 accepts it in default-server, and ignores it there.
+    primary_servers = f"""\
+{member_server_defaults}
+    # In these versions the option can leave a client hanging that still waits for the server.
+.if version_before(2.7) || version_atleast(3.2)
+    default-server on-marked-down shutdown-sessions
+.endif
+    # No check watches sessions from before a reload: tcp-ut ends them.
+    {server_lines(all_hosts, "track is_primary/{} tcp-ut 30s")}
+    {_DUMMY_SERVER} no-ssl"""
+    return f"""\
 # Without a primary a new client waits here, for 30 s. HAProxy tries again after each `timeout connect`.
 backend waiting
     timeout connect 50ms
@@ -262,6 +286,14 @@ backend standbys
     {member_server_defaults} on-marked-down shutdown-sessions
     {server_lines(proxy.hosts, "track is_standby/{} tcp-ut 30s")}
 
+"""
+
+
+def _local_sections(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
+    """Returns the sections that lead to this host's own server, and the one that reports the proxies' health."""
+    own_address = proxy.hosts[this_host.name]
+    verify_options = _verify_options(layout)
+    return f"""\
 # From the HAProxy of any host to this host's server, which sees the client's own address.
 frontend member
     bind {addresses.join(own_address, MEMBER_PORT)} accept-proxy ssl crt {layout.certificate} {verify_options}
@@ -279,10 +311,23 @@ backend server6
 # 200 while this host's proxies work, wherever the primary is.
 frontend health
     mode http
-    {bind_lines(HEALTH_PORT)}
+    {_bind_lines(HEALTH_PORT, this_host)}
     timeout client 5s
     monitor-uri /health
 {_pooler_check(this_host) if proxy.pooler else ""}"""
+
+
+def _all_hosts(proxy: Proxy, this_host: ThisHost) -> dict[str, str]:
+    """Returns the addresses of all hosts that can have the primary, those of a paired cluster included, by their names."""
+    return {**dict(this_host.partner_hosts), **proxy.hosts}
+
+
+def _bind_lines(port: int, this_host: ThisHost) -> str:
+    return f"bind 0.0.0.0:{port}" + (f"\n    bind :::{port} v6only" if this_host.has_ipv6 else "")
+
+
+def _verify_options(layout: Layout) -> str:
+    return f"verify required ca-file {layout.ca_certificate}"
 
 
 _CHECK_HOLD_SECONDS = 20
