@@ -21,9 +21,9 @@ def strings(own: list[str], virtual: str) -> dict[str, str]:
     """Returns the connection string for each way to the primary."""
     to = Destination((), tls=True, database="shop", username="shop")
     ways = {
-        DIRECT: to._replace(places=tuple((address, 5432) for address in own), choose="primary"),
-        "address, port 5000": to._replace(places=((virtual, WRITE_PORT),), proxied=True),
-        "address, pooler": to._replace(places=((virtual, POOLER_PORT),), proxied=True),
+        DIRECT: to._replace(endpoints=tuple((address, 5432) for address in own), role="primary"),
+        "address, port 5000": to._replace(endpoints=((virtual, WRITE_PORT),), proxied=True),
+        "address, pooler": to._replace(endpoints=((virtual, POOLER_PORT),), proxied=True),
     }
     return {way: DRIVERS["libpq"](destination) for way, destination in ways.items()}
 

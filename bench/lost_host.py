@@ -132,7 +132,7 @@ class Stage:
         lost_first = [self._own[n] for n in sorted(HOSTS, key=lambda n: n != lost)]
         return {
             SERVERS: [self._string(5432, each) for each in lost_first],
-            LIBPQ: [self._string(5432, *lost_first, choose="primary", short_timeouts=True)],
+            LIBPQ: [self._string(5432, *lost_first, role="primary", short_timeouts=True)],
             PROXY: [self._string(WRITE_PORT, self._virtual, proxied=True)],
             POOLER: [self._string(POOLER_PORT, self._virtual, proxied=True)],
         }

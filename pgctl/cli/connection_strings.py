@@ -16,9 +16,12 @@ from pgctl.primitives.errors import UsageError
 
 
 class Destination(NamedTuple):
-    places: tuple[tuple[str, int], ...]
-    choose: str = ""
-    """The role by which the driver picks one of several places, `primary` or `standby`; empty if any will do."""
+    """This is where and how an application connects."""
+
+    endpoints: tuple[tuple[str, int], ...]
+    """The host and port of each server or proxy, in the order in which the driver tries them."""
+    role: str = ""
+    """The role by which the driver picks one of several endpoints, `primary` or `standby`; empty if any will do."""
     proxied: bool = False
     pooled: bool = False
     tls: bool = False
@@ -32,7 +35,7 @@ class Destination(NamedTuple):
     @property
     def connect_timeout(self) -> int:
         """Seconds. Short if there is another place to try; a single proxy holds the client until there is a primary."""
-        return 10 if self.proxied and len(self.places) == 1 else 1 if self.short_timeouts else 3
+        return 10 if self.proxied and len(self.endpoints) == 1 else 1 if self.short_timeouts else 3
 
     @property
     def answer_timeout(self) -> int:
@@ -46,7 +49,7 @@ class Destination(NamedTuple):
 
     @property
     def has_ipv6(self) -> bool:
-        return any(":" in host for host, _ in self.places)
+        return any(":" in host for host, _ in self.endpoints)
 
     @property
     def sslmode(self) -> str:
@@ -71,7 +74,7 @@ def _libpq_options(to: Destination) -> dict[str, object]:
 
 def _host_lists(to: Destination) -> dict[str, object]:
     """Returns libpq's `host` and `port`. Frameworks refuse a URL with several hosts, but pass these two on unread."""
-    return {"host": ",".join(host for host, _ in to.places), "port": ",".join(str(port) for _, port in to.places)}
+    return {"host": ",".join(host for host, _ in to.endpoints), "port": ",".join(str(port) for _, port in to.endpoints)}
 
 
 def _django(to: Destination) -> str:
@@ -99,9 +102,9 @@ def _sqlalchemy(to: Destination) -> str:
     if quote(to.database, safe="") != to.database:
         options = {"dbname": to.database} | options
         to = to._replace(database="")
-    if len(to.places) > 1:
+    if len(to.endpoints) > 1:
         options = _host_lists(to) | options
-        to = to._replace(places=())
+        to = to._replace(endpoints=())
     return _uri(to, options)
 
 
@@ -112,7 +115,7 @@ def _rails(to: Destination) -> str:
     """
     login = {"adapter": "postgresql", "database": to.database, "username": to.username, "password": to.password}
     settings = _given(login) | _host_lists(to) | _libpq_options(to)
-    settings["connect_timeout"] = max(2, to.connect_timeout) + to.silence_timeout * (len(to.places) - 1)
+    settings["connect_timeout"] = max(2, to.connect_timeout) + to.silence_timeout * (len(to.endpoints) - 1)
     if to.pooled:
         settings["prepared_statements"] = False
     # Rails runs the file through ERB before it reads it as YAML, so "<%" must not appear in it.
@@ -150,7 +153,7 @@ def _pgx(to: Destination) -> str:
 
 def _as_libpq(to: Destination) -> dict[str, object]:
     return {
-        "target_session_attrs": {"primary": "read-write", "standby": "prefer-standby"}.get(to.choose),
+        "target_session_attrs": {"primary": "read-write", "standby": "prefer-standby"}.get(to.role),
         "sslmode": to.sslmode,
         "sslrootcert": to.ca_file,
         "connect_timeout": to.connect_timeout,
@@ -159,13 +162,13 @@ def _as_libpq(to: Destination) -> dict[str, object]:
 
 def _node(to: Destination) -> str:
     """For node-postgres `require` means verify-full."""
-    if len(to.places) > 1 or to.choose:
+    if len(to.endpoints) > 1 or to.role:
         raise UsageError(
             "node-postgres takes only one host, and this cluster has no single address",
             hint="`pgctl setup --virtual-address ADDRESS` gives it one. With --proxy, name your load balancer by --host.",
         )
     sslmode = "no-verify" if to.sslmode == "require" else to.sslmode
-    host = to.places[0][0] if to.has_ipv6 else ""  # some versions keep the brackets of a URL's host
+    host = to.endpoints[0][0] if to.has_ipv6 else ""  # some versions keep the brackets of a URL's host
     return _uri(to, {"host": host, "sslmode": sslmode, "sslrootcert": to.ca_file, "query_timeout": to.answer_timeout * 1000})
 
 
@@ -174,8 +177,8 @@ def _jdbc(to: Destination) -> str:
     options = {
         "user": to.username,
         "password": to.password,
-        "targetServerType": {"primary": "primary", "standby": "preferSecondary"}.get(to.choose),
-        "hostRecheckSeconds": 1 if len(to.places) > 1 else "",
+        "targetServerType": {"primary": "primary", "standby": "preferSecondary"}.get(to.role),
+        "hostRecheckSeconds": 1 if len(to.endpoints) > 1 else "",
         "sslmode": "verify-ca" if to.ca_file and to.has_ipv6 else to.sslmode,
         "sslrootcert": to.ca_file,
         "connectTimeout": to.connect_timeout,
@@ -188,13 +191,13 @@ def _jdbc(to: Destination) -> str:
 
 def _npgsql(to: Destination) -> str:
     """Npgsql refuses a choice by role among one host."""
-    several = len(to.places) > 1
+    several = len(to.endpoints) > 1
     options = {
         "Host": _places(to),
         "Database": to.database,
         "Username": to.username,
         "Password": to.password,
-        "Target Session Attributes": several and {"primary": "primary", "standby": "prefer-standby"}.get(to.choose),
+        "Target Session Attributes": several and {"primary": "primary", "standby": "prefer-standby"}.get(to.role),
         "Host Recheck Seconds": several and 1,
         "SSL Mode": {"require": "Require", "verify-full": "VerifyFull"}.get(to.sslmode),
         "Root Certificate": to.ca_file,
@@ -224,7 +227,7 @@ def _given(options: Mapping[str, object]) -> dict[str, object]:
 
 
 def _places(to: Destination) -> str:
-    return ",".join(addresses.join(quote(host, safe=":"), port) for host, port in to.places)
+    return ",".join(addresses.join(quote(host, safe=":"), port) for host, port in to.endpoints)
 
 
 DRIVERS: Mapping[str, Callable[[Destination], str]] = {
@@ -269,7 +272,7 @@ def remarks(driver: str, to: Destination) -> Iterator[str]:
         yield f"{limit} ends the wait for a lost host, but also a longer statement."
     if driver in _BESIDE:
         yield _BESIDE[driver]
-    if driver == "asyncpg" and len(to.places) > 1:
+    if driver == "asyncpg" and len(to.endpoints) > 1:
         yield _ASYNCPG_HOSTS
     if to.short_timeouts and driver in _SHORT_COSTS:
         yield _SHORT_COSTS[driver]

@@ -65,9 +65,9 @@ class CommandContext:
     """Suppresses progress messages, because cron mails all output."""
     show_value: Callable[[object], str] | None = None
     """Formats a value from a database in place of `query`'s own format."""
-    own_words: bool = True
-    """Whether tables and refusals for people are pgctl's own, and not those that scripts know from patronictl."""
-    dsn_names_all: bool = True
+    is_patronictl: bool = False
+    """Whether the program was called as `patronictl`. Tables, questions and checks are then as its scripts expect."""
+    dsn_lists_all_servers: bool = True
     """Whether `dsn -r any` names every server, for libpq to try them in turn."""
 
     def __init__(self, clock: Clock | None = None) -> None:
@@ -76,13 +76,13 @@ class CommandContext:
         self.output_format = Format.PRETTY
         self.sent_requests: list[str] = []
         """Descriptions of the requests that Ctrl-C can no longer cancel."""
-        self.withdrawal = ""
+        self.withdrawal_hint = ""
         """The sentence that says after Ctrl-C how the last request can still be withdrawn."""
         self.not_begun = ""
         """The part of a request for several members that Ctrl-C would leave undone."""
-        self.if_interrupted = ""
+        self.hint_if_interrupted = ""
         """What to do after Ctrl-C, once a command has begun changes that it does not undo."""
-        self.excluded: tuple[str, ...] = ()
+        self.excluded_patterns: tuple[str, ...] = ()
         """The patterns of --exclude."""
         self.relayed_store: RelayedStore | None = None
         """With an access file: what the DCS was last read through."""
@@ -96,7 +96,7 @@ class CommandContext:
         """Takes the global options as click parsed them."""
         self.options = GlobalOptions(*map(parameters.get, GlobalOptions._fields))
 
-    def complete(self, command: str, parameters: Mapping[str, Any]) -> Mapping[str, Any]:
+    def complete_parameters(self, command: str, parameters: Mapping[str, Any]) -> Mapping[str, Any]:
         """Returns the parameters that a command runs with. A subclass may ask for missing ones."""
         return parameters
 
@@ -332,7 +332,7 @@ class CommandContext:
 
         Nor does an outage of the DCS, which programs that poll know by an empty output.
         """
-        wanted = self.own_words and self.output_format in (Format.JSON, Format.YAML)
+        wanted = not self.is_patronictl and self.output_format in (Format.JSON, Format.YAML)
         if wanted and not self._has_printed and not isinstance(error, StoreUnreachable):
             refused = isinstance(error, (RequestRefused, UsageError, Declined))
             result = "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "refused" if refused else "failed"

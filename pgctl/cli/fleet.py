@@ -42,13 +42,13 @@ class Unread(NamedTuple):
 
 
 def read(
-    context: CommandContext, patterns: Sequence[str], *, event_history: bool = True, to_judge: bool = False
+    context: CommandContext, patterns: Sequence[str], *, event_history: bool = True, for_verdict: bool = False
 ) -> Iterator[Entry | Unread]:
-    """Yields the clusters whose names match a pattern, or all without one, sorted by name. Excluded ones are left out.
+    """Yields the clusters that match a pattern, or all if there is none, sorted by name. Excluded ones are left out.
 
-    One request reads all keys. Each cluster is parsed only when it is due, so that thousands need little memory. `to_judge`
-    adds the alarms of the DCS, and reads the keys again while the caller takes long. Raises ConfigError, StoreUnreachable,
-    and NoSuchCluster for a pattern that matches nothing.
+    One request reads all keys. Each cluster is parsed only when it is yielded, so that thousands need little memory.
+    `for_verdict` adds the alarms of the DCS, and reads the keys again if the caller takes long. Raises ConfigError,
+    StoreUnreachable, and NoSuchCluster for a pattern that matches nothing.
     """
     with context.open_namespace() as store:
         everything = store.snapshot(budget=context.budget())
@@ -58,9 +58,9 @@ def read(
         snapshots = _split(everything)
         del everything  # each cluster's keys are freed when it is done
         scopes = _chosen(context, sorted(snapshots), patterns)
-        alarms = ClusterStore(store, "").with_alarms(Cluster(""), budget=context.budget(2.0)).alarms if to_judge else ()
+        alarms = ClusterStore(store, "").with_alarms(Cluster(""), budget=context.budget(2.0)).alarms if for_verdict else ()
         for scope in scopes:
-            if to_judge and context.clock.now() - read_at > CURRENT_FOR and not is_time_up(context, CURRENT_FOR):
+            if for_verdict and context.clock.now() - read_at > CURRENT_FOR and not is_time_up(context, CURRENT_FOR):
                 snapshots = _split(store.snapshot(budget=context.budget()))
                 read_at = context.clock.now()
             if scope not in snapshots:
@@ -69,7 +69,7 @@ def read(
                 yield Unread(scope, "the DCS does not let this login read its keys")
             elif namespace.is_citus_group(scope):
                 yield Unread(scope, "its name is that of a Citus group, and those are not supported")
-            elif to_judge and scope != scopes[0] and is_time_up(context):
+            elif for_verdict and scope != scopes[0] and is_time_up(context):
                 yield Unread(scope, TIME_IS_UP)
             else:
                 cluster = ClusterStore(store, scope).parse_snapshot(snapshot, event_history=event_history)
@@ -105,8 +105,8 @@ def _chosen(context: CommandContext, scopes: Sequence[str], patterns: Sequence[s
 def _excluded(context: CommandContext, scopes: Sequence[str]) -> set[str]:
     """A name of no cluster may be mistyped, and then spares nothing. Clusters that match a wildcard may come and go."""
     configured = context.configuration().ctl.exclude_clusters
-    cluster_patterns.require_matches(cluster_patterns.plain_names(context.excluded), scopes)
+    cluster_patterns.require_matches(cluster_patterns.plain_names(context.excluded_patterns), scopes)
     for name in cluster_patterns.plain_names(configured):
         if name not in scopes:
             context.warn(f'{_SETTING} has "{name}", which is no cluster')
-    return cluster_patterns.matching_any((*context.excluded, *configured), scopes)
+    return cluster_patterns.matching_any((*context.excluded_patterns, *configured), scopes)

@@ -59,8 +59,8 @@ def _usage(error: click.ClickException) -> ExitCode:
 def _interrupted(context: CommandContext) -> ExitCode:
     """Reports after Ctrl-C which requests are still carried out, and which were not begun."""
     messages.end_line()
-    if context.if_interrupted:
-        messages.print_error("interrupted halfway", hint=context.if_interrupted)
+    if context.hint_if_interrupted:
+        messages.print_error("interrupted halfway", hint=context.hint_if_interrupted)
         return ExitCode.FAILED
     if not context.sent_requests:
         messages.print_error("interrupted, and nothing was changed")
@@ -70,8 +70,8 @@ def _interrupted(context: CommandContext) -> ExitCode:
         messages.write_lines(sys.stderr, f"already requested, and carried out all the same: {line}")
     if context.not_begun:
         messages.write_lines(sys.stderr, f"not begun: {context.not_begun}")
-    if context.withdrawal:
-        messages.write_lines(sys.stderr, context.withdrawal)
+    if context.withdrawal_hint:
+        messages.write_lines(sys.stderr, context.withdrawal_hint)
     return ExitCode.FAILED
 
 

@@ -57,13 +57,13 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
         @wraps(function)
         def run(**parameters: Any) -> Any:
             context: CommandContext = click.get_current_context().obj
-            if context.own_words and name not in _ONLY_SHOW:
+            if not context.is_patronictl and name not in _ONLY_SHOW:
                 _refuse_empty(click.get_current_context())
             if parameters.get("everything") or parameters.get("patterns"):  # patronictl has no words for these
                 return function(context, **parameters)
-            if context.excluded:
+            if context.excluded_patterns:
                 raise UsageError("--exclude needs --all or --match")
-            return function(context, **context.complete(name, parameters))
+            return function(context, **context.complete_parameters(name, parameters))
 
         made = _config_file(click.command(name)(run))
         for parameter in made.params:
@@ -141,7 +141,7 @@ def cluster_and_member(command: F) -> F:
 
 def _set_excluded(ctx: click.Context, _: click.Parameter, value: tuple[str, ...]) -> None:
     if value:
-        ctx.obj.excluded = value
+        ctx.obj.excluded_patterns = value
 
 
 def all_clusters(help_text: str) -> Callable[[F], F]:

@@ -35,13 +35,13 @@ class PatronictlContext(CommandContext):
     """One run under the name `patronictl`."""
 
     show_value = staticmethod(_as_python)
-    own_words = False
-    dsn_names_all = False
+    is_patronictl = True
+    dsn_lists_all_servers = False
     _command = ""
     _parameters: Parameters = {}
     _has_read_keys = False
 
-    def complete(self, command: str, parameters: Parameters) -> Parameters:
+    def complete_parameters(self, command: str, parameters: Parameters) -> Parameters:
         """Asks for missing parameters, in the order in which scripts pipe answers to `patronictl`."""
         if not (parameters.get("force") or parameters.get("dry_run") or prompt.assumes_yes()):
             for name, question in QUESTIONS.get(command, {}).items():

@@ -143,7 +143,7 @@ def _check_not_refused(answers: Iterable[CallResult]) -> None:
             raise ConfigError(str(ApiAnswer.FILE_REFUSED), detail=api_answers.reason(text), hint=_NEW_FILE)
 
 
-def problem_of(answer: CallResult) -> str:
+def describe_failure(answer: CallResult) -> str:
     """Returns why an agent has sent no reading. One that does not know the path takes it for a health check."""
     if answer.response is None:
         return answer.problem
@@ -153,7 +153,7 @@ def problem_of(answer: CallResult) -> str:
 
 
 def _error_for(failures: Sequence[CallResult]) -> PgctlError:
-    detail = "; ".join(f"{answer.call.name}: {problem_of(answer)}" for answer in failures)
+    detail = "; ".join(f"{answer.call.name}: {describe_failure(answer)}" for answer in failures)
     if any(answer.response is not None for answer in failures):
         return StoreUnreachable("no agent passes on the DCS", detail=detail, hint="Run `pgctl status` on a member.")
     if any(answer.access_problem is AccessProblem.AGENT_CERTIFICATE for answer in failures):

@@ -98,7 +98,7 @@ class Session:
             self._connect(host, port, login.fallback)
 
     @classmethod
-    def own(cls, host: str, port: int, login: Login, database: str) -> Self:
+    def open_internal(cls, host: str, port: int, login: Login, database: str) -> Self:
         """A session for pgctl's own statements, which the defaults of a database or role do not affect. Raises SqlError."""
 
         def adapted(given: Login) -> Login:

@@ -11,13 +11,13 @@ from pgctl.primitives.errors import PgctlError, UsageError
 from pgctl.primitives.spelling import did_you_mean
 
 
-def registered(cluster: Cluster) -> frozenset[str]:
+def member_names(cluster: Cluster) -> frozenset[str]:
     """Returns the names of all members, including unreachable ones."""
     return frozenset(member.name for member in membership.with_silent(cluster))
 
 
 def read_target(
-    context: CommandContext, words: Sequence[str], names_of: Callable[[Cluster], Collection[str]] = registered
+    context: CommandContext, words: Sequence[str], names_of: Callable[[Cluster], Collection[str]] = member_names
 ) -> tuple[Cluster, tuple[str, ...]]:
     """Returns the cluster and the member names that the words after a command mean.
 
@@ -68,7 +68,7 @@ def _means_member(context: CommandContext, word: str) -> bool:
         context.read_cluster(word, event_history=False)
     except NoSuchCluster as error:
         try:
-            known = sorted(registered(context.read_cluster(configured)))
+            known = sorted(member_names(context.read_cluster(configured)))
         except NoSuchCluster:
             raise error from None
         if word not in known:

@@ -26,14 +26,14 @@ class _Picture(io.StringIO):
         return True
 
 
-def on_terminal(context: CommandContext) -> bool:
+def is_on_terminal(context: CommandContext) -> bool:
     """Whether each output replaces the previous one on the screen."""
     return context.output_format is Format.PRETTY and sys.stdout.isatty()
 
 
-def for_people(context: CommandContext) -> bool:
+def is_for_people(context: CommandContext) -> bool:
     """Whether tables may have pgctl's own words, as no script reads them."""
-    return context.own_words and on_terminal(context)
+    return not context.is_patronictl and is_on_terminal(context)
 
 
 def lines_left() -> int:
@@ -46,7 +46,7 @@ def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitC
     """Draws once, or with an `interval` until Ctrl-C, which then counts as success."""
     if interval is None:
         return draw()[0]
-    redraw = _Screen().draw if on_terminal(context) else _print
+    redraw = _Screen().draw if is_on_terminal(context) else _print
     try:
         while True:
             cluster = redraw(context, draw)

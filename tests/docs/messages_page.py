@@ -139,7 +139,7 @@ def page() -> str:
     lines += [f"| `{each.what}` | {event_text.describe(EventHistory(), each)} |" for each in EVENTS]
     lines.append(_FINDINGS)
     for check in check_ids():
-        blocks = ("\n".join(wrap_line(line, _WIDTH) for line in doctor.lines_of(each)) for each in findings(check))
+        blocks = ("\n".join(wrap_line(line, _WIDTH) for line in doctor.describe_finding(each)) for each in findings(check))
         lines += [f"### {check}", "", _impact(check), "", "```text", "\n".join(blocks).rstrip(), "```", ""]
     return "\n".join(lines)
 

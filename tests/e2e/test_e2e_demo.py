@@ -62,7 +62,7 @@ class Demo:
         if plan is None:
             return []
         servers = [node.name + "'s server" for node in plan.nodes if process.postmaster(plan.data_dir(node))]
-        return servers + (["supervisor"] if files.supervisor(self.directory) else [])
+        return servers + (["supervisor"] if files.supervisor_pid(self.directory) else [])
 
 
 @pytest.fixture
@@ -142,7 +142,7 @@ def test_a_killed_terminal_stops_everything(demo: Demo) -> None:
 @pytest.mark.slow
 def test_all_end_with_a_killed_supervisor_and_the_next_one_goes_on(demo: Demo) -> None:
     assert demo.run("demo", "--nodes", "2", "--detach").returncode == 0
-    os.kill(files.supervisor(demo.directory), signal.SIGKILL)
+    os.kill(files.supervisor_pid(demo.directory), signal.SIGKILL)
     _wait_until(lambda: demo.alive() == [])
     again = demo.run("demo", "--detach")
     assert again.returncode == 0, again.stdout + again.stderr

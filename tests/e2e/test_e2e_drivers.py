@@ -114,7 +114,7 @@ def test_no_client_of_the_pooler_gets_the_rows_of_another(cluster: Cluster, pool
 @needs_pgbouncer
 def test_a_session_keeps_its_state_unless_the_pooler_was_asked_for(cluster: Cluster, pooler: Destination) -> None:
     cluster.pgctl("edit-config", "--force", "-s", f"proxy={{hosts: {{{cluster.names[0]}: 127.0.0.1}}, pooler: true}}")
-    ports_here = {"5000": cluster.plan.nodes[0].port, "6432": pooler.places[0][1]}
+    ports_here = {"5000": cluster.plan.nodes[0].port, "6432": pooler.endpoints[0][1]}
 
     def lost_with(driver: str, *options: str) -> tuple[str, ...]:
         printed = cluster.pgctl("dsn", "--for", driver, "--database", "postgres", "--username", SUPERUSER, *options).stdout
@@ -134,7 +134,7 @@ def test_the_users_of_the_pooler_are_found_also_between_their_sessions(cluster: 
     cluster.query(cluster.names[0], f"CREATE ROLE shop LOGIN PASSWORD '{password}'")
 
     def users() -> set[tuple[str, str]]:
-        return proxies.read_pooler_users(*pooler.places[0], Login(SUPERUSER, password, "pgbouncer"))
+        return proxies.read_pooler_users(*pooler.endpoints[0], Login(SUPERUSER, password, "pgbouncer"))
 
     connect(cluster, pooler._replace(database="template1", username="shop")).close()
     assert users() == {("template1", "shop")}

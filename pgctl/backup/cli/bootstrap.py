@@ -74,7 +74,7 @@ def bootstrap(
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.render_files(source, directory, {"pg1-path": data_dir}).items():
             _write(directory / name, text)
-        context.if_interrupted = f"Empty {data_dir} before the next attempt."
+        context.hint_if_interrupted = f"Empty {data_dir} before the next attempt."
         _restore(origin.bootstrap_method(chosen, directory, data_dir, copy=copy), data_dir)
         _keep_former_settings(directory, data_dir)
 

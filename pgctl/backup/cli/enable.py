@@ -88,7 +88,7 @@ def enable(
     settings_operations.change(context, found, patch, "backups")
     context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
     second = " --second" if ordinal is Ordinal.SECOND else ""
-    context.withdrawal = f"`pgctl backup disable {found.scope}{second}` turns them off."
+    context.withdrawal_hint = f"`pgctl backup disable {found.scope}{second}` turns them off."
     if any(each.needs_restart for each in checks.values()) and not _restart(context, found, checks, restart):
         return ExitCode.DONE
     also = "" if ordinal is Ordinal.FIRST else f", also in {wanted.location}"
@@ -219,14 +219,14 @@ def update_state(
 
 def _confirm_replacement() -> None:
     hint = "To stop that, and archive to this repository instead: --replace-archive-command."
-    if not (prompt.on_terminal() or prompt.assumes_yes()):
+    if not (prompt.is_interactive() or prompt.assumes_yes()):
         raise RequestRefused("the cluster has an archive_command of its own, and nothing was changed", hint=hint)
     prompt.confirm("The cluster has an archive_command of its own, whose archive would get no more WAL. Replace it?", hint)
 
 
 def _confirm_take_over(context: CommandContext, other: str) -> None:
     hint = "Name another path. Or, if this cluster is the service and the other one is to stop archiving, add --take-over."
-    if not (prompt.on_terminal() or prompt.assumes_yes()):
+    if not (prompt.is_interactive() or prompt.assumes_yes()):
         raise RequestRefused("another cluster owns the repository, and nothing was changed", detail=other, hint=hint)
     context.print_message(f"Another cluster owns the repository: {other}.")
     prompt.confirm("That one would stop archiving, and restores would get this cluster's data. Take it over?", hint)
@@ -237,7 +237,7 @@ def _restart(context: CommandContext, cluster: Cluster, checks: dict[str, HostCh
     question = "archive_mode needs a restart of the servers. Restart them now, the leader's last? [y/N]: "
     if wanted is None and prompt.assumes_yes():
         wanted = True
-    elif wanted is None and prompt.on_terminal():
+    elif wanted is None and prompt.is_interactive():
         wanted = prompt.ask(question, "Use --restart or --no-restart.").strip().lower() in ("y", "yes")
     command = f"pgctl restart {cluster.scope} --pending"
     if not wanted:
@@ -284,7 +284,7 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     if not force:
         prompt.confirm(question)
     settings_operations.change(context, found, {"postgresql": patch}, "no backups")
-    context.withdrawal = "`pgctl backup enable` turns them on again."
+    context.withdrawal_hint = "`pgctl backup enable` turns them on again."
     if membership.is_leading(found.leader_member):
         _await_disabled(context, found.scope, list(locations) if ordinal is Ordinal.FIRST else [ordinal])
     context.print_message(f"{found.scope} {result} stay until you delete them.")

@@ -174,7 +174,7 @@ def _require_lost(context: CommandContext, source: Repository) -> None:
         "the new one takes over its backups, subscriptions and alerts."
     )
     given = click.get_current_context().params
-    if prompt.on_terminal() and not (given["yes"] or given["dry_run"]):
+    if prompt.is_interactive() and not (given["yes"] or given["dry_run"]):
         prompt.confirm("Is the old cluster permanently gone?", _COPY_OR_TAKE_OVER)
 
 

@@ -56,7 +56,7 @@ def read_repository(text: str, given: RepositoryOptions, salt: str, *, needs_per
     kind = bare.parts.kind
     _require_applicable(bare.location, kind, given)
     inputs = CredentialSources(
-        given, load.environment(), needs_permanent_keys, prompt.on_terminal(), _ask, ask_secret, _read_file
+        given, load.environment(), needs_permanent_keys, prompt.is_interactive(), _ask, ask_secret, _read_file
     )
     passphrase = _passphrase(inputs)
     ca = _ca(given.ca_file)
@@ -95,7 +95,7 @@ def _ask(what: str, option: str) -> str:
 def ask_secret(what: str, option: str) -> str:
     """Asks without echo. Raises UsageError where nobody can answer."""
     try:
-        if prompt.on_terminal():
+        if prompt.is_interactive():
             return kinds.require_one_line(getpass.getpass(f"{what}: ", stream=sys.stderr), "the answer")
     except EOFError:
         pass

@@ -56,7 +56,7 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
     if answer.which != ordinal:
         raise PgctlError(f"{result.member} has requested it of the first repository", hint="Update its agent.")
     context.sent_requests[:] = [f"the {_name(kind)}: see `pgctl backup list`"]
-    context.withdrawal = "It cannot be withdrawn, and does not change the cluster's data."
+    context.withdrawal_hint = "It cannot be withdrawn, and does not change the cluster's data."
     return answer.runs
 
 

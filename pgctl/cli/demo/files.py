@@ -84,7 +84,7 @@ def take_lock(plan: Plan) -> IO[str] | None:
     return file
 
 
-def supervisor(directory: str) -> int:
+def supervisor_pid(directory: str) -> int:
     """Returns the process id of this demo's supervisor, or 0 if none runs. Raises ServerError if that is unknown."""
     with suppress(FileNotFoundError), open(Path(directory, "demo.lock"), encoding="utf-8") as file:
         try:
@@ -125,7 +125,7 @@ def wait_for_end(directory: str) -> None:
 # --- the user's own configuration file --------------------------------------------------------------------------------
 
 
-def demo_of(target: str) -> str | None:
+def read_demo_directory(target: str) -> str | None:
     """Returns the directory of the demo that wrote this configuration file, or None if no demo did."""
     with suppress(OSError, UnicodeDecodeError):
         text = Path(target).read_text(encoding="utf-8")
@@ -138,8 +138,8 @@ def write_user_file(plan: Plan, target: str) -> None:
 
     A file is left alone if no demo wrote it, or if it points to another demo that is running.
     """
-    other = demo_of(target)
-    free = not os.path.exists(target) if other is None else other == plan.directory or not supervisor(other)
+    other = read_demo_directory(target)
+    free = not os.path.exists(target) if other is None else other == plan.directory or not supervisor_pid(other)
     if target and free:
         with suppress(OSError):
             os.makedirs(os.path.dirname(target), mode=0o700, exist_ok=True)
@@ -148,7 +148,7 @@ def write_user_file(plan: Plan, target: str) -> None:
 
 def remove_user_file(plan: Plan, target: str) -> None:
     """Removes what `write_user_file` wrote."""
-    if demo_of(target) == plan.directory:
+    if read_demo_directory(target) == plan.directory:
         with suppress(OSError):
             os.unlink(target)
 

@@ -132,7 +132,7 @@ def read_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool
 
     _ = context.client  # made here, so that all threads share it
     poll_dcs = dcs_poll.shared_poll(context)
-    entries = fleet.read(context, patterns, to_judge=True)
+    entries = fleet.read(context, patterns, for_verdict=True)
     if trials:  # a watch runs no trials, and keeps its last screen instead of this line
         context.print_status("asking the members")
     for result in threads.as_completed(ask, entries, "cluster", most=CLUSTERS_AT_ONCE):

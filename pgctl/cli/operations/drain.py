@@ -116,7 +116,7 @@ def drain(context: CommandContext, scope: str, options: DrainOptions) -> str:
         Runner(context, before).run(Draining(options, before).next_step, report, Detail.GATE)
     except PgctlError as error:
         if results:  # the mark is stored
-            error.hint = context.if_interrupted
+            error.hint = context.hint_if_interrupted
         raise
     if results[-1].stage is Stage.GIVEN_UP:
         raise PgctlError(f"{name} of {scope} was not drained", detail=results[-1].problem)

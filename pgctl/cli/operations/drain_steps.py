@@ -113,7 +113,7 @@ class Reserve(DrainStep):
             raise RequestRefused(self._refusal(seen), detail=detail, hint="Remove that tag for now, and reload Patroni.")
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        context.if_interrupted = (
+        context.hint_if_interrupted = (
             f"Run the same command again to continue, or `{seen.reading.command('undrain', self.name)}`."
         )
         request = BeginDrain(self.name, self.options.seconds, tuple(seen.keys.drains))

@@ -180,7 +180,7 @@ class FleetRestart:
         context = self._context
         cluster = restart.before
         scope = cluster.scope
-        context.if_interrupted = (
+        context.hint_if_interrupted = (
             f"A restart that was requested in {scope} is carried out all the same, and no later cluster was restarted. "
             "Run the command again for the rest."
         )

@@ -40,7 +40,7 @@ def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: st
 
     Raises Declined, and UsageError when there is no answer to read.
     """
-    context.print_tables(cluster_view.render((pictures.draw(cluster),), for_people=watch.for_people(context)))
+    context.print_tables(cluster_view.render((pictures.draw(cluster),), for_people=watch.is_for_people(context)))
     context.print_message(*steps)
     context.warn(*warnings)
     prompt.confirm(question)

@@ -60,7 +60,7 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
     It waits for the members that were in service `before`, and for those in `started`. After that it waits a little for the
     findings that the change has caused, and only warns of those that remain.
     """
-    context.withdrawal = ""
+    context.withdrawal_hint = ""
     service = Runner(context, before).wait(partial(judge_service, before, started), Detail.VERDICT)
     context.warn(*service.warnings)
     return service.missing

@@ -60,7 +60,7 @@ class Runner:
                 self._show(result.wait)
                 self._context.clock.sleep(_FIRST_PAUSE)
                 continue
-            self._context.withdrawal = ""
+            self._context.withdrawal_hint = ""
             self.seen = replace(self.seen, waits={})
             results.append(result)
             report(result)
@@ -174,7 +174,7 @@ class Runner:
     def _note_withdrawal(self, step: Step[R], request: SentRequest | None) -> None:
         words = step.withdrawal(self.seen, request)
         command = shlex.join(("pgctl", "flush", self.seen.keys.scope, *words))
-        self._context.withdrawal = f"Until the server begins to stop, `{command}` withdraws it." if words else ""
+        self._context.withdrawal_hint = f"Until the server begins to stop, `{command}` withdraws it." if words else ""
 
 
 def ask(context: CommandContext, member: Member, operation: Operation[Q, Any], request: Q, timeout: float) -> MemberResult:

@@ -71,7 +71,7 @@ def check_parameters(
     results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, {"postgresql": patch}, 5.0)
     checks = {result.member: check for result in results if (check := result.read(operations.CHECK_SETTINGS))}
     answers = {name: check.needs_restart for name, check in checks.items()}
-    restarts = {name: answers.get(name) for name in sorted(target.registered(cluster))} if parameters else {}
+    restarts = {name: answers.get(name) for name in sorted(target.member_names(cluster))} if parameters else {}
     overridden: dict[OverriddenSetting, list[str]] = {}
     for name, check in sorted(checks.items()):
         for each in check.overridden:

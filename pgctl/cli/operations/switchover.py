@@ -71,7 +71,7 @@ def check_request(
         cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover", final=final
     )
     if blockers:
-        known = target.registered(cluster)
+        known = target.member_names(cluster)
         silent: list[str] = []
         mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
         if request.candidate in membership.silent(cluster):

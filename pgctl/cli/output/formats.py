@@ -20,17 +20,17 @@ from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.escapes import escape, escape_json, escape_lines
 
 
-class Narrow(NamedTuple):
-    """The ways to fit a table into a narrow terminal. Columns are given by index.
-
-    `headings` are shorter headings. `spare` are groups of columns to leave out, the least important first. `prose` is a
-    column that may be wrapped. `instead` are lines below the table, each for the case that its column is left out.
-    """
+class NarrowLayout(NamedTuple):
+    """These are the ways in which a table may be made to fit a narrow terminal. Columns are given by index."""
 
     headings: tuple[str, ...] = ()
-    spare: tuple[tuple[int, ...], ...] = ()
-    prose: int | None = None
-    instead: tuple[tuple[int, str], ...] = ()
+    """Shorter headings for all columns."""
+    optional_columns: tuple[tuple[int, ...], ...] = ()
+    """Groups of columns that may be left out, the least important first."""
+    wrapped_column: int | None = None
+    """The column whose text may be wrapped."""
+    footnotes: tuple[tuple[int, str], ...] = ()
+    """Pairs of a column and the line that is printed below the table if that column is left out."""
 
 
 class Table(NamedTuple):
@@ -43,7 +43,7 @@ class Table(NamedTuple):
     rows: tuple[tuple[str, ...], ...]
     right: frozenset[int] = frozenset()
     title: str = ""
-    narrow: Narrow = Narrow()
+    narrow: NarrowLayout = NarrowLayout()
     below: tuple[str, ...] = ()
 
 
@@ -113,17 +113,17 @@ def fit(table: Table, width: int) -> Table:
         return table
     table = table._replace(columns=narrow.headings or table.columns)
     left_out: set[int] = set()
-    for group in narrow.spare:
+    for group in narrow.optional_columns:
         if _width(table, left_out) > width:
             left_out.update(group)
-    for group in reversed(narrow.spare):
+    for group in reversed(narrow.optional_columns):
         if _width(table, left_out.difference(group)) <= width:
             left_out.difference_update(group)
-    if narrow.prose is not None and (excess := _width(table, left_out) - width) > 0:
-        cells = [row[narrow.prose] for row in table.rows]
+    if narrow.wrapped_column is not None and (excess := _width(table, left_out) - width) > 0:
+        cells = [row[narrow.wrapped_column] for row in table.rows]
         longest = max((len(word) for cell in cells for word in cell.split()), default=0)
-        room = max(map(len, (table.columns[narrow.prose], *cells))) - excess
-        table = _wrapped(table, narrow.prose, max(_NARROWEST, min(_LONGEST_WORD, longest), room))
+        room = max(map(len, (table.columns[narrow.wrapped_column], *cells))) - excess
+        table = _wrapped(table, narrow.wrapped_column, max(_NARROWEST, min(_LONGEST_WORD, longest), room))
     return _without(table, left_out)
 
 
@@ -151,7 +151,7 @@ def _without(table: Table, left_out: Collection[int]) -> Table:
     kept = [index for index in range(len(table.columns)) if index not in left_out]
     columns, *rows = (tuple(row[index] for index in kept) for row in (table.columns, *table.rows))
     right = frozenset(new for new, old in enumerate(kept) if old in table.right)
-    below = tuple(line for index, line in table.narrow.instead if index in left_out)
+    below = tuple(line for index, line in table.narrow.footnotes if index in left_out)
     return Table(columns, tuple(rows), right, table.title, below=below)
 
 
@@ -223,7 +223,7 @@ def _block(block: Table | str, colours: bool) -> str:
         block = messages.wrap_line(block, width) if isinstance(block, str) else fit(block, width)
     if isinstance(block, str):
         return f"{block}\n"
-    coloured = colours and width and messages.redraws() and not load.environment().get("NO_COLOR")  # see no-color.org
+    coloured = colours and width and messages.can_redraw() and not load.environment().get("NO_COLOR")  # see no-color.org
     below = "".join(_block(line, colours) for line in block.below)
     return (highlight(draw(block)) if coloured else draw(block)) + below
 

@@ -21,7 +21,7 @@ def terminal_size() -> os.terminal_size:
     return shutil.get_terminal_size((0, 0))
 
 
-def redraws() -> bool:
+def can_redraw() -> bool:
     """Whether the terminal can overwrite a line."""
     return load.environment().get("TERM", "dumb") != "dumb"
 
@@ -42,7 +42,7 @@ def write(stream: TextIO, text: str) -> None:
 
 def show_status(text: str) -> None:
     """Shows a status line if stderr is a terminal. The next output replaces it."""
-    if text == _Status.shown or not (sys.stderr and sys.stderr.isatty() and redraws()):
+    if text == _Status.shown or not (sys.stderr and sys.stderr.isatty() and can_redraw()):
         return
     _Status.shown = text
     line = escape_lines(text)[: max(0, (terminal_size().columns or 80) - 1)]

@@ -50,7 +50,7 @@ def confirm(question: str, hint: str = "Use --force or --yes to go ahead without
         raise Declined(f'nothing was changed: "{answer}" is neither yes nor no', hint=hint)
 
 
-def on_terminal() -> bool:
+def is_interactive() -> bool:
     """Whether stdin is a terminal."""
     return sys.stdin is not None and not sys.stdin.closed and sys.stdin.isatty()
 
@@ -77,7 +77,7 @@ def ask_password() -> str:
     """Asks for a password without echo. Raises UsageError when there is none to read."""
     question = "Password: "
     hint = "Use PGPASSFILE or PGPASSWORD instead."
-    if not on_terminal():
+    if not is_interactive():
         return ask(question, hint)
     try:
         return getpass.getpass(question, stream=sys.stderr)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.model.features.upgrade import Step
 from pgctl.model.members.member import Member
 from pgctl.model.overview import pictures, restarts, upgrade_status
@@ -234,7 +234,7 @@ def table(title: str, rows: Sequence[MemberRow], *, extended: bool = False) -> T
     cells = tuple(tuple(_drawn_cell(column, row) for column in columns) for row in _with_host_labels(rows))
     right = frozenset(index for index, column in enumerate(columns) if column.align_right)
     headings = tuple(column.heading or column.title for column in columns)
-    return Table(headings, cells, right, title, Narrow() if extended else _narrow(columns, rows))
+    return Table(headings, cells, right, title, NarrowLayout() if extended else _narrow(columns, rows))
 
 
 def _drawn_cell(column: Column, row: MemberRow) -> str:
@@ -247,14 +247,14 @@ def _tsv_cell(column: Column, row: MemberRow) -> str:
     return str(column.tsv(row) if column.tsv else column.value(row))
 
 
-def _narrow(columns: Sequence[Column], rows: Sequence[MemberRow]) -> Narrow:
+def _narrow(columns: Sequence[Column], rows: Sequence[MemberRow]) -> NarrowLayout:
     """Returns how these columns adapt to a narrow terminal."""
     titles = [column.title for column in columns]
     spare = (tuple(titles.index(title) for title in group if title in titles) for group in _SPARE_COLUMNS)
     headings = tuple(_SHORT_HEADINGS.get(column.title, column.heading or column.title) for column in columns)
     footnotes = tuple((titles.index("Pending restart reason"), line) for line in _pending_restart_lines(rows))
     footnotes += tuple((titles.index("Scheduled restart"), line) for line in _scheduled_restart_lines(rows))
-    return Narrow(headings, tuple(spare), instead=footnotes)
+    return NarrowLayout(headings, tuple(spare), footnotes=footnotes)
 
 
 def _scheduled_restart_lines(rows: Sequence[MemberRow]) -> list[str]:

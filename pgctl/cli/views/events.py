@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from pgctl.cli.output import formats
-from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.model.event_history import event_text, events, leader_change
 from pgctl.model.event_history.events import Event, EventHistory, EventKind
 from pgctl.model.event_history.leader_change import time_of
@@ -83,7 +83,9 @@ def _leader_change_events(event_history: EventHistory) -> list[Event]:
 def summary(changes: Sequence[Event], event_history: EventHistory) -> CommandOutput:
     """Returns a row for each change of leader, with its cause and what it cost."""
     rows = [summary_row(event_history, event) for event in changes]
-    table = Table(SUMMARY, tuple(for_people for for_people, _, _ in rows), right=frozenset({0}), narrow=Narrow(prose=2))
+    table = Table(
+        SUMMARY, tuple(for_people for for_people, _, _ in rows), right=frozenset({0}), narrow=NarrowLayout(wrapped_column=2)
+    )
     tsv = Table(SUMMARY_TSV, tuple(for_tsv for _, for_tsv, _ in rows))
     return CommandOutput((table if rows else NO_CHANGE,), tsv, [document for _, _, document in rows])
 

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.cli.views import events as events_view
 from pgctl.model.event_history import event_text
 from pgctl.model.event_history.events import Event, EventKind
@@ -75,7 +75,9 @@ def render(unsorted: Iterable[Row], since: datetime | None, limit: int | None, *
         width = max(len(row.scope) for row in selected)
         pretty = tuple(f"{at}  {scope:<{width}}  {what:<12} {text}" for scope, at, what, text in cells)
     else:
-        pretty = (Table(("Cluster", *events_view.SUMMARY), cells, right=frozenset({1}), narrow=Narrow(prose=3)),)
+        pretty = (
+            Table(("Cluster", *events_view.SUMMARY), cells, right=frozenset({1}), narrow=NarrowLayout(wrapped_column=3)),
+        )
     columns = events_view.COLUMNS if events else events_view.SUMMARY_TSV
     table = Table(("Cluster", *columns), tuple((row.scope, *row.for_tsv) for row in selected))
     return CommandOutput(pretty, table, [{"cluster": row.scope, **row.document} for row in selected])

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.cli.views import verdict_view
 from pgctl.primitives.errors import ExitCode
 from pgctl.primitives.units import show_count
@@ -62,7 +62,7 @@ def render(lines: Sequence[Line]) -> CommandOutput:
     cells = tuple(
         (verdict.scope, verdict.level, _first_words(verdict.failover), summaries[verdict.scope]) for verdict in verdicts
     )
-    table = Table(("Cluster", "Level", "Failover", "Summary"), cells, narrow=Narrow(prose=3))
+    table = Table(("Cluster", "Level", "Failover", "Summary"), cells, narrow=NarrowLayout(wrapped_column=3))
     rows = tuple(
         (
             verdict.scope,

@@ -4,7 +4,7 @@ import textwrap
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.cli.views import cluster_view
 from pgctl.model.overview import restarts
 from pgctl.model.overview.pictures import Picture, Source
@@ -84,7 +84,7 @@ _COLUMNS: Mapping[str, Callable[[ClusterRow], object]] = {
     "Problem": _problem_cell,
 }
 _RIGHT_ALIGNED = frozenset({2, 3, 4})
-_NARROW = Narrow(spare=((3,), (4,), (5,)))
+_NARROW = NarrowLayout(optional_columns=((3,), (4,), (5,)))
 """On a narrow terminal the columns TL, Lag and Paused are left out, in that order."""
 
 
@@ -94,10 +94,10 @@ def render(rows: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
     narrow = _NARROW
     if any(row.pending_restart for row in rows):
         columns["Pending restart"] = lambda row: len(row.pending_restart or ()) or ""
-        narrow = narrow._replace(headings=(*_COLUMNS, "Restart"), prose=len(_COLUMNS) - 1)
+        narrow = narrow._replace(headings=(*_COLUMNS, "Restart"), wrapped_column=len(_COLUMNS) - 1)
     if any(row.drained for row in rows):
         columns["Drained"] = lambda row: ", ".join(row.drained or ())
-        narrow = narrow._replace(headings=(*(narrow.headings or _COLUMNS), "Drained"), prose=len(_COLUMNS) - 1)
+        narrow = narrow._replace(headings=(*(narrow.headings or _COLUMNS), "Drained"), wrapped_column=len(_COLUMNS) - 1)
     cells = tuple(tuple(str(show(row)) for show in columns.values()) for row in rows)
     table = Table(tuple(columns), cells, _RIGHT_ALIGNED, " All clusters ", narrow)
     published_fields = tuple(name for name in ClusterRow._fields if name != "leads")

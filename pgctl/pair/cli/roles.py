@@ -54,7 +54,9 @@ def switch(
     if not force:
         prompt.confirm(f"Switch from {source} to {target}?")
     context.sent_requests.append(f"switchover to {target}")
-    context.withdrawal = f"Until its primary begins to stop, `pgctl flush switchover` on a member of {source} withdraws it."
+    context.withdrawal_hint = (
+        f"Until its primary begins to stop, `pgctl flush switchover` on a member of {source} withdraws it."
+    )
     leader = readiness.author(old)
     accepted = request(context, leader, operations.SWITCH, Switch(allow_hazard))
     if not wait:
@@ -113,7 +115,7 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     if not force:
         prompt.confirm(f"Promote {cluster.scope}?")
     context.sent_requests.append(f"promotion of {cluster.scope}")
-    context.withdrawal = f"Until {pair.partner} learns of it, `pgctl demote-cluster {cluster.scope}` withdraws it."
+    context.withdrawal_hint = f"Until {pair.partner} learns of it, `pgctl demote-cluster {cluster.scope}` withdraws it."
     began = context.clock.now()
     if cluster.settings.pause:  # any member may be the one that `pgctl start` starts
         for member in cluster.members:

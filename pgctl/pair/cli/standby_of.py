@@ -90,7 +90,7 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin | None:
 def _read_password(user: str, path: str | None) -> str:
     if path is not None:
         return common_options.read_file(path, limit=4096).rstrip("\r\n")
-    if not prompt.on_terminal():
+    if not prompt.is_interactive():
         raise UsageError(f"the password of {user} is needed", hint="Name a file with it: --replication-password-file PATH.")
     return getpass.getpass(f"The password of {user}: ", stream=sys.stderr)
 

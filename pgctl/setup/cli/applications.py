@@ -56,7 +56,7 @@ def admit(context: CommandContext, cluster: Cluster, database: str | None, netwo
 def _await_rules(context: CommandContext, leader: tuple[str, int], lines: Sequence[str]) -> None:
     """Waits until the primary has loaded these lines. Raises OutcomeUnknown, SqlError."""
     deadline = context.deadline(_LOADED_WITHIN)
-    with session.Session.own(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
+    with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
         while not any(set(lines) <= set(str(text).splitlines()) for (text,) in opened.run(_LOADED_RULES).rows):
             if context.clock.now() >= deadline:
                 hint = "A pg_hba in a member's own file takes precedence. `pgctl doctor` shows other reasons."
@@ -71,7 +71,7 @@ def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -
     """
     password = None
     quoted = pg_syntax.quoted(name)
-    with session.Session.own(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
+    with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
         if not opened.run(_ROLE.format(name=name)).rows:
             password = secrets.token_urlsafe(18)
             opened.run(_QUIET)

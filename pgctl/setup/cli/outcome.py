@@ -46,7 +46,7 @@ def check_primary(context: CommandContext, member: Member) -> None:
         failure = "it is in recovery"
         for address in (member.address, "localhost"):  # until its restart, an adopted server listens where it did
             try:
-                with session.Session.own(address, member.port, login, "postgres") as opened:
+                with session.Session.open_internal(address, member.port, login, "postgres") as opened:
                     if not opened.run("select pg_is_in_recovery()", _WORKS_WITHIN).rows[0][0]:
                         return
             except session.SqlError as error:

@@ -60,7 +60,7 @@ class Rotation:
     def run(self, make: Callable[[], object]) -> None:
         """`make` returns the new secret, and is not called to finish a change."""
         first = self.holder or next(iter(self.members))
-        self._context.if_interrupted = f"A change that is half done is safe, but cannot be withdrawn. {hosts.CONTINUE}"
+        self._context.hint_if_interrupted = f"A change that is half done is safe, but cannot be withdrawn. {hosts.CONTINUE}"
         if self.holder is None:
             self._found |= self._ask(Step.TAKE, first, new=make(), replaces=self._found[first].mark)
         self._mark = self._found[first].mark
@@ -102,7 +102,7 @@ class Rotation:
         tls = session.host_certificate(self._context)
         new = session.Login(own, roles[own].password, "postgres", tls)
         either = session.Login(own, roles[own].previous or roles[own].password, "postgres", tls, fallback=new)
-        with session.Session.own(*_place(self.cluster.leader_member), either, "postgres") as opened:
+        with session.Session.open_internal(*_place(self.cluster.leader_member), either, "postgres") as opened:
             hashes = {pg_syntax.quoted(name): opened.password_hash(each.password) for name, each in roles.items()}
             opened.run("set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic")
             opened.run("; ".join(f"alter role {name} password '{each}'" for name, each in hashes.items()), _REPLAYED_WITHIN)

@@ -43,7 +43,7 @@ def read(context: CommandContext, cluster: Cluster, login: Login) -> Agents:
 def _through_server(cluster: Cluster, name: str, login: Login, program: str) -> None:
     """Has the member's server run the program: an agent from before 1.0 has no request for it. Raises PgctlError."""
     ((_, host, port),) = server_addresses(cluster, name, None)
-    with Session.own(host, port, login, "postgres") as session:
+    with Session.open_internal(host, port, login, "postgres") as session:
         session.run(f"COPY (SELECT WHERE false) TO PROGRAM '{program}'", _ANSWER_WITHIN)
 
 

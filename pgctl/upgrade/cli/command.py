@@ -211,7 +211,7 @@ def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: boo
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     hint = "`pgctl list` shows how it stands."
-    unasked = force or not prompt.on_terminal()
+    unasked = force or not prompt.is_interactive()
     _agree(context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=unasked)
     major_run.request(context, cluster, operations.CANCEL, DryRun(False))
     return major_run.follow_cancellation(context, cluster)
@@ -223,7 +223,7 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     context.print_message(*plan.steps)
-    if plan.steps and not force and prompt.on_terminal():
+    if plan.steps and not force and prompt.is_interactive():
         prompt.confirm(f"Finish the upgrade of {cluster.scope}?")
     results = major_run.finish(context, cluster, login)
     return outcome.conclude(context, member_operations.render(results), cluster)
@@ -288,5 +288,5 @@ def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
 
 
 def _lines(found: Obstacle) -> tuple[str, ...]:
-    first, *rest = doctor.lines_of(found.finding)
+    first, *rest = doctor.describe_finding(found.finding)
     return (first, f"  way:  {found.way}", *rest)

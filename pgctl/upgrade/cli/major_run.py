@@ -61,7 +61,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     """Follows the upgrade until all members follow the new leader. Raises PgctlError if it is given up."""
     requested = cluster.upgrade
     context.sent_requests.append(f"the upgrade, which continues; `{_resume_command(cluster.scope, requested)}` follows it")
-    context.withdrawal = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
+    context.withdrawal_hint = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
     started = context.clock.now()
     deadline = context.deadline(LONGEST)
     post_upgrade_done = requested.returns

@@ -47,7 +47,7 @@ def on_leader(cluster: Cluster, login: Login) -> Callable[[str], Session]:
     """Returns a function that connects to a database on the leader. Raises PgctlError when there is no leader."""
     ((_, host, port),) = server_addresses(cluster, None, "leader")
 
-    return lambda database: Session.own(host, port, login, database)
+    return lambda database: Session.open_internal(host, port, login, database)
 
 
 def _physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:

@@ -81,7 +81,7 @@ def summary(record: Record) -> list[dict]:
     if not record.journals or not _clocks_agree(record):
         return []
     _, journal, history = record.journals[-1]
-    return history_command._changes(history, journal, None, None, summary=True).value
+    return history_command._render_leader_changes(history, journal, None, None, summary=True).value
 
 
 def _opening(record: Record, each: Told) -> WritesBegan | None:

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from pgctl.cli.output import formats, messages
-from pgctl.cli.output.formats import Narrow, Table
+from pgctl.cli.output.formats import NarrowLayout, Table
 from pgctl.cli.views import cluster_view
 from pgctl.cli.views.cluster_view import MemberRow
 from pgctl.model.members.member import Member, MemberName, Tags
@@ -114,7 +114,7 @@ def test_history_wraps_its_prose(prod: FakeCluster) -> None:
 
 
 def test_what_is_least_needed_goes_first_and_comes_back_where_there_is_room() -> None:
-    narrow = Narrow(("A", "B", "C", "D"), spare=((1,), (2,)), prose=3)
+    narrow = NarrowLayout(("A", "B", "C", "D"), optional_columns=((1,), (2,)), wrapped_column=3)
     table = Table(("Aaaa", "B", "C", "D"), (("1", "2" * 5, "3" * 20, "four words of prose"),), frozenset({2}), "", narrow)
     assert formats.fit(table, 100) is table
     assert formats.fit(table, 50).columns == ("A", "C", "D")
@@ -131,7 +131,7 @@ def test_prose_is_broken_between_words_and_a_command_stays_whole() -> None:
 
 
 def test_a_wide_letter_takes_two_columns() -> None:
-    table = Table(("A", "B"), (("表" * 10, "x"),), narrow=Narrow(spare=((1,),)))
+    table = Table(("A", "B"), (("表" * 10, "x"),), narrow=NarrowLayout(optional_columns=((1,),)))
     assert formats.fit(table, 28).columns == ("A", "B") and formats.fit(table, 27).columns == ("A",)
 
 

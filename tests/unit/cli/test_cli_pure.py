@@ -282,9 +282,9 @@ def test_progress_of_a_copy() -> None:
         (status(state="stopped"), {"last_failure": "no space left"}, RequestOutcome.FAILED),
         (status(state="running", postmaster_start_time="2"), {"job": {"name": "clone", "ended": True}}, RequestOutcome.DONE),
     ]
-    assert [reinit.compare(reinit.Before(before), now, explanation_document.read(told))[0] for now, told, _ in looks] == [
-        wanted for *_, wanted in looks
-    ]
+    assert [
+        reinit.judge_progress(reinit.StateBefore(before), now, explanation_document.read(told))[0] for now, told, _ in looks
+    ] == [wanted for *_, wanted in looks]
 
 
 # --- output -----------------------------------------------------------------------------------------------------------

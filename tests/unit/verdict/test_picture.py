@@ -128,7 +128,7 @@ def test_a_scheduled_restart_is_shown_also_where_its_column_does_not_fit(prod):
     assert "Scheduled: a restart of b and c at 2040-01-01 03:17:00 UTC" in prod.run("status").stdout
     cluster = site.changed(healthy(), "b", scheduled_restart=ScheduledRestart("2040-01-01T03:17:00+00:00"))
     narrow = cluster_view.table("", cluster_view.rows(pictures.draw(cluster))).narrow
-    assert [line for _, line in narrow.instead] == [" Restart scheduled on b at 2040-01-01T03:17:00+00:00"]
+    assert [line for _, line in narrow.footnotes] == [" Restart scheduled on b at 2040-01-01T03:17:00+00:00"]
 
 
 def test_a_manual_failover_from_a_lost_leader_does_not_promise_that_nothing_is_missing():

@@ -69,7 +69,7 @@ def drain(
 
     if dry_run:
         return _run(context, targets, "possible", forecast)
-    if leaders and not force and prompt.on_terminal():
+    if leaders and not force and prompt.is_interactive():
         prompt.confirm(f"Writes pause for a switchover of {', '.join(each.scope for each in leaders)}. Continue?")
     code = _run(context, targets, "drained", lambda each: drain_operations.drain(context, each.scope, wanted[each]))
     if host is None:
@@ -135,7 +135,7 @@ def _targets(context: CommandContext, words: Sequence[str], host: str | None) ->
             raise PgctlError(problem, detail="; ".join(on_host.doubts), hint="Name it as `pgctl list` does.")
         context.warn(*(f"{host} may have more members: {doubt}" for doubt in on_host.doubts))
         return on_host
-    cluster, names = target.read_target(context, words, lambda cluster: {*target.registered(cluster), *cluster.drains})
+    cluster, names = target.read_target(context, words, lambda cluster: {*target.member_names(cluster), *cluster.drains})
     if len(names) != 1:
         raise UsageError("several members are named" if names else "no member is named", hint=hint)
     if names[0] not in cluster.drains:

@@ -84,7 +84,7 @@ def _cancel_restarts(context: CommandContext, members: Sequence[Member], force: 
     if scheduled and not force:
         prompt.confirm(f"Cancel the scheduled restart of {', '.join(member.name for member in scheduled)}?")
     context.sent_requests.append("cancelling of restarts")
-    sent = member_operations.send(context, members if context.own_words else scheduled, operations.CANCEL_RESTART, None)
+    sent = member_operations.send(context, scheduled if context.is_patronictl else members, operations.CANCEL_RESTART, None)
     answers = {result.member: _explain(result) for result in sent}
     others = [member for member in members if member not in scheduled]
     results = [_of_unscheduled(context, member, answers.get(member.name)) for member in others]

@@ -92,7 +92,7 @@ def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
     slots = cluster.status.retain_slots
     proxy = cluster.settings.proxy
     with_slot = (word for word in words if slot_name(word) in slots)
-    return target.registered(cluster).union(proxy.hosts if proxy else (), cluster.drains, with_slot)
+    return target.member_names(cluster).union(proxy.hosts if proxy else (), cluster.drains, with_slot)
 
 
 def check_names(cluster: Cluster, names: Sequence[str]) -> None:

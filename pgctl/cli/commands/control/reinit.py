@@ -44,7 +44,7 @@ class Plans(NamedTuple):
         return self.unknown | self.data_go_first
 
 
-class Before(NamedTuple):
+class StateBefore(NamedTuple):
     """A member before the request: its status, and the event of its last reinitialization."""
 
     status: PeerStatus
@@ -134,7 +134,9 @@ def reinit(
         started = [
             member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
         ]
-        final = jobs.follow(context, cluster, started, lambda now, explained: compare(before[now.name], now, explained))
+        final = jobs.follow(
+            context, cluster, started, lambda now, explained: judge_progress(before[now.name], now, explained)
+        )
         ended = _await_streams(context, cluster, [final.get(result.member, result) for result in results])
         worded = [each.worded(RequestOutcome.DONE, f"{each.member} {each.text}.") for each in ended]
         return context.print_output(member_operations.render(worded))
@@ -185,11 +187,11 @@ def _risk(cluster: Cluster, member: Member) -> str:
     return f"Whatever only {member.name} has is lost, even if no other member can be read."
 
 
-def _read_before(context: CommandContext, members: Sequence[Member]) -> dict[str, Before]:
+def _read_before(context: CommandContext, members: Sequence[Member]) -> dict[str, StateBefore]:
     statuses = member_operations.ask_status(context, members)
     explanations = member_operations.explain(context, *members)
     return {
-        status.name: Before(status, _last_attempt(explanation))
+        status.name: StateBefore(status, _last_attempt(explanation))
         for status, explanation in zip(statuses, explanations, strict=True)
     }
 
@@ -229,7 +231,7 @@ def _only_started(result: MemberResult) -> MemberResult:
     return result.worded(RequestOutcome.DONE, sentence)
 
 
-def compare(before: Before, now: PeerStatus, explanation: Explanation) -> JobState:
+def judge_progress(before: StateBefore, now: PeerStatus, explanation: Explanation) -> JobState:
     """Returns a member's progress. While the server from before the request runs, nothing has begun."""
     if not now.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"

@@ -41,7 +41,7 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
     context.require_dcs()
     found = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
-        context.print_tables(cluster_view.render((pictures.draw(found),), for_people=watch.for_people(context)))
+        context.print_tables(cluster_view.render((pictures.draw(found),), for_people=watch.is_for_people(context)))
     check_names(found, *(_ask_names(context, found) if confirm is None else (confirm, confirm_leader)))
     context.sent_requests.append(f"removal of {found.scope}")
     count = context.store(found.scope).remove_cluster(budget=context.budget())
@@ -50,8 +50,8 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
 
 def _ask_names(context: CommandContext, cluster: Cluster) -> tuple[str, str | None]:
     """Asks for the names of the cluster and of its leader."""
-    for_name, for_sentence, for_leader = _QUESTIONS if context.own_words else patronictl.REMOVAL
-    ask = partial(prompt.ask, hint=_HINT, wraps=context.own_words)
+    for_name, for_sentence, for_leader = patronictl.REMOVAL if context.is_patronictl else _QUESTIONS
+    ask = partial(prompt.ask, hint=_HINT, wraps=not context.is_patronictl)
     name = ask(for_name)
     if name != cluster.scope:
         return name, None

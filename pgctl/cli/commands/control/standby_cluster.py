@@ -100,7 +100,7 @@ def run(
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))
     check_possible(cluster, change)
-    is_checked = promotes and context.own_words and not force
+    is_checked = promotes and not context.is_patronictl and not force
     complete = other_site.remote().check(context, cluster, allow_hazard=allow_hazard) if is_checked else None
     steps = plan(cluster, change) if complete is None else (complete, f"{cluster.leader_name} will be promoted.")
     if dry_run:

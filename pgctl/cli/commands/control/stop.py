@@ -34,12 +34,12 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
         other_site.roles().warn_of_waiting_restart(context, found)
     if not force:
         forecast.confirm(context, found, f"Stop all servers of {found.scope}? Applications lose their connections.")
-    context.if_interrupted = stop_and_start.AFTER_PARTIAL_STOP
+    context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_STOP
     runner = Runner(context, found)
     last_results = {result.member: result for step in runner.run(stop_and_start.next_stop) for result in step}
     results = list(last_results.values())
     if member_operations.exit_code(results) is not ExitCode.DONE:
-        context.warn(f"{found.scope} is in maintenance mode. {context.if_interrupted}")
+        context.warn(f"{found.scope} is in maintenance mode. {context.hint_if_interrupted}")
     silent = membership.silent(runner.seen.keys)
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in silent]
     worded = [each.worded(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
@@ -56,7 +56,7 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     """
     context.require_dcs()
     found = context.read_cluster(cluster)
-    context.if_interrupted = stop_and_start.AFTER_PARTIAL_START
+    context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_START
     steps = Runner(context, found).run(stop_and_start.next_start) if found.settings.pause else ()
     results = [result for step in steps for result in step]
     code = member_operations.exit_code(results)

@@ -123,10 +123,10 @@ def _request(
     if request.scheduled_at is None:
         request = as_of_now
     switchover_operations.check_request(
-        cluster, request, statuses, context.local_time(), action, own_words=context.own_words
+        cluster, request, statuses, context.local_time(), action, own_words=not context.is_patronictl
     )
     dangers = failover_checks.dangers(cluster, as_of_now, statuses)
-    if dangers and context.own_words and is_planned:
+    if dangers and not context.is_patronictl and is_planned:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)
     context.warn(*cautions(cluster, request), *dangers)

@@ -39,7 +39,7 @@ def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitC
 
 def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
     """Returns a few lines for each finding and the totals, or for programs a list of findings."""
-    lines = [line for finding in found for line in lines_of(finding)]
+    lines = [line for finding in found for line in describe_finding(finding)]
     lines += differences.lines(reading)
     counts = Counter(finding.severity for finding in found)
     errors = counts[Severity.ERROR]
@@ -56,7 +56,7 @@ def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
     )
 
 
-def lines_of(finding: Finding) -> tuple[str, ...]:
+def describe_finding(finding: Finding) -> tuple[str, ...]:
     """A finding as text."""
     return (
         f"{finding.severity}: {finding.problem}",

@@ -96,9 +96,9 @@ def dsn(
     if given := [name for name, value in more.items() if value]:
         raise UsageError(f"--{given[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
     found = context.read_keys(cluster)
-    service = None if member or not context.dsn_names_all else _service(context, found, role)
+    service = None if member or not context.dsn_lists_all_servers else _service(context, found, role)
     hosts = [service] if service else select_hosts(found, role, member)
-    hosts = hosts if context.dsn_names_all else hosts[:1]
+    hosts = hosts if context.dsn_lists_all_servers else hosts[:1]
     context.print_text(render(hosts, dsn_format, "any" if member else _SESSION_ATTRS.get(role or "leader", "any")))
 
 
@@ -168,7 +168,7 @@ def expiry(cluster: Cluster, to: Destination) -> str | None:
     pair = cluster.settings.pair
     if cluster.settings.proxy and cluster.settings.proxy.virtual_address and (pair is None or pair.proxy.virtual_address):
         return None
-    named = "only this one host, and fails when that is lost" if len(to.places) == 1 else "the hosts that are there now"
+    named = "only this one host, and fails when that is lost" if len(to.endpoints) == 1 else "the hosts that are there now"
     return f"This string names {named}. Print it again whenever a host has joined."
 
 

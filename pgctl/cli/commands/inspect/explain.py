@@ -9,7 +9,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations import member_operations
 from pgctl.cli.output import messages
-from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.cli.views import explain as explain_view
 from pgctl.cli.views import verdict_view, without_store
 from pgctl.cli.views.explain import Answer
@@ -116,7 +116,7 @@ def render(answers: Sequence[Answer], in_full: bool, *, earlier: bool = False) -
     else:
         reasons = map(explain_view.reason, explanations)
         cells = tuple((*row[:3], reason, row[5]) for row, reason in zip(rows, reasons, strict=True))
-        pretty.append(Table(_SHORT_COLUMNS, cells, narrow=Narrow(prose=3)))
+        pretty.append(Table(_SHORT_COLUMNS, cells, narrow=NarrowLayout(wrapped_column=3)))
         pretty += [f"{each.name}: {line}" for each in explanations for line in explain_view.notes(each)]
     unheard = [answer.explanation.name for answer in answers if not answer.is_explained]
     missing = (f"no explanation from {', '.join(unheard)}",) if unheard else ()

@@ -8,7 +8,7 @@ import click
 from pgctl.cli import fleet, options, watch
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import times
-from pgctl.cli.output.formats import CommandOutput, Narrow, Table
+from pgctl.cli.output.formats import CommandOutput, NarrowLayout, Table
 from pgctl.cli.views import events as events_view
 from pgctl.cli.views import fleet_history, without_store
 from pgctl.model.documents import cluster_documents
@@ -63,12 +63,14 @@ def history(
         text = None if events else without_store.fetch_from_local_agent(context, scope, schema.HISTORY)
         if text is None:
             raise
-        context.print_output(_changes(cluster_documents.read_history(text), EventHistory(), start, limit, summary=summary))
+        context.print_output(
+            _render_leader_changes(cluster_documents.read_history(text), EventHistory(), start, limit, summary=summary)
+        )
         return without_store.report_error(context, error)
     if events:
         return context.print_output(events_view.render(found.event_history, start, limit))
-    for_people = summary or watch.for_people(context)
-    return context.print_output(_changes(found.history, found.event_history, start, limit, summary=for_people))
+    for_people = summary or watch.is_for_people(context)
+    return context.print_output(_render_leader_changes(found.history, found.event_history, start, limit, summary=for_people))
 
 
 def _of_fleet(
@@ -90,7 +92,7 @@ def _of_fleet(
     return output._replace(warnings=(*unreadable, *leaderless), code=ExitCode.FAILED if unreadable else ExitCode.DONE)
 
 
-def _changes(
+def _render_leader_changes(
     history: History, event_history: EventHistory, since: datetime | None, limit: int | None, *, summary: bool
 ) -> CommandOutput:
     """Returns the selected changes of leader. If `since` leaves none, people read that there are earlier ones."""
@@ -129,5 +131,5 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
         tsv.append((str(line.timeline), str(line.lsn), *said, str(loss.size) if loss else "")[: len(columns)])
         cells = (line.timeline, line.lsn, *said, *((loss.size,) if loss else ()))
         value.append(dict(zip(columns, cells, strict=False)))
-    table = Table(columns, tuple(pretty), right, narrow=Narrow(spare=((1,),), prose=2))
+    table = Table(columns, tuple(pretty), right, narrow=NarrowLayout(optional_columns=((1,),), wrapped_column=2))
     return CommandOutput((table if rows else events_view.NO_CHANGE,), Table(columns, tuple(tsv), right), value)

@@ -74,12 +74,12 @@ def show(
 
     With an `interval` it also shows the latest events, if the terminal has room for them.
     """
-    for_people = watch.for_people(context)
+    for_people = watch.is_for_people(context)
     stamp = _now(context) if timestamp else ""
     now = context.clock.wall()
     render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people, now=now)
     try:
-        clusters = read_clusters(context, names, event_history=check or watch.on_terminal(context))
+        clusters = read_clusters(context, names, event_history=check or watch.is_on_terminal(context))
     except StoreUnreachable as error:
         if len(set(names)) > 1:
             raise
@@ -97,7 +97,7 @@ def show(
     verdicts = [verdict for _, verdict in judged]
     for verdict in verdicts if for_people else ():
         messages.write_lines(sys.stdout, verdict.headline)
-    if interval is not None and watch.on_terminal(context):
+    if interval is not None and watch.is_on_terminal(context):
         _print_last_events(context, clusters)
     if check and sys.stderr and sys.stderr.isatty():  # cron would send a mail for each; JSON and YAML have them too
         _warn(context, clusters)
@@ -180,7 +180,7 @@ def _judge(problems: Sequence[str]) -> ExitCode:
 def _now(context: CommandContext) -> str:
     """Returns the local time. Only people get its zone, because scripts parse this line."""
     now = context.local_time()
-    return f"{now:%Y-%m-%d %H:%M:%S %Z}" if watch.for_people(context) else f"{now:%Y-%m-%d %H:%M:%S}"
+    return f"{now:%Y-%m-%d %H:%M:%S %Z}" if watch.is_for_people(context) else f"{now:%Y-%m-%d %H:%M:%S}"
 
 
 def read_clusters(context: CommandContext, names: Sequence[str], *, event_history: bool = False) -> tuple[Cluster, ...]:

@@ -65,7 +65,7 @@ def demo(action: str, nodes: int | None, dcs: str | None, directory: str | None,
     home = environment.get("HOME", "")
     user_file = environment.get("PGCTL_DEMO_CONFIG", f"{home}/.config/pgctl/pgctl.yaml" if home else "")
     usual = f"{home}/.local/share/pgctl/demo" if home and os.access(home, os.W_OK) else f"/tmp/pgctl-demo-{os.getuid()}"
-    place = os.path.abspath(directory or (action != "start" and files.demo_of(user_file)) or usual)
+    place = os.path.abspath(directory or (action != "start" and files.read_demo_directory(user_file)) or usual)
     command = environment.get("PGCTL_DEMO_COMMAND", "pgctl demo") + (
         "" if place == usual else f" --dir {shlex.quote(place)}"
     )
@@ -93,7 +93,7 @@ def start(wanted: Demo, nodes: int | None, dcs: str | None, *, detach: bool, fre
             f"there is a demo in {found.directory} with {len(found.nodes)} members on {found.dcs}",
             hint="Use --fresh to begin again, or --dir for another directory.",
         )
-    if found and files.supervisor(wanted.directory):
+    if found and files.supervisor_pid(wanted.directory):
         click.echo(f"The demo in {found.directory} runs already; `{wanted.command} stop` stops it.")
         files.write_user_file(found, wanted.user_file)
         if not detach:
@@ -157,13 +157,13 @@ def _watch(made: Plan, wanted: Demo, ending: str) -> None:
     with closing(_context(made)) as context:
 
         def draw() -> tuple[ExitCode, Cluster | None]:
-            if not files.supervisor(made.directory):
+            if not files.supervisor_pid(made.directory):
                 raise ServerError("the demo was stopped from elsewhere", hint=f"`{wanted.command}` starts it again.")
             shown = list_command.show(context)
             context.print_text(tips)
             return shown
 
-        if watch.on_terminal(context):
+        if watch.is_on_terminal(context):
             watch.repeat(context, draw, 2.0)
         else:
             draw()
@@ -196,7 +196,7 @@ def what_to_try(made: Plan) -> list[str]:
 def stop(wanted: Demo) -> ExitCode:
     """Stops the demo of this directory; its data stays. Returns 1 if it still runs."""
     with _in_directory(wanted):
-        if running := files.supervisor(wanted.directory):
+        if running := files.supervisor_pid(wanted.directory):
             click.echo("Stopping, the standbys first")
             with suppress(ProcessLookupError):
                 os.kill(running, signal.SIGTERM)
@@ -212,7 +212,7 @@ def stop(wanted: Demo) -> ExitCode:
 def status(wanted: Demo) -> ExitCode:
     """Prints whether the demo runs. Returns 1 if it does not."""
     with _in_directory(wanted):
-        running = files.supervisor(wanted.directory) or files.recorded_processes(wanted.directory)
+        running = files.supervisor_pid(wanted.directory) or files.recorded_processes(wanted.directory)
         found = files.read_plan(wanted.directory)
     if found is None:
         click.echo(f"There is no demo in {wanted.directory}.")

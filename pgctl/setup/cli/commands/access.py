@@ -148,7 +148,7 @@ def _try_file(context: CommandContext, section: CtlSection, members: Sequence[Me
     """Warns of agents with which the file does not work, or does not protect anything."""
     for answer in _ask(context, section, members, schema.DCS):
         if answer.response is None or relay.read(answer.response.text) is None:
-            context.warn(f"the file does not work with {answer.call.name} now: {relayed_store.problem_of(answer)}")
+            context.warn(f"the file does not work with {answer.call.name} now: {relayed_store.describe_failure(answer)}")
     anonymous = _ask(context, section._replace(token=""), members, schema.permission(schema.RESTART))
     if names := [answer.call.name for answer in anonymous if answer.document.get("permitted")]:
         context.warn(

@@ -116,7 +116,7 @@ def join(
         what = "the witness " if witness else ""
         prompt.confirm(f"This host becomes {what}{new.name}, at {own}. Continue?", hint="Use --yes to skip the question.")
 
-    context.if_interrupted = hosts.CONTINUE_OR_LEAVE
+    context.hint_if_interrupted = hosts.CONTINUE_OR_LEAVE
     host.Worker(layout).run(plan.begin(here))
     if text is None:
         text = next_host.fetch_files(member, shown, new, here, layout, context.clock)

@@ -94,7 +94,7 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
         return ExitCode.DONE
     if not yes:
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
-    context.if_interrupted = f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards."
+    context.hint_if_interrupted = f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards."
     if cluster and leads:
         _switch_over(context, cluster)
     removed = standing.removed_file(layout)  # or its agent would bring the proxies back

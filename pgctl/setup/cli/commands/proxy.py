@@ -46,7 +46,7 @@ def proxy(context: CommandContext, what: str, until_applied: bool, yes: bool) ->
     if not yes:
         question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
         prompt.confirm(question, hint="Use --yes to skip the question.")
-    context.if_interrupted = f"{hosts.CONTINUE} `pgctl setup --proxy` undoes it."
+    context.hint_if_interrupted = f"{hosts.CONTINUE} `pgctl setup --proxy` undoes it."
     host.Worker(hosts.LAYOUT).run([File(standing.removed_file(hosts.LAYOUT), ""), *services.removal(hosts.LAYOUT)])
     proxies.forget(context, cluster, [name])
     proxies.await_others(context, name)

@@ -65,7 +65,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     hosts.require_root()
     if not yes:
         prompt.confirm(f"Permanently lost, and off: {lost}. Continue?", hint="Use --yes to skip the question.")
-    context.if_interrupted = (
+    context.hint_if_interrupted = (
         "If `pgctl list` gets no answer, run the same command again. If it shows no leader: pgctl failover."
     )
     try:

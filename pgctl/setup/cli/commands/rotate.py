@@ -65,7 +65,7 @@ def rotate(
         _ca(context, given, yes=yes)
     else:
         _passwords(context, text, yes=yes)
-    context.if_interrupted = "The change is complete. `pgctl status` shows whether the cluster serves."
+    context.hint_if_interrupted = "The change is complete. `pgctl status` shows whether the cluster serves."
     with closing(CommandContext()) as renewed:  # the first one still has the old passwords and certificates
         renewed.options = context.options
         return outcome.confirm(renewed, before)
@@ -144,7 +144,7 @@ def _witness(context: CommandContext, text: str, member: str, token: str) -> Non
     asked = host.required_text(LAYOUT.request)
     request = Request(secret, name, contact.rest_address(own)[0], asked, context.clock.wall(), True, host.own_addresses())
     answer = contact.request_admission(member, request, LAYOUT.ca_certificate, context.clock)
-    context.if_interrupted = hosts.CONTINUE
+    context.hint_if_interrupted = hosts.CONTINUE
     host.Worker(LAYOUT).run(
         [
             File(LAYOUT.certificate, answer.certificate, 0o644),

@@ -138,7 +138,7 @@ def setup(
         hosts.end_dry_run(context, found)
         return ExitCode.DONE
 
-    context.if_interrupted = hosts.CONTINUE if here.is_member else hosts.CONTINUE_OR_LEAVE
+    context.hint_if_interrupted = hosts.CONTINUE if here.is_member else hosts.CONTINUE_OR_LEAVE
     _start(context, member, text, steps, origin)
     proxies.install(context, front, ask=not yes)
     host.Worker(hosts.LAYOUT).run(_fast_failover(context, fast_failover))

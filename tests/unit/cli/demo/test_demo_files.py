@@ -49,7 +49,7 @@ def test_the_users_own_file_is_never_replaced(plan: Plan, tmp_path: Path) -> Non
 def test_a_file_of_ours_is_renewed_and_taken_back(plan: Plan, tmp_path: Path) -> None:
     ours = tmp_path / "config" / "pgctl.yaml"
     files.write_user_file(plan, str(ours))
-    assert files.demo_of(str(ours)) == plan.directory
+    assert files.read_demo_directory(str(ours)) == plan.directory
     files.write_user_file(plan, str(ours))
     files.remove_user_file(plan, str(ours))
     assert not ours.exists()
@@ -72,28 +72,28 @@ def test_the_file_goes_on_leading_to_a_demo_that_runs(plan: Plan, tmp_path: Path
         files.write_user_file(other, target)
         files.write_user_file(plan, target)
         files.remove_user_file(plan, target)
-        assert files.demo_of(target) == other.directory
+        assert files.read_demo_directory(target) == other.directory
     files.write_user_file(plan, target)
-    assert files.demo_of(target) == plan.directory
+    assert files.read_demo_directory(target) == plan.directory
 
 
 def test_a_file_that_cannot_be_written_is_no_error(plan: Plan, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("", encoding="utf-8")
     target = str(tmp_path / "file" / "below" / "pgctl.yaml")
     files.write_user_file(plan, target)
-    assert files.demo_of(target) is None
+    assert files.read_demo_directory(target) is None
 
 
 def test_a_directory_has_one_supervisor_which_is_known(plan: Plan) -> None:
     files.write_all(plan)
-    assert files.supervisor(plan.directory) == 0
+    assert files.supervisor_pid(plan.directory) == 0
     first = files.take_lock(plan)
     assert first is not None
     with first:
         assert files.take_lock(plan) is None
-        assert files.supervisor(plan.directory) == os.getpid()
+        assert files.supervisor_pid(plan.directory) == os.getpid()
     files.wait_for_end(plan.directory)
-    assert files.supervisor(plan.directory) == 0
+    assert files.supervisor_pid(plan.directory) == 0
 
 
 def test_what_an_agent_says_at_its_end_is_found(plan: Plan) -> None:

@@ -29,7 +29,7 @@ def test_the_files_of_a_release_are_read(release):
         StoreServer("etcd3", "/usr/bin/etcd", (15005, 15006)),
         passwords={"superuser": "s", "replication": "r", "rewind": "w", "restapi": "a"},
     )
-    assert files.demo_of(f"{directory}/user.yaml") == "/home/alice/demo"
+    assert files.read_demo_directory(f"{directory}/user.yaml") == "/home/alice/demo"
 
 
 def test_a_later_version_is_refused(tmp_path):
