@@ -120,10 +120,10 @@ def directory(instance: Instance) -> str:
 
 
 def candidate_directories(bin_dir: str, current_major: int, major: int) -> tuple[str, ...]:
-    """Returns the directories that may hold the binaries of the version `major`, given those of `current_major` in
-    `bin_dir`.
+    """Returns the directories that may hold the binaries of the version `major`.
 
-    For `/opt/pg15/bin` and the version 17, they are `/opt/pg17/bin` and the directories of packages.
+    `bin_dir` holds those of `current_major`. For `/opt/pg15/bin` and the version 17, the result is `/opt/pg17/bin` and the
+    directories of packages.
     """
     every_occurrence = rf"(?<!\d){current_major}(?!\d)"
     # A directory further up may have that number by chance.

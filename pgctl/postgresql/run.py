@@ -45,7 +45,7 @@ if sys.version_info < (3, 11, 5):
 
 @dataclass(frozen=True, slots=True)
 class Finished:
-    """A program's exit status (negative for a signal), and the last lines of its merged stdout and stderr."""
+    """This holds a program's exit status (negative for a signal), and the last lines of its merged stdout and stderr."""
 
     status: int
     lines: tuple[str, ...]
@@ -102,8 +102,7 @@ def run(
     cwd: Path | None = None,
     inherited: Sequence[int] = (),
 ) -> Finished:
-    """Runs a program to its end, and passes each line of output to `on_line`. Without a `deadline`, only `cancelled` ends
-    it.
+    """Runs a program to its end, and passes each line of output to `on_line`. A `deadline` of None sets no limit.
 
     Raises ServerError if the program cannot be executed, if `deadline` passes, or if `cancelled` says so; the program and
     its children are then gone, unless they run as another user.

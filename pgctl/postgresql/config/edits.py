@@ -79,8 +79,7 @@ def _significant_lines(text: str) -> list[str]:
 
 
 def _describe_edit(instance: Instance, path: Path, key: str, lines: list[str], written_lines: list[str]) -> Edit:
-    """Returns how the file's `lines` differ from those that the agent wrote, and the values of `key` that would keep the
-    edit.
+    """Returns how the file's `lines` differ from the agent's, and the values of `key` that would keep the edit.
 
     There are no such values if they would show a secret, or if an added line of postgresql.conf is no plain setting.
     """

@@ -24,7 +24,7 @@ _ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
 
 class Line(NamedTuple):
-    """One line of a configuration, with its file and number if it has them. `fault` says why an include failed."""
+    """This is a line of a configuration, with its file and number if it has them. `fault` says why an include failed."""
 
     text: str
     path: Path = Path()
@@ -112,7 +112,7 @@ def replacement(rejected: RejectedParameter) -> str:
 
 
 def text(file_lines: Sequence[Line], replacements: Mapping[int, str]) -> str:
-    """Returns the lines joined into one file. `replacements` has replacements for some of them, by their index."""
+    """Returns the lines joined into one file. A line whose index is in `replacements` is replaced."""
     return "".join(f"{replacements.get(index, line.text)}\n" for index, line in enumerate(file_lines))
 
 
@@ -127,16 +127,14 @@ def rejected_lines(
     for message in output:
         if (location := _ERROR_LOCATION.search(message)) and (index := int(location[1]) - 1) in remaining_indexes:
             is_unknown = rejections.UNRECOGNIZED in message
-            rejected[index] = file_lines[index].rejected(
-                rejections.UNKNOWN if is_unknown else "syntax error", unknown=is_unknown
-            )
+            reason = rejections.UNKNOWN if is_unknown else "syntax error"
+            rejected[index] = file_lines[index].rejected(reason, unknown=is_unknown)
     if rejected:
         return rejected
     # Other messages name only a parameter. Of several lines that set it, the last one is in effect.
     effective_lines = {file_lines[index].name: index for index in remaining_indexes if file_lines[index].name}
-    for parameter in rejections.parse_messages(
-        output, {name: file_lines[index].value for name, index in effective_lines.items()}
-    ):
+    effective_values = {name: file_lines[index].value for name, index in effective_lines.items()}
+    for parameter in rejections.parse_messages(output, effective_values):
         index = effective_lines[parameter.name]
         rejected[index] = file_lines[index].rejected(parameter.reason, parameter.used, unknown=parameter.unknown)
     return rejected

@@ -31,8 +31,9 @@ def base(instance: Instance) -> Path:
 
 
 def included(instance: Instance) -> str:
-    """Returns the name that postgresql.conf includes: the base file, unless `custom_conf` names another file than the main
-    one.
+    """Returns the name of the file that postgresql.conf includes.
+
+    That is the base file, unless `custom_conf` names another file than postgresql.conf itself.
     """
     path = main(instance)
     custom = instance.options.custom_conf

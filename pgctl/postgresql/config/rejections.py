@@ -119,8 +119,9 @@ def _reason(text: str, name: str) -> str:
 
 
 def _nearest_limit(text: str) -> str:
-    """Returns the limit of the valid range that is nearest to the value, in the parameter's base unit; empty for other
-    messages.
+    """Returns the limit of the valid range that is nearest to the rejected value, in the parameter's base unit.
+
+    It is empty if the message is not about a range.
     """
     match = _OUT_OF_RANGE.search(text)
     if match is None:
@@ -134,12 +135,11 @@ def _nearest_limit(text: str) -> str:
 
 def with_suggestions(rejected: Iterable[RejectedParameter], known_names: Collection[str]) -> tuple[RejectedParameter, ...]:
     """Returns the rejected parameters, with the nearest known name for each unknown one."""
-    return tuple(
-        parameter._replace(reason=parameter.reason + spelling.in_brackets(parameter.name, known_names, _MIN_SIMILARITY))
-        if parameter.unknown
-        else parameter
-        for parameter in rejected
-    )
+    result = []
+    for parameter in rejected:
+        suggestion = spelling.in_brackets(parameter.name, known_names, _MIN_SIMILARITY) if parameter.unknown else ""
+        result.append(parameter._replace(reason=parameter.reason + suggestion))
+    return tuple(result)
 
 
 def corrected(section: Mapping[str, object], rejected: Iterable[RejectedParameter]) -> dict[str, object]:

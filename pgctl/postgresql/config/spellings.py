@@ -11,25 +11,25 @@ _LIST_PARAMETERS = ("shared_preload_libraries", "unix_socket_directories")
 
 
 class Definition(NamedTuple):
-    """A parameter as pg_settings describes it. One that the server does not know is a text."""
+    """This describes a parameter as pg_settings does. A parameter that the server does not know counts as a string."""
 
     name: str
     kind: str = "string"
     unit: str = ""
 
 
-def is_same(parameter: Definition, one: str, other: str) -> bool:
+def is_same(parameter: Definition, text: str, other_text: str) -> bool:
     """Returns whether both texts mean the same value, as `128MB` and 16384 do in the unit `8kB`."""
     if parameter.kind in ("bool", "enum"):
-        is_same_boolean = parse_bool(one) is not None and parse_bool(one) == parse_bool(other)
-        return is_same_boolean or one.lower() == other.lower()
+        is_same_boolean = parse_bool(text) is not None and parse_bool(text) == parse_bool(other_text)
+        return is_same_boolean or text.lower() == other_text.lower()
     if parameter.name in _LIST_PARAMETERS:
-        return _list_items(one) == _list_items(other)
-    first = _parse_number(parameter, one)
-    second = _parse_number(parameter, other)
-    if first is None or second is None:
-        return one == other
-    return round(first) == round(second) if parameter.kind == "integer" else first == second
+        return _list_items(text) == _list_items(other_text)
+    number = _parse_number(parameter, text)
+    other_number = _parse_number(parameter, other_text)
+    if number is None or other_number is None:
+        return text == other_text
+    return round(number) == round(other_number) if parameter.kind == "integer" else number == other_number
 
 
 def rounded(parameter: Definition, text: str) -> str | None:

@@ -96,9 +96,8 @@ def end_programs(instance: Instance, arguments: tuple[str, ...]) -> None:
         with suppress(OSError):
             session_by_pid[pid] = os.getsid(pid)
             command = os.fsdecode(Path(f"/proc/{pid}/cmdline").read_bytes())
-            if any(argument in command for argument in arguments) and os.path.samefile(
-                f"/proc/{pid}/root{directory}", directory
-            ):
+            has_argument = any(argument in command for argument in arguments)
+            if has_argument and os.path.samefile(f"/proc/{pid}/root{directory}", directory):
                 matching_pids.add(pid)
     pids = [pid for pid, session in session_by_pid.items() if pid in matching_pids or session in matching_pids]
     if fds := os_processes.open_pidfds(pids):

@@ -46,7 +46,7 @@ def find(pid: int) -> Process | None:
         return None
     name, _, after_name = text.partition("(")[2].rpartition(")")
     fields = after_name.split()
-    if len(fields) < 20 or fields[0] in "ZX":
+    if len(fields) < 20 or fields[0] in "ZX":  # the states "zombie" and "dead"
         return None
     started = int(fields[19]) / os.sysconf("SC_CLK_TCK")
     return Process(pid, name, state=fields[0], parent=int(fields[1]), started=started)

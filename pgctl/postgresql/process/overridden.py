@@ -1,6 +1,6 @@
 """Finds the values of a change of the cluster's settings that would not take effect on this member as they are written.
 
-ALTER SYSTEM overrides the member's own file, and that overrides the cluster's settings. The agent overrides all three for
+ALTER SYSTEM overrides the agent's local file, and that overrides the cluster's settings. The agent overrides all three for
 the parameters that it manages. Changes nothing.
 """
 
@@ -38,9 +38,8 @@ def find(
     for key in local_keys:
         yield OverriddenSetting(f"postgresql.{key}", "the member's own file replaces it")
     remaining_patch = {key: value for key, value in patch.items() if key not in local_keys}
-    yield from _overridden_auth_files(
-        replace(instance, options=pg_options.merge(instance.section.local, section)), conf, remaining_patch
-    )
+    patched_instance = replace(instance, options=pg_options.merge(instance.section.local, section))
+    yield from _overridden_auth_files(patched_instance, conf, remaining_patch)
     yield from _overridden_parameters(instance, conf, section, remaining_patch, definitions)
 
 
@@ -109,9 +108,8 @@ def _parameters_to_write(
     """Returns the parameters that the agent would write with these two sections."""
     patched_instance = replace(instance, options=pg_options.merge(local, section))
     major = files.known_major(instance.data_dir)
-    return parameters.for_main_file(patched_instance, conf, major) | config_text.recovery_settings(
-        patched_instance, conf, major
-    )
+    values = parameters.for_main_file(patched_instance, conf, major)
+    return values | config_text.recovery_settings(patched_instance, conf, major)
 
 
 def _patched_parameters(key: str, values: Mapping[str, object]) -> Iterator[tuple[str, str | None]]:

@@ -97,7 +97,7 @@ def check_section(
 ) -> tuple[RejectedParameter, ...]:
     """Returns the parameters of the section that the server rejects.
 
-    `managed` adds a cluster's limits. Raises ServerError.
+    With `managed`, the limits that pgctl sets for the managed parameters apply too. Raises ServerError.
     """
     found_without_server = rejections.find_without_server(section, managed=managed)
     texts = rejections.texts(section, {parameter.name for parameter in found_without_server})
@@ -115,9 +115,9 @@ def find_rejected_lines(instance: Instance, lines: Sequence[Line], until: Instan
     replacements = dict.fromkeys(rejected_lines, "")
     while output := check_text(instance, own_file.text(lines, replacements), until):
         remaining_indexes = [index for index in range(len(lines)) if replacements.get(index) != ""]
-        newly_rejected = own_file.rejected_lines(output, lines, remaining_indexes) or _check_lines_singly(
-            instance, lines, remaining_indexes, until
-        )
+        newly_rejected = own_file.rejected_lines(output, lines, remaining_indexes)
+        if not newly_rejected:
+            newly_rejected = _check_lines_singly(instance, lines, remaining_indexes, until)
         if not newly_rejected:
             break
         for index, parameter in newly_rejected.items():
@@ -141,7 +141,10 @@ def _check_lines_singly(
 
 
 def check_text(instance: Instance, text: str, until: Instant) -> tuple[str, ...]:
-    """PostgreSQL's messages about a configuration file with this text; empty if it is valid. Raises ServerError."""
+    """Returns PostgreSQL's messages about a configuration file with this text, or none if it is valid.
+
+    Raises ServerError.
+    """
     program = instance.program("postgres")
     text_hash = hash((program, programs.stamp(program), text))
     if text_hash in _accepted_hashes:
@@ -167,11 +170,9 @@ def add_suggestions(
 ) -> tuple[RejectedParameter, ...]:
     """Returns the rejected parameters, with the nearest name of this version for each unknown one."""
     parameters = tuple(rejected_parameters)
-    return (
-        rejections.with_suggestions(parameters, _known_parameter_names(instance, until))
-        if any(parameter.unknown for parameter in parameters)
-        else parameters
-    )
+    if not any(parameter.unknown for parameter in parameters):
+        return parameters
+    return rejections.with_suggestions(parameters, _known_parameter_names(instance, until))
 
 
 def _known_parameter_names(instance: Instance, until: Instant) -> tuple[str, ...]:
@@ -239,9 +240,8 @@ def _check_own_file(
     if not rejected_lines:
         return None, ()
     with_suggestions = add_suggestions(instance, (rejected_lines[index] for index in sorted(rejected_lines)), until)
-    return own_file.text(
-        lines, {index: own_file.replacement(parameter) for index, parameter in rejected_lines.items()}
-    ), with_suggestions
+    replacements = {index: own_file.replacement(parameter) for index, parameter in rejected_lines.items()}
+    return own_file.text(lines, replacements), with_suggestions
 
 
 def _rejected_lines_and_libraries(instance: Instance, lines: Sequence[Line], until: Instant) -> dict[int, RejectedParameter]:

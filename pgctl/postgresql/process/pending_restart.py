@@ -15,9 +15,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, start
 
 Row = Sequence[str | None]
-"""A row has a parameter's name, its running value with a unit, its value in the files, and its running value in the base
-unit.
-"""
+"""A row has the name, the running value with its unit, the value in the files, and the running value in the base unit."""
 
 
 def parameters(

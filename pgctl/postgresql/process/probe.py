@@ -126,9 +126,8 @@ class Probe:
         if session is None or self._last_row is None or last.postmaster is None or not is_sound_primary:
             return None
         row = queries.read_replication(session, deadline)
-        if queries.epoch(row) != queries.epoch(self._last_row) or not postmasters.accepts_connections(
-            instance.pid_file, last.postmaster
-        ):
+        has_changed = queries.epoch(row) != queries.epoch(self._last_row)
+        if has_changed or not postmasters.accepts_connections(instance.pid_file, last.postmaster):
             return None
         return replace(
             last,
@@ -213,9 +212,10 @@ class Probe:
         return ""
 
     def _state_by_query(self, postmaster: Postmaster, deadline: Instant) -> ServerState:
-        """Returns the state by a query, repeated once after an error, as a promotion during the query causes one.
+        """Queries the server for its state. If that fails, the state comes from its files and processes.
 
-        An open session is kept after any error, as the server may not allow another one.
+        The query is repeated once after an error, because a promotion during the query causes one. An open session is kept
+        after an SQL error, as the server may not allow another one.
         """
         failure = ServerError("no query was tried")
         attempt_began = self._instance.clock.wall()
@@ -332,8 +332,7 @@ class Probe:
             self._conn = None
 
     def postmaster_fd(self) -> int | None:
-        """Returns a descriptor that becomes readable when the server exits or crashes, or when its WAL receiver exits; or
-        None.
+        """Returns a descriptor that becomes readable when the server or its WAL receiver exits or crashes; or None.
 
         After the WAL receiver's exit, the descriptor stays readable until a reading has noticed that the stream has ended.
         """

@@ -50,9 +50,8 @@ def of_patch(
     section = merge.merge_patch(dynamic, patch)[0]
     before = _values_in_files(instance, conf, dynamic)
     after = _values_in_files(instance, conf, section)
-    running = (
-        _read_running_parameters(instance) if postmasters.find(instance) else {}
-    )  # the next start of a stopped one reads the new values
+    # A stopped server needs no restart, as its next start reads the new values.
+    running = _read_running_parameters(instance) if postmasters.find(instance) else {}
     needs_restart = (
         name
         for name, parameter in running.items()

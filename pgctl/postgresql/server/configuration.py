@@ -37,8 +37,7 @@ class Configuration:
         """The cluster's `postgresql` section that is now in effect."""
         self.last_written: ServerConfig | None = None
         self._merge_cache: tuple[object, object, Options] = (None, None, Options())
-        """This caches the local section, the cluster's section, and their merged options. All periodic work asks for those.
-        """
+        """This caches the local section, the cluster's section, and their merged options, which all periodic work needs."""
         self._overrides_cache: tuple[object, object, tuple[str, ...]] = (None, None, ())
         """This caches the same two sections with the result of `overrides`."""
         self._instance_cache = instance, instance
@@ -212,9 +211,10 @@ class Configuration:
             return False
         finally:
             self._watched_stamp = stamp
-        if error is not None or inputs.files:
+        has_server_answered = bool(inputs.files)
+        if error is not None or has_server_answered:
             self._note_start_error(error)
-        return error is None and bool(inputs.files)
+        return error is None and has_server_answered
 
     def _note_ineffective_alter_system(self, instance: Instance) -> None:
         """Reports the values of ALTER SYSTEM that have no effect, and logs each once. Raises ServerError."""

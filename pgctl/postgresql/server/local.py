@@ -136,8 +136,7 @@ class Server:
         return self._state.read(self.configured(), budget)
 
     def probe_replication(self, last: ServerState, budget: Seconds) -> ServerState:
-        """Does what `probe` does, but for a primary that is otherwise unchanged, only renews the positions and walsenders in
-        `last`.
+        """Returns the state as `probe` does. For an otherwise unchanged primary, it reads only positions and walsenders.
 
         Raises ServerError if that query fails.
         """
@@ -179,7 +178,7 @@ class Server:
         leftovers.end_orphans(self._instance)
 
     def upstream_history(self, upstream: Upstream, budget: Seconds, *, replayed: Lsn | None = None) -> TimelineHistory:
-        """Another server's timeline and history, and whether the local WAL has diverged from it. Raises ServerError.
+        """Returns another server's timeline history, and whether the local WAL has diverged from it. Raises ServerError.
 
         `replayed` is the replay position of a local standby that receives nothing.
         """

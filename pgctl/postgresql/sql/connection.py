@@ -247,10 +247,10 @@ def _open(
             if error.sqlstate in _OPTION_REFUSED and any(name in error.detail for name in option_names):
                 return _open(instance, role, keywords, purpose, deadline, timeout)
             raise
-        if "replication" not in keywords and (
-            statements := own_sessions.statements_after_login(conn.server_version // 10000)
-        ):
-            conn.rows(statements, None, deadline)
+        if "replication" not in keywords:
+            statements = own_sessions.statements_after_login(conn.server_version // 10000)
+            if statements:
+                conn.rows(statements, None, deadline)
         stack.pop_all()
     return conn
 
