@@ -413,7 +413,9 @@ class Driver:
         budget = self._member_budget()
         path = schema.DETAILED if request.current else None
         scope = self._services.store.scope
-        members_to_ask = tuple(Member.at(scope, name, url) for name, url in request.members if name not in request.silent)
+        members_to_ask = tuple(
+            Member.from_addresses(scope, name, url) for name, url in request.members if name not in request.silent
+        )
         client = self._services.client
         answers = iter(
             client.status(members_to_ask, budget=budget, optional=request.optional, grace=request.grace, path=path)

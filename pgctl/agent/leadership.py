@@ -195,7 +195,7 @@ def end_isolated(services: Services, settings: Settings) -> None:
 def ask_members(services: Services, request: AskMembers, budget: Seconds) -> FailsafeAnswers:
     """Asks all members in parallel to promise not to take over. Only status 200 with the body `Accepted` is a promise."""
     sent_at = services.clock.now()
-    members = (Member.at(services.store.scope, name, url) for name, url in request.members)
+    members = (Member.from_addresses(services.store.scope, name, url) for name, url in request.members)
     calls = [ApiCall.of(member, operations.PROMISE, failsafe.write(request.ping)) for member in members]
     accepted = []
     refused = []

@@ -237,7 +237,9 @@ class Agent:
     def _is_cluster_whole(self) -> bool:
         """Returns whether the DCS answers, a leader runs, and no member is missing."""
         cluster = self.services.published_state.last_view.cluster
-        return cluster is not None and membership.is_leading(cluster.leader_member) and not membership.silent(cluster)
+        return (
+            cluster is not None and membership.is_leading(cluster.leader_member) and not membership.silent_members(cluster)
+        )
 
     def _tasks(self) -> list[Task]:
         """Returns the table of tasks: those of the core, then those of each feature."""

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from pgctl.backup import cipher
 from pgctl.backup.contents import Archive
 from pgctl.config.sections import Configuration
-from pgctl.model.members.member import nothing
+from pgctl.model.members.member import empty_mapping
 from pgctl.model.settings import pair_setting
 from pgctl.model.settings.pair_setting import Address
 from pgctl.model.stored import membership
@@ -30,7 +30,7 @@ _FORMAT = "1"
 class Service(NamedTuple):
     settings: Mapping[str, object]
     """The cluster's `/config`."""
-    accounts: Mapping[str, object] = nothing()
+    accounts: Mapping[str, object] = empty_mapping()
     """Place in the agent's file, such as `restapi.reader` → its username and password."""
     ca_certificate: str = ""
     ca_key: str = ""

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from pgctl.model.members.member import Tags, nothing
+from pgctl.model.members.member import Tags, empty_mapping
 from pgctl.model.values import addresses
 
 
@@ -156,7 +156,7 @@ class PostgresSection:
     replication: Credentials = Credentials()
     rewind: Credentials = Credentials()
     pooler: Credentials = Credentials()
-    local: Mapping[str, object] = field(default_factory=nothing, repr=False)
+    local: Mapping[str, object] = field(default_factory=empty_mapping, repr=False)
 
 
 class BootstrapSection(NamedTuple):

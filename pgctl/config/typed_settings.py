@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from pgctl.config import yaml_text
 from pgctl.config.yaml_text import Converted
 from pgctl.model.settings import parameter_names, postgresql_section, settings_table
-from pgctl.model.settings.setting_types import MOST
+from pgctl.model.settings.setting_types import MAXIMUM
 
 Path = tuple[str, ...]
 """The names that lead from the top of the settings to a value."""
@@ -19,7 +19,7 @@ _QUOTED = r"""(?s)"([^"\\]|\\.)*"|'([^']|'')*'"""
 _WORD_OR_NUMBER = r"[\w.~-]{0,30}"
 _GROUPED_DIGITS = r"-?[1-9]\d{0,2}(_\d{3})+"
 _LARGEST_NUMBER = 2**63
-_NUMERIC_SETTINGS = frozenset(name for row in settings_table.TABLE if row.kind in MOST for name in (row.name, *row.older))
+_NUMERIC_SETTINGS = frozenset(name for row in settings_table.TABLE if row.kind in MAXIMUM for name in (row.name, *row.older))
 _NAMES_IN_SLOTS = ("name", "database", "plugin")
 
 

@@ -91,7 +91,7 @@ class ClusterStore:
             notes = (*notes, "the stored configuration is not a JSON object: the last readable settings stay in effect")
         self.notes = (*notes, *malformed_documents(snapshot))
         cluster = build_cluster(self.scope, snapshot, self._settings, config, event_history=event_history)
-        return cluster._replace(kept=settings_document.kept(config or {}, self._settings))
+        return cluster._replace(substitute_settings=settings_document.substitutes_in_effect(config or {}, self._settings))
 
     def with_alarms(self, cluster: Cluster, *, budget: Seconds) -> Cluster:
         """Returns the cluster with the DCS's alarms, or unchanged if the DCS does not answer.
@@ -178,7 +178,7 @@ class ClusterStore:
         The event history records `by` as the author, or else this object's `author`. Raises RequestRefused if this kind of
         `change` may not alter one of the keys (see `config_owners`), and ConfigError.
         """
-        document = config_owners.permitted(cluster.config, new_config, change)
+        document = config_owners.permitted_document(cluster.config, new_config, change)
         timestamp = events.stamp(self._store.clock.wall())
         deadline = Instant(self._store.clock.now() + budget)
         outcome = self.write_config(document, expect=cluster.revision("config"), budget=budget)
@@ -187,7 +187,9 @@ class ClusterStore:
                 stored_config = cluster_documents.read_config(self.config_text(document)) or {}
                 author = by or self._author()
                 self._update_event_history(
-                    lambda event_history: settings_events.recorded(event_history, cluster, stored_config, timestamp, author),
+                    lambda event_history: settings_events.with_settings_change(
+                        event_history, cluster, stored_config, timestamp, author
+                    ),
                     deadline,
                 )
         return outcome
@@ -287,7 +289,7 @@ class ClusterStore:
                 timestamp, EventKind.UNDRAIN if drain is None else EventKind.DRAIN, target=name, by=by or self._author()
             )
             with suppress(PgctlError):  # the change stands
-                self._update_event_history(lambda event_history: events.added(event_history, event), deadline)
+                self._update_event_history(lambda event_history: events.with_event(event_history, event), deadline)
         return outcome
 
     def write_upgrade(self, plan: UpgradePlan, *, expect: Revision, budget: Seconds) -> WriteResult:
@@ -404,7 +406,7 @@ def _settings_kept_by_leader(snapshot: Snapshot) -> Mapping[str, object]:
     """Returns the values that the leader keeps in effect in place of invalid settings, as its member key reports."""
     name = _value(snapshot, keys.LEADER)
     text = _value(snapshot, keys.member(name)) if name else None
-    return {} if name is None or text is None else cluster_documents.read_member(name, text).kept
+    return {} if name is None or text is None else cluster_documents.read_member(name, text).substitute_settings
 
 
 def _parse_leader(item: Item | None) -> Leader | None:

@@ -119,7 +119,7 @@ def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False
     if lag.seconds > MOST_LAG:
         return f"the standby cluster is {show_duration(lag.seconds)} behind"
     standby = link.partner if pair.is_primary else link.own
-    untried = hazards.untried(_as_status(standby))
+    untried = hazards.why_unknown(_as_status(standby))
     return None if allow_hazard else hazard(pair, link) or (untried and f"{standby.member} {untried}")
 
 
@@ -142,13 +142,13 @@ def losses(primary: Report) -> tuple[str, ...]:
 
 
 def _as_status(report: Report) -> PeerStatus:
-    return PeerStatus(report.member, True, hazard=report.hazard, report=report_document.read_own(report.findings))
+    return PeerStatus(report.member, True, hazard=report.hazard, report=report_document.read_pgctl_fields(report.findings))
 
 
 def author(report: Report) -> Member:
     """Returns the member that has made that report."""
     address = report.members.get(report.member)
-    return Member.at(report.cluster, report.member, address.api_url if address else None)
+    return Member.from_addresses(report.cluster, report.member, address.api_url if address else None)
 
 
 def leaders(link: Link) -> list[Member]:
@@ -159,7 +159,7 @@ def leaders(link: Link) -> list[Member]:
 
 def with_trials(link: Link, answers: Iterable[PeerStatus]) -> Link:
     """Returns the link with the findings in these answers, because those in a report may be a minute old."""
-    findings = {answer.name: report_document.write_own(answer.report) for answer in answers}
+    findings = {answer.name: report_document.write_pgctl_fields(answer.report) for answer in answers}
 
     def renewed(report: Report) -> Report:
         return report._replace(findings=findings.get(report.member) or report.findings)

@@ -7,7 +7,7 @@ counts as absent; `config.check` and `settings` report it.
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pgctl.model.members.member import nothing
+from pgctl.model.members.member import empty_mapping
 from pgctl.model.settings import managed_parameters
 from pgctl.model.settings import poolers as pooler_list
 from pgctl.model.settings.poolers import Pooler
@@ -29,10 +29,10 @@ username wal-method wal-segsize waldir
 class Options:
     """These are the merged settings of the `postgresql` section. Most fields have the name of their key."""
 
-    parameters: Mapping[str, object] = field(default_factory=nothing)
+    parameters: Mapping[str, object] = field(default_factory=empty_mapping)
     role_parameters: Mapping[str, Mapping[str, object]] = field(default_factory=dict)
     pg_hba: tuple[str, ...] = ()
-    recovery_conf: Mapping[str, object] = field(default_factory=nothing)
+    recovery_conf: Mapping[str, object] = field(default_factory=empty_mapping)
     custom_conf: str = ""
     config_base_name: str = "postgresql"
     krbsrvname: str = ""
@@ -50,7 +50,7 @@ class Options:
     pre_promote: str = ""
     before_stop: str = ""
     poolers: tuple[Pooler, ...] = ()
-    section: Mapping[str, object] = field(default_factory=nothing)
+    section: Mapping[str, object] = field(default_factory=empty_mapping)
     """The whole section: replica methods have their own mappings in it."""
 
 

@@ -55,7 +55,7 @@ class Forget(NamedTuple):
 
 def _read_drain_time(value: object) -> float | None:
     seconds = json_values.seconds(value)
-    return seconds if seconds and seconds <= drains.LONGEST else None
+    return seconds if seconds and seconds <= drains.MAX_DURATION_S else None
 
 
 class BeginDrain(NamedTuple):

@@ -213,7 +213,7 @@ class Admission:
             raise RequestRefused(f"{pair.partner} has a member {request.name}", hint="Give this host another name: --name.")
         used_token = JoinToken(token.secret, token.expires, used_by=request.name, request=request_hash)
         outcome = self._store.write_tokens(
-            join_tokens.replaced(tokens, used_token, now), expect=revision, budget=_DCS_TIMEOUT
+            join_tokens.with_token(tokens, used_token, now), expect=revision, budget=_DCS_TIMEOUT
         )
         if not isinstance(outcome, Applied):
             raise RequestRefused("another host joins at this moment", hint="Try again.")
@@ -284,7 +284,7 @@ def new_token(store: ClusterStore, certificate: str, secret: str, now: Wall) -> 
     """Stores a new token in the DCS, and returns its text. `certificate` is that of the CA. Raises PgctlError."""
     tokens, revision = store.read_tokens(budget=_DCS_TIMEOUT)
     token = JoinToken(ca.digest(secret), Wall(now + join_tokens.LIFETIME))
-    outcome = store.write_tokens(join_tokens.replaced(tokens, token, now), expect=revision, budget=_DCS_TIMEOUT)
+    outcome = store.write_tokens(join_tokens.with_token(tokens, token, now), expect=revision, budget=_DCS_TIMEOUT)
     if not isinstance(outcome, Applied):
         raise RequestRefused("another token was made at this moment", hint="Try again.")
     return join_tokens.write_token(ca.fingerprint(certificate), secret)

@@ -15,7 +15,7 @@ from pgctl.dcs import etcd_options
 from pgctl.dcs.client_errors import Refusal
 from pgctl.dcs.etcd3 import messages
 from pgctl.dcs.etcd3.client import Etcd3Client
-from pgctl.model.reports.etcd_status import EtcdStatus, tolerance
+from pgctl.model.reports.etcd_status import EtcdStatus, describe_tolerance
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable

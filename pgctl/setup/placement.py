@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from pgctl.model.documents import tags as tag_documents
-from pgctl.model.members.member import Tags, nothing
+from pgctl.model.members.member import Tags, empty_mapping
 from pgctl.primitives import spelling
 from pgctl.primitives.errors import UsageError
 from pgctl.primitives.units import parse_bool, parse_duration, parse_int
@@ -29,7 +29,7 @@ class Placement(NamedTuple):
     """These options were given for one host. What was not given stays as the host's file has it."""
 
     site: str | None = None
-    tags: Mapping[str, object] = nothing()
+    tags: Mapping[str, object] = empty_mapping()
     delay: str | None = None
     """This is the value of recovery_min_apply_delay, with its unit."""
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model.features.upgrade import SLOTS
+from pgctl.model.features.upgrade import SLOT_PREFIX
 
 _NEW_ACLITEM = 16
 """The first version with the new storage format of the type aclitem."""
@@ -171,7 +171,8 @@ _SET_PATH = (
 _SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE '{_IDLE}' END,
   CASE WHEN to_jsonb(s) ->> 'failover' = 'true' THEN 'failover' END)
 FROM pg_replication_slots s
-WHERE slot_type = 'logical' AND NOT temporary AND database = current_database() AND NOT starts_with(slot_name, '{SLOTS}')
+WHERE slot_type = 'logical' AND NOT temporary AND database = current_database() \
+AND NOT starts_with(slot_name, '{SLOT_PREFIX}')
 ORDER BY 1"""
 
 KINDS = (

@@ -60,7 +60,7 @@ def slots_retaining_wal(cluster: Cluster, reading: Reading) -> Iterator[Finding]
             remedy = reading.explain_command(member_by_slot[name])
         elif name in cluster.status.retain_slots:
             owner = "a member that is unreachable"
-            program = agent_advice.service(cluster, name, reading.answers)
+            program = agent_advice.describe_units(cluster, name, reading.answers)
             remedy = f"start {program} on its host. If the host is permanently lost, run `{reading.command('forget', name)}`"
         elif name in cluster.settings.slots:
             owner = "the setting `slots`"

@@ -77,7 +77,7 @@ def takeover_advice(cluster: Cluster, reading: Reading) -> str | None:
     # A drain sets the tag nofailover, so the election is held as if these members had no tags.
     untagged = {name: replace(reading.statuses[name], tags=Tags()) for name in drained_candidates}
     statuses = {**reading.statuses, **untagged}
-    manual_election = election.of_answers(cluster, statuses, FailoverRequest(leader=None, candidate=None))
+    manual_election = election.from_answers(cluster, statuses, FailoverRequest(leader=None, candidate=None))
     best = next(iter(election.eligible(manual_election, election.candidates(cluster, statuses))), None)
     if best is None or best not in drained_candidates:
         return None

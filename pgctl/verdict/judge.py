@@ -367,7 +367,7 @@ def _fast_failover_line(reading: Reading) -> tuple[tuple[str, str], ...]:
         return ()
     if obstacle := fast_failover.obstacle(cluster):
         return (("Fast failover", f"not in effect: {obstacle}"),)
-    return (("Fast failover", f"in effect, after {show_duration(cluster.settings.silence)} of silence"),)
+    return (("Fast failover", f"in effect, after {show_duration(cluster.settings.host_silence_s)} of silence"),)
 
 
 # --- the last change of the leader ------------------------------------------------------------------------------------

@@ -102,7 +102,7 @@ def _with_job_progress(cluster: Cluster, reading: Reading, finding: Finding, job
         cause += f"; no progress for {show_duration(job.idle_s)}"
     if job.idle_s < STALLED_AFTER_S:
         return finding._replace(cause=cause, severity=Severity.WARNING, remedy="wait for it to end")
-    log = agent_advice.log(cluster, finding.member, reading.answers)
+    log = agent_advice.describe_log(cluster, finding.member, reading.answers)
     remedy = f"check the disks and the network of {finding.member} and of its source, and read {log}"
     return finding._replace(problem=f"{finding.problem}, and has stalled", cause=cause, remedy=remedy)
 
@@ -138,7 +138,9 @@ def _problem_with_hint(cluster: Cluster, reading: Reading, member: Member) -> Fa
     """Returns the first problem that a member out of service reports with a hint, unless another failure explains it."""
     if _is_in_service(member):
         return None
-    has_other_explanation = member.unanswered or member.failed_start or _blocking_failure(cluster, reading, member.name)
+    has_other_explanation = (
+        member.agent_has_no_session or member.failed_start or _blocking_failure(cluster, reading, member.name)
+    )
     if has_other_explanation:
         return None
     return next((problem for problem in map(Failure.parse, member.problems) if problem.hint), None)
@@ -190,7 +192,7 @@ def _cause(cluster: Cluster, reading: Reading, name: str) -> str:
 
 def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
     """Returns how the cluster gets a leader again, and what that costs."""
-    if (upgrade_advice := upgrade_status.lost_primary(cluster)) is not None:
+    if (upgrade_advice := upgrade_status.lost_primary_advice(cluster)) is not None:
         return upgrade_advice
     for member in cluster.members:
         failure = _blocking_failure(cluster, reading, member.name)
@@ -219,12 +221,12 @@ def _how_to_get_leader(cluster: Cluster, reading: Reading) -> str:
 def _lossless_recovery_advice(cluster: Cluster, reading: Reading) -> str:
     """Returns how to bring back a member that has all commits: the last leader, or a lost synchronous standby."""
     lost_sync_standbys = (
-        name for name in cluster.sync.standbys if cluster.synchronous and name in membership.silent(cluster)
+        name for name in cluster.sync.standbys if cluster.synchronous and name in membership.silent_members(cluster)
     )
     with_all_commits = dict.fromkeys((reading.last_leader or "the former primary", *lost_sync_standbys))
     present = {name for name, member in reading.picture.members.items() if member.source is not Source.NONE}
     if absent := [name for name in with_all_commits if name not in present]:
-        return f"{agent_advice.start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
+        return f"{agent_advice.how_to_start(cluster, ' or '.join(absent), reading.answers)}, which loses nothing"
     return f"fix what keeps {' or '.join(with_all_commits)} from becoming the leader, which loses nothing"
 
 
@@ -232,7 +234,7 @@ def _manual_failover_advice(cluster: Cluster, reading: Reading) -> str:
     """Returns a sentence that says which member an operator could promote instead, and what that would lose."""
     if (takeover := drained.takeover_advice(cluster, reading)) is not None:
         return f"Or {takeover}"
-    manual_election = election.of_answers(cluster, reading.statuses, FailoverRequest(leader=None, candidate=None))
+    manual_election = election.from_answers(cluster, reading.statuses, FailoverRequest(leader=None, candidate=None))
     eligible = election.eligible(manual_election, election.candidates(cluster, reading.statuses))
     if not eligible:
         return f"No other member can be promoted, and `{reading.explain_command()}` says why"
@@ -247,7 +249,7 @@ def _remedy(cluster: Cluster, reading: Reading, name: str, meaning: Meaning | No
     member = cluster.member(name)
     has_other_cause = meaning not in (None, reported.FAILED_START, reported.UNKNOWN)
     if member is not None and member.failed_start is not None and not has_other_cause:
-        return restarts.remedy(cluster, member.failed_start)
+        return restarts.revert_advice(cluster, member.failed_start)
     if (failure := _blocking_failure(cluster, reading, name)) is not None and failure.hint:
         return failure.hint
     if member is None:
@@ -266,9 +268,11 @@ def _remedy_for_missing_key(cluster: Cluster, reading: Reading, name: str) -> st
     if answer is not None and answer.other_agent:
         return f"run `{forget}` if {name} is retired, or `{reading.command('remove')}` if the whole cluster is"
     if answer is not None and answer.answered:
-        return f"read in {agent_advice.log(cluster, name, reading.answers)} why it cannot reach the DCS"
-    remedy = agent_advice.find_cause(cluster, name, reading.answers)
-    leader_runs_patroni = agent_advice.program(cluster, reading.last_leader, reading.answers) == agent_advice.PATRONI
+        return f"read in {agent_advice.describe_log(cluster, name, reading.answers)} why it cannot reach the DCS"
+    remedy = agent_advice.for_unreachable_agent(cluster, name, reading.answers)
+    leader_runs_patroni = (
+        agent_advice.describe_programs(cluster, reading.last_leader, reading.answers) == agent_advice.PATRONI
+    )
     if name != cluster.leader_name and not leader_runs_patroni:
         remedy += f". If the host is permanently lost, run `{forget}`"
     return remedy
@@ -285,7 +289,9 @@ def _remedy_from_state(cluster: Cluster, reading: Reading, member: Member) -> st
         return f"run `{reading.command('restart', name)}`, because an update has replaced the binaries of its server"
     if _cause(cluster, reading, name):
         return failures.KEEPS_TRYING.format(member=name)
-    search_logs = f"look for the cause in the server's log and in {agent_advice.log(cluster, name, reading.answers)}"
+    search_logs = (
+        f"look for the cause in the server's log and in {agent_advice.describe_log(cluster, name, reading.answers)}"
+    )
     if name == cluster.leader_name or member.problems:
         return search_logs
     if not membership.is_streaming(member):
@@ -317,9 +323,9 @@ def _evidence(cluster: Cluster, reading: Reading, name: str) -> str:
     key_has_expired = "its agent has not reported to the DCS for longer than the ttl" + _slot_retention_note(cluster, name)
     if answer is None or not answer.answered:
         without_answer = f"its agent is unreachable: {answer.problem}" if answer else "its key in the DCS says so"
-        return key_has_expired if name in membership.silent(cluster) else without_answer
+        return key_has_expired if name in membership.silent_members(cluster) else without_answer
     agent_reports = f"its agent reports the role {answer.role or 'unknown'} and the state {answer.state or 'unknown'}"
-    return f"{key_has_expired}, but {agent_reports}" if name in membership.silent(cluster) else agent_reports
+    return f"{key_has_expired}, but {agent_reports}" if name in membership.silent_members(cluster) else agent_reports
 
 
 def _slot_retention_note(cluster: Cluster, name: str) -> str:

@@ -48,7 +48,7 @@ def unreachable_agents(reading: Reading, *, from_here: bool = False) -> Iterator
     With `from_here` it reports only the members whose key in the DCS is still trusted, because they may be unreachable from
     this host alone. Otherwise it reports only the remaining ones.
     """
-    without_key = membership.silent(reading.cluster) if reading.cluster else {}
+    without_key = membership.silent_members(reading.cluster) if reading.cluster else {}
     for answer in reading.answers:
         member_picture = reading.picture.members.get(answer.name)
         is_key_trusted = member_picture is not None and member_picture.source is Source.DCS
@@ -71,7 +71,7 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
     if answer.other_agent:
         return f"check restapi.connect_address of {answer.name}, because {answer.problem}"
     member_picture = reading.picture.members.get(answer.name)
-    log = agent_advice.log(reading.picture.cluster, answer.name, reading.answers)
+    log = agent_advice.describe_log(reading.picture.cluster, answer.name, reading.answers)
     if member_picture is not None and member_picture.source is Source.DCS and member_picture.member.api_url:
         subject = "its server answers, and its agent" if answer.name in reading.listening else "its agent"
         return (
@@ -81,7 +81,7 @@ def _agent_fix(reading: Reading, answer: PeerStatus) -> str:
     if member_picture is not None and answer.name in reading.listening and not answer.unserved:
         api_url = member_picture.member.api_url
         return f"check whether a firewall blocks {api_url}, because its server answers. Otherwise read {log}"
-    return agent_advice.find_cause(reading.known_cluster, answer.name, reading.answers)
+    return agent_advice.for_unreachable_agent(reading.known_cluster, answer.name, reading.answers)
 
 
 _ACCESS_FIXES = {
@@ -119,7 +119,7 @@ def leader_partitioned(reading: Reading) -> Iterator[Finding]:
         return
     if (age := leader.report.looked_age_s or 0.0) > cluster.settings.ttl:
         evidence = f"its last cycle began {show_duration(age)} ago"
-        remedy = f"look for the cause in {agent_advice.log(cluster, leader.name, reading.answers)}"
+        remedy = f"look for the cause in {agent_advice.describe_log(cluster, leader.name, reading.answers)}"
         yield Finding(f"the agent of the leader {leader.name} hangs", evidence, remedy, leader.name)
     elif reading.cannot_read_dcs(leader):
         can_hand_over = leader.failsafe is True and leader.knows_failsafe_handover

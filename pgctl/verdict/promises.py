@@ -264,8 +264,8 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         return
     problem = f"no member could take over from {cluster.leader_name}"
     follows = (("standby", ""),)
-    if len(cluster.members) < 2 and not membership.silent(cluster):
-        remedy = f"{agent_advice.start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
+    if len(cluster.members) < 2 and not membership.silent_members(cluster):
+        remedy = f"{agent_advice.how_to_start(cluster, '', reading.answers)}. {accepted.how_to_accept(reading, 'successor')}"
         yield Finding(problem, "it is the only member", remedy, severity=Severity.WARNING, follows=follows)
         return
     evidence = " ".join(f"{name} {blocker.text}." for name, blocker in sorted(reading.outcome.blockers.items()) if blocker)
@@ -275,7 +275,7 @@ def no_candidate(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 def no_quorum(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports that the DCS would lose its quorum with the leader's host, so that a ready standby could not take over."""
     result = observe(QUORUM, reading)
-    down_servers = reading.dcs_servers.having(Health.DOWN)
+    down_servers = reading.dcs_servers.with_health(Health.DOWN)
     is_due_to_drain = any(server.is_lost_with(drained.may_be_absent(reading)) for server in down_servers)
     if result.seen is Seen.FAILS and reading.outcome.candidates and not is_due_to_drain:
         problem = f"{reading.dcs_servers.product} would not survive the loss of the host of {cluster.leader_name}"

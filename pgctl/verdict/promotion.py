@@ -51,7 +51,7 @@ def collations(reading: Reading) -> Iterator[Finding]:
     """Reports members whose collation library has another version than the leader's."""
     leader = reading.leader_answer
     for answer in reading.answers:
-        difference = hazards.other_collation(answer, leader)
+        difference = hazards.collation_difference(answer, leader)
         if not difference and answer.hazard == Hazard.COLLATION:
             difference = "has found another collation version than the last leader's"
         if difference:

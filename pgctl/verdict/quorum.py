@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from pgctl.model.reports.dcs_servers import Health
-from pgctl.model.reports.etcd_status import largest
+from pgctl.model.reports.etcd_status import largest_database_size
 from pgctl.primitives.units import show_bytes, show_duration, show_list
 from pgctl.verdict.finding import Finding
 from pgctl.verdict.observation import HOLDS, Observation, fails, not_checked, unknown
@@ -22,13 +22,13 @@ def survives_loss_of(reading: Reading, *names: str) -> Observation:
     if shortfall := reading.quorum_loss_without(*names):
         return fails(shortfall)
     if reading.quorum_loss_without(*names, *reading.dcs_hosts_in_doubt):
-        doubt = dcs.having(Health.IN_DOUBT)[0].why
+        doubt = dcs.with_health(Health.IN_DOUBT)[0].why
         return unknown(f"it needs {dcs.product} on {' and '.join(reading.dcs_hosts_in_doubt)}, and {doubt}")
-    down = dcs.having(Health.DOWN)
+    down = dcs.with_health(Health.DOWN)
     if len(dcs.servers) - len(down) < dcs.quorum:
         return unknown(f"too few members of {dcs.product} answer for a quorum")
-    up = dcs.having(Health.UP, without=names)
-    if len(up) < dcs.quorum and (unchecked := dcs.having(Health.UNCHECKED)):
+    up = dcs.with_health(Health.UP, without=names)
+    if len(up) < dcs.quorum and (unchecked := dcs.with_health(Health.UNCHECKED)):
         return not_checked(unchecked[0].why)
     if down and len(up) == dcs.quorum and not any(server.members for server in dcs.servers):
         return not_checked(f"{dcs.product} has no member to spare, and one may run on that host under another address")
@@ -40,14 +40,14 @@ def line(reading: Reading) -> Iterator[tuple[str, str]]:
     dcs = reading.dcs_servers
     if reading.cluster is None:
         yield "DCS", reading.dcs_trouble
-    elif dcs.servers and dcs.having(Health.UNCHECKED) == dcs.servers:
+    elif dcs.servers and dcs.with_health(Health.UNCHECKED) == dcs.servers:
         yield dcs.product, f"{len(dcs.servers)} {'member' if len(dcs.servers) == 1 else 'members'}, health not checked"
     elif dcs.servers:
-        text = f"{len(dcs.having(Health.UP))} of {len(dcs.servers)} members"
+        text = f"{len(dcs.with_health(Health.UP))} of {len(dcs.servers)} members"
         if reading.dcs_poll_age > FRESH_POLL_S:
             text += f", {show_duration(reading.dcs_poll_age)} ago"
         for remark, health in (("unknown", Health.IN_DOUBT), ("not checked", Health.UNCHECKED)):
-            if servers := dcs.having(health):
+            if servers := dcs.with_health(health):
                 text += f"; {remark} on {', '.join(server.place for server in servers)}"
         yield dcs.product, text
 
@@ -55,7 +55,7 @@ def line(reading: Reading) -> Iterator[tuple[str, str]]:
 def lost_servers(reading: Reading) -> Iterator[Finding]:
     """Reports the servers of the DCS that are down, unless it is the etcd that `pgctl setup` runs."""
     dcs = reading.dcs
-    for server in dcs.having(Health.DOWN):
+    for server in dcs.with_health(Health.DOWN):
         remedy = (
             f"start {dcs.product} on {server.place}. If the host is permanently lost, replace that member of {dcs.product}"
         )
@@ -66,7 +66,7 @@ def lost_servers(reading: Reading) -> Iterator[Finding]:
 def how_to_add_redundancy(reading: Reading) -> str:
     """Returns what lets the DCS survive the loss of the leader's host."""
     dcs = reading.dcs_servers
-    if down := dcs.having(Health.DOWN):
+    if down := dcs.with_health(Health.DOWN):
         return f"start {dcs.product} on {show_list([server.place for server in down])}"
     return f"run {dcs.product} on three hosts, so that any one may fail"
 

@@ -232,7 +232,7 @@ class Reading:
     @property
     def dcs_hosts_in_doubt(self) -> tuple[str, ...]:
         """The hosts of the DCS's servers that may have been lost just now."""
-        return tuple(server.place for server in self.dcs_servers.having(Health.IN_DOUBT))
+        return tuple(server.place for server in self.dcs_servers.with_health(Health.IN_DOUBT))
 
     def failures(self, name: str, subject: Subject) -> list[ErrorMessage]:
         """Returns the failures of that kind which a member has published, the latest last."""
@@ -266,8 +266,8 @@ class Reading:
         """Returns a sentence if the loss of these hosts would certainly cost the DCS its quorum, and otherwise None."""
         dcs = self.dcs_servers
         not_down = (Health.UP, Health.IN_DOUBT, Health.UNCHECKED)
-        remaining = dcs.having(*not_down, without=names)
-        if remaining == dcs.having(*not_down) or len(remaining) >= dcs.quorum:
+        remaining = dcs.with_health(*not_down, without=names)
+        if remaining == dcs.with_health(*not_down) or len(remaining) >= dcs.quorum:
             return None
         return f"{dcs.product} would lose its quorum: {len(remaining)} of its {len(dcs.servers)} members would be left"
 

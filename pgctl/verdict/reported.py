@@ -126,7 +126,7 @@ def _problems_with_kinds(member: Member | None) -> list[tuple[str, str]]:
 def fix(reading: Reading, name: str, meaning: Meaning) -> str:
     """Returns the fix, with the commands for that member."""
     return meaning.fix.format(
-        log=agent_advice.log(reading.picture.cluster, name, reading.answers),
+        log=agent_advice.describe_log(reading.picture.cluster, name, reading.answers),
         doctor=reading.command("doctor"),
         explain=reading.explain_command(name),
         reinit=reading.command("reinit", name),

@@ -51,7 +51,7 @@ def lines(reading: Reading) -> Iterator[tuple[str, str]]:
 def obstacles(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Warns if the scheduled switchover would be refused now. It stays scheduled: the obstacle may pass."""
     answers = reading.answer_by_name if any(answer.answered for answer in reading.answers) else None
-    if rejections := failover_checks.against_scheduled(cluster, reading.now, answers):
+    if rejections := failover_checks.rejections_when_due(cluster, reading.now, answers):
         reasons = "; ".join(rejection.own_text or rejection.text for rejection in rejections)
         hints = [rejection.hint for rejection in rejections if rejection.hint]
         evidence = " ".join((f"There is {_describe_scheduled_switchover(reading)}.", *hints))

@@ -59,7 +59,7 @@ def unusable_databases(reading: Reading) -> Iterator[Finding]:
 def untried_databases(reading: Reading) -> Iterator[Finding]:
     """Reports the databases that have not passed their trial, although nothing is known against them."""
     for answer in reading.answers:
-        if answer.state == State.RUNNING and (why := hazards.untried(answer)):
+        if answer.state == State.RUNNING and (why := hazards.why_unknown(answer)):
             remedy = f"run `{reading.command('doctor')}`, which tries all, when the server is not too busy"
             yield Finding(f"{answer.name} {why}", "its trials have not got that far, or had no answer", remedy, answer.name)
     for failure, names in _failures_by_target(reading, Trial.SKIPPED):

@@ -40,7 +40,7 @@ def test_etcd_names_its_lost_member_by_both_apis_and_through_a_proxy(tmp_path):
             await_healths(kind, options, UP, UP, UP)
         nodes[2].kill()
         for kind, options in callers:
-            (lost,) = await_healths(kind, options, UP, UP, DOWN).having(DOWN)
+            (lost,) = await_healths(kind, options, UP, UP, DOWN).with_health(DOWN)
             assert (lost.name, lost.address) == ("n2", nodes[2].url)
 
 
@@ -55,7 +55,7 @@ def test_consul_names_its_lost_server(tmp_path):
         )
         await_healths("consul", options, UP, UP, UP)
         servers[2].kill()
-        assert [each.name for each in await_healths("consul", options, UP, UP, DOWN).having(DOWN)] == ["n2"]
+        assert [each.name for each in await_healths("consul", options, UP, UP, DOWN).with_health(DOWN)] == ["n2"]
 
 
 @pytest.mark.store("consul")
@@ -82,6 +82,6 @@ def test_zookeeper_names_its_lost_server_and_knows_of_one_that_is_not_configured
         await_healths("zookeeper", {"hosts": hosts}, UP, UP, UP)
         await_healths("zookeeper", {"hosts": hosts[:2]}, UP, UP, UNCHECKED)
         servers[2].kill()
-        assert [each.address for each in await_healths("zookeeper", {"hosts": hosts}, UP, UP, DOWN).having(DOWN)] == hosts[
-            2:
-        ]
+        assert [
+            each.address for each in await_healths("zookeeper", {"hosts": hosts}, UP, UP, DOWN).with_health(DOWN)
+        ] == hosts[2:]

@@ -83,7 +83,7 @@ def test_positions_without_a_look(pair: tuple[Member, Member]) -> None:
     alpha.sql("CREATE TABLE public.written AS SELECT generate_series(1, 10000)")
     assert beta.caught_up(alpha)
     for one, state in zip(pair, before, strict=True):
-        now = state.at(one.server.positions(SOON))
+        now = state.with_positions(one.server.positions(SOON))
         assert state.lsn is not None and now.lsn is not None and now.lsn > state.lsn + 100_000
         assert (now.replay_lsn is None) is (one is alpha)
 

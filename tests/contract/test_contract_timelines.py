@@ -101,7 +101,7 @@ def test_a_standby_that_follows_by_the_archive_alone_gets_the_clusters_timelines
     alpha, beta = pair
     archive = tmp_path / "archive"
     archive.mkdir()
-    alone = replace(with_archive(beta.standby_conf(alpha), archive), upstream=None, timelines=FIRST, archive_line=1)
+    alone = replace(with_archive(beta.standby_conf(alpha), archive), upstream=None, timelines=FIRST, archive_timeline=1)
     beta.server.restart(alone, deadline=soon())
     alpha.server.restart(with_archive(alpha.primary_conf(), archive), deadline=soon())
     alpha.server.stop(StopMode.FAST, deadline=soon())
@@ -110,7 +110,7 @@ def test_a_standby_that_follows_by_the_archive_alone_gets_the_clusters_timelines
     alpha.sql("CREATE TABLE public.t AS SELECT 1")
     alpha.sql("SELECT pg_switch_wal()")
     line = alpha.server.timeline_history(2)
-    beta.server.write_conf(replace(alone, timelines=KnownTimelines(line, 2), archive_line=2), reload=True)
+    beta.server.write_conf(replace(alone, timelines=KnownTimelines(line, 2), archive_timeline=2), reload=True)
     until = soon()
     while beta.look().timeline != 2 and CLOCK.now() < until:
         CLOCK.sleep(Seconds(0.1))

@@ -41,7 +41,7 @@ EVENTS = (
     event("recorded", target="db1", timeline=3),
     new_leader("switchover", refused=_PAUSE, by=_ALICE),
     new_leader("switchover", refused=_PAUSE, by=BY_AGENT_EXIT),
-    new_leader("failover", cause=leader_change.probably_lost("db1"), refused=WriteDowntime(7.8, 8.0), synchronous=True),
+    new_leader("failover", cause=leader_change.lost_host_cause("db1"), refused=WriteDowntime(7.8, 8.0), synchronous=True),
     new_leader("failover", cause="db1's server had crashed", refused=WriteDowntime(15, None)),
     new_leader("failover", refused=WriteDowntime(8.2, 9.1), lost=LostWal(17802, 3)),
     new_leader("failover", refused=WriteDowntime(40, 41), lost=LostWal(120, 0), by=_ALICE),

@@ -1,7 +1,7 @@
 """The page of settings, from their table."""
 
 from pgctl.model.settings import managed_parameters, settings_table
-from pgctl.model.settings.setting_types import MOST, shown
+from pgctl.model.settings.setting_types import MAXIMUM, show_value
 
 HEAD = """# Cluster-wide settings
 
@@ -56,10 +56,10 @@ def page() -> str:
     lines = [HEAD]
     for row in settings_table.TABLE:
         older = f" (older name: {', '.join(f'`{name}`' for name in row.older)})" if row.older else ""
-        new = f"**{shown(settings_table.NEW_CLUSTER[row.name])}**" if row.name in settings_table.NEW_CLUSTER else ""
+        new = f"**{show_value(settings_table.NEW_CLUSTER[row.name])}**" if row.name in settings_table.NEW_CLUSTER else ""
         if row.name in settings_table.NEW_WITH_SITES:
-            new = f"**{shown(settings_table.NEW_WITH_SITES[row.name])}**, if its first member has a site"
-        values = f"{shown(row.default)} | {new} | {_range(row)}"
+            new = f"**{show_value(settings_table.NEW_WITH_SITES[row.name])}**, if its first member has a site"
+        values = f"{show_value(row.default)} | {new} | {_range(row)}"
         lines.append(f"| `{row.name}` | {row.kind} | {values} | {_meaning(row)}{older} |")
     lines.append(PARAMETERS)
     for each in (*managed_parameters.COMMAND_LINE, managed_parameters.WAL_KEEP_SIZE):
@@ -74,6 +74,6 @@ def _meaning(row: settings_table.Setting) -> str:
 
 
 def _range(row: settings_table.Setting) -> str:
-    most = MOST.get(row.kind)
+    most = MAXIMUM.get(row.kind)
     limit = {2**31 - 1: "2³¹-1", 2**63 - 1: "2⁶³-1"}.get(most, most)
     return "" if row.minimum is None else f"{row.minimum} to {limit}" if most else f"{row.minimum} or more"

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from pgctl.config import local
-from pgctl.model.server.hot_pages import MOST_REGIONS, Region
+from pgctl.model.server.hot_pages import MAX_REGIONS, Region
 from pgctl.rest.client import ApiCall, MemberClient
 from tests.e2e.cluster import PATIENCE
 from tests.e2e.conftest import Build
@@ -24,7 +24,7 @@ def test_the_candidate_is_prewarmed_and_autovacuum_finds_dead_rows_even_if_the_a
     cluster.wait_replayed(old)
 
     client = MemberClient.of_member(local.read(cluster.plan.agent_file(cluster.plan.node(old)), {}).ctl)
-    longest = {"timeout": PATIENCE, "regions": [Region(1663, 10**9, 10**9, 0, 1000, 255, 10**9)] * MOST_REGIONS}
+    longest = {"timeout": PATIENCE, "regions": [Region(1663, 10**9, 10**9, 0, 1000, 255, 10**9)] * MAX_REGIONS}
     answer = client.call(ApiCall(new, cluster.member(new).api_url, "POST", "/prewarm", longest), budget=PATIENCE)
     assert answer.json() == {"bytes": 0, "complete": True}
 

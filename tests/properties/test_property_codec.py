@@ -95,7 +95,7 @@ def test_no_document_makes_settings_raise_and_the_timing_relation_always_holds(d
 
 @given(ttl=st.integers(5, 10_000), loop_wait=st.integers(1, 10_000), retry_timeout=st.integers(1, 10_000))
 def test_the_repair_keeps_the_relation_and_what_keeps_it_already(ttl: int, loop_wait: int, retry_timeout: int) -> None:
-    repaired = settings_document.repair(ttl, loop_wait, retry_timeout)
+    repaired = settings_document.repair_timing(ttl, loop_wait, retry_timeout)
     assert repaired[0] == ttl and repaired[1] + 2 * repaired[2] <= ttl and min(repaired) >= 1
     if loop_wait + 2 * retry_timeout <= ttl:
         assert repaired == (ttl, loop_wait, retry_timeout)
@@ -105,7 +105,7 @@ def test_the_repair_keeps_the_relation_and_what_keeps_it_already(ttl: int, loop_
 def test_a_patch_applied_twice_changes_nothing_more(stored: dict[str, object], patch: dict[str, object]) -> None:
     once, changed = merge.merge_patch(stored, patch)
     assert merge.merge_patch(once, patch) == (once, False)
-    assert changed or merge.same(once, stored)
+    assert changed or merge.equal_as_text(once, stored)
 
 
 SORTED_NAMES = st.sets(NAMES).map(lambda found: tuple(sorted(found)))
@@ -232,7 +232,7 @@ MEMBERS = st.builds(
     proxy_url=st.none() | TEXTS,
     site=st.none() | NAMES,
     cluster=st.just(ClusterId()),  # it is not stored
-    kept=st.dictionaries(st.sampled_from(["ttl", "synchronous_mode"]), st.integers() | st.text()),
+    substitute_settings=st.dictionaries(st.sampled_from(["ttl", "synchronous_mode"]), st.integers() | st.text()),
     overrides=SENTENCES,
     problems=SENTENCES,
     warnings=SENTENCES,

@@ -83,7 +83,7 @@ def test_settings_in_force_can_be_used_and_written(first: dict[str, object], sec
     in_force = {name: getattr(found, name) for name in settings_table.BY_NAME if name != "standby_cluster"}
     assert not list(plain_values.errors(in_force))
     json_values.dump(in_force).encode()
-    if not settings_document.unusable(second):
+    if not settings_document.unusable_value_errors(second):
         assert not [note for note in settings_document.errors(second) if "which is no" in note]
 
 

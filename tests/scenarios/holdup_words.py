@@ -139,7 +139,7 @@ def local_commits(draft, words):
 
 def unanswered(draft, words):
     name = words.first()
-    members = tuple(each._replace(unanswered=each.name == name) for each in draft.cluster.members)
+    members = tuple(each._replace(agent_has_no_session=each.name == name) for each in draft.cluster.members)
     draft.cluster = draft.cluster._replace(members=members)
 
 

@@ -309,7 +309,7 @@ class RequestHandler:
         standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
         candidates = [each for each in standbys if switchover.candidate in (None, each.name)]
         for answer in self._services.client.after_trials(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
-            if answer.reachable and not answer.tags.nofailover and (why := hazards.untried(answer)):
+            if answer.reachable and not answer.tags.nofailover and (why := hazards.why_unknown(answer)):
                 raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
 
     def _permission(self, requester: Requester) -> str:

@@ -15,7 +15,7 @@ from pgctl.ha.failover import serving
 from pgctl.ha.retries import Retries
 from pgctl.model.features.backups import BackupState, Ordinal
 from pgctl.model.members.member import Role, State
-from pgctl.model.reports.etcd_status import largest
+from pgctl.model.reports.etcd_status import largest_database_size
 from pgctl.model.reports.member_report import MemberReport
 from pgctl.model.server.server_state import Phase, ServerState
 from pgctl.primitives.units import Instant, Wall
@@ -187,7 +187,7 @@ def _etcd(snapshot: AgentSnapshot) -> list[Sample]:
     return [
         Sample("pgctl_etcd_votes", "Hosts with a vote in etcd", len(etcd_members)),
         Sample("pgctl_etcd_votes_silent", "Those of them that do not answer", silent),
-        Sample("pgctl_etcd_size_bytes", "Size of etcd's database", largest(etcd_members)),
+        Sample("pgctl_etcd_size_bytes", "Size of etcd's database", largest_database_size(etcd_members)),
         Sample("pgctl_etcd_info", "1; the label has the versions of etcd", 1,
                labels={"version": ",".join(sorted({each.version for each in etcd_members if each.version}))}),
     ] if etcd_members else []  # fmt: skip

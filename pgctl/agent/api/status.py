@@ -133,7 +133,7 @@ def status(
         senders=None
         if senders is None
         else tuple(Sender(each.application_name, each.state, each.flush_lsn) for each in senders),
-        holdups=holdups.of_server(server),
+        holdups=holdups.delaying_clients(server),
         final_lsn=own.final,
         detached=own.detached if server.phase is Phase.STANDBY else None,
         next_record_end=own.next_record_end or None,

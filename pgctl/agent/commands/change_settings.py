@@ -61,11 +61,11 @@ def change(
         requested, _ = merge.patch_settings(current, body)
         kind = config_owners.kind_of_patch(body)
     try:
-        new_settings = config_owners.permitted(current, requested, kind)
+        new_settings = config_owners.permitted_document(current, requested, kind)
     except RequestRefused as error:
         return Reply(409, f"{error.message}. {error.hint}")
     success = Reply(200, json_values.dump(secret_settings.for_accounts(new_settings)), JSON)
-    if cluster.config is not None and merge.same(cluster.config, new_settings):
+    if cluster.config is not None and merge.equal_as_text(cluster.config, new_settings):
         return success
     if (refusal := _refuse_change(command, ask_server, current or {}, new_settings)) is not None:
         return refusal
@@ -141,5 +141,5 @@ def _unusable_values(document: Mapping[str, object]) -> tuple[str, ...]:
 
     Any error in the slot settings counts too, because members would drop the slots whose definition they cannot read.
     """
-    slots = {key: value for key, value in document.items() if key in (*merge.SLOTS, "ignore_slots")}
-    return (*settings_document.unusable(document), *settings_document.errors(slots))
+    slots = {key: value for key, value in document.items() if key in (*merge.SLOT_SETTINGS, "ignore_slots")}
+    return (*settings_document.unusable_value_errors(document), *settings_document.errors(slots))

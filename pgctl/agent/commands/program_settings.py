@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from pgctl.model.settings import postgresql_section
 from pgctl.model.values import json_values
-from pgctl.model.values.merge import SLOTS
+from pgctl.model.values.merge import SLOT_SETTINGS
 
 _SENSITIVE_PARAMETER = re.compile(
     r"\Ainclude|\.on_\w*init\Z|\.start_proc\Z|"

@@ -52,7 +52,7 @@ def observe(restart: ScheduledRestart, view: View, previous: TurnHistory | None)
         read_at=view.now,
         progressed_at=view.now if has_progress else history.progressed_at,
         stages=stages,
-        restarted=history.restarted | (restarts.restarting(view.cluster) - {view.me}),
+        restarted=history.restarted | (restarts.restarting_members(view.cluster) - {view.me}),
     )
 
 
@@ -85,10 +85,10 @@ def next_stage(restart: ScheduledRestart, view: View, history: TurnHistory, *, b
 def _reason_to_stop(restart: ScheduledRestart, view: ReadView, history: TurnHistory) -> str | None:
     """Returns why no further member is to restart, or None."""
     settings = view.settings
-    for member in restarts.taking_part(view.cluster, restart):
+    for member in restarts.participants(view.cluster, restart):
         if restarts.stage(member) is Stage.FAILED:
             return f"the restart of {member.name} failed"
-    if (down := restarts.left_down(view.cluster, history.restarted)) is not None:
+    if (down := restarts.member_left_down(view.cluster, history.restarted)) is not None:
         return f"{down} did not come up again"
     if settings.pause:
         return "maintenance mode is on"
@@ -114,4 +114,4 @@ def have_all_given_up(restart: ScheduledRestart, view: View) -> bool:
     """Returns whether every other member has given up, so that this one need no longer publish its failure."""
     if not was_read(view):
         return False
-    return all(restarts.stage(member) is Stage.FAILED for member in restarts.taking_part(view.cluster, restart))
+    return all(restarts.stage(member) is Stage.FAILED for member in restarts.participants(view.cluster, restart))

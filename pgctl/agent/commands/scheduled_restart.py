@@ -76,7 +76,7 @@ def failed_start_blocker(restart: ScheduledRestart, view: View) -> str | None:
         return None
     if view.server.failed_start is not None:
         return f"{view.server.failed_start}; take that change back"
-    return restarts.blocker(view.cluster, apart_from=view.me) if view.cluster is not None else None
+    return restarts.blocker(view.cluster, except_member=view.me) if view.cluster is not None else None
 
 
 def decide_single_restart(restart: ScheduledRestart, view: View, wall: Wall) -> Turn | Dropped:

@@ -32,7 +32,7 @@ def fetch_statuses(
     to_ask = [member for member in cluster.members if member.api_url and member.name != view.me]
     if request.candidate and not cluster.sync.quorum:
         # A leader's answer says whether it makes the candidate synchronous, and whether it is in failsafe mode.
-        leader_matters = sync_candidate.pending(cluster, request) or failsafe.promised(view)
+        leader_matters = sync_candidate.is_pending(cluster, request) or failsafe.promised(view)
         names = (request.candidate, cluster.leader_name if leader_matters else None)
         to_ask = [member for member in to_ask if member.name in names]
     if failsafe.promised(view):

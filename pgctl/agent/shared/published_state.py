@@ -177,7 +177,7 @@ class PublishedState:
     def positions_at(self) -> Instant:
         """When the published WAL positions were read."""
         view, (positions, read_at) = self.last_view, self._positions
-        return max(view.now, read_at) if positions is not None and view.server.reported(positions) else view.now
+        return max(view.now, read_at) if positions is not None and view.server.is_source_of(positions) else view.now
 
     @property
     def observations(self) -> MemberReport:
@@ -201,7 +201,7 @@ class PublishedState:
         """
         snapshot, (positions, read_at) = self._snapshot, self._positions
         view = snapshot.view
-        server = view.server.at(positions) if positions is not None and read_at >= view.now else view.server
+        server = view.server.with_positions(positions) if positions is not None and read_at >= view.now else view.server
         up = server.postmaster if server.phase in (Phase.PRIMARY, Phase.STANDBY) else None
         if up is not None and not self._serves(up):
             server = replace(server, phase=Phase.STOPPING)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection
 
 from pgctl.agent.shared.command_queue import Command
 from pgctl.agent.shared.services import SharedServices
-from pgctl.model.server.hot_pages import LONGEST
+from pgctl.model.server.hot_pages import MAX_PREWARM_S
 from pgctl.postgresql.operations import prewarm
 from pgctl.postgresql.run import Cancelled
 from pgctl.primitives.errors import PgctlError
@@ -41,7 +41,7 @@ def _request_prewarming(
     cluster = services.published_state.last_cluster
     if cluster is None or not cluster.settings.prewarm_timeout:
         return
-    timeout = Seconds(min(cluster.settings.prewarm_timeout, LONGEST))
+    timeout = Seconds(min(cluster.settings.prewarm_timeout, MAX_PREWARM_S))
     deadline = services.clock.now() + timeout
     members = [member for member in filter(None, map(cluster.member_of_pair, candidates)) if member.api_url]
     regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if members else []

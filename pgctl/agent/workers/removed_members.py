@@ -25,7 +25,7 @@ def tasks(services: SharedServices) -> Iterator[Task]:
 
 
 def _gone_members(view: View) -> tuple[str, ...]:
-    return tuple(membership.silent(view.cluster)) if view.cluster is not None and view.leads else ()
+    return tuple(membership.silent_members(view.cluster)) if view.cluster is not None and view.leads else ()
 
 
 def _forget_removed(services: SharedServices) -> None:

@@ -65,7 +65,9 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     if command.operation is operations.CHECK_HANDOVER:
         return Reply(200, "nothing is in the way")
     member = cluster.member(name)
-    (candidate,) = executor.client.status([member or Member.at(cluster.scope, name, None)], budget=executor.budget(2.0))
+    (candidate,) = executor.client.status(
+        [member or Member.from_addresses(cluster.scope, name, None)], budget=executor.budget(2.0)
+    )
     if (why := candidate_blocker(candidate, request.restored_to)) is not None:
         return Reply(409, why)
     written = executor.write_request(cluster, request)

@@ -17,7 +17,7 @@ from pgctl.cli.operations.member_operations import LONGEST
 from pgctl.cli.output import times
 from pgctl.model.event_history.events import EventKind
 from pgctl.model.members.member import Member
-from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured
+from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, measured_downtime
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
@@ -185,7 +185,7 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
     ]
     lost = f" That is about {show_bytes(plan.lost)} of WAL." if plan is not None and not plan.abandoned else ""
     loss = f"Everything that was written after {at} will be lost, up to the moment when {leader} stops.{lost}"
-    return Forecast("recovery", tuple(steps), measured(cluster.event_history, EventKind.SWITCHOVER), loss)
+    return Forecast("recovery", tuple(steps), measured_downtime(cluster.event_history, EventKind.SWITCHOVER), loss)
 
 
 def _local(seconds: float) -> str:

@@ -192,7 +192,7 @@ def _require_disk_space(data_dir: Path, backup: Backup) -> None:
     room = files.disk_space(data_dir)
     if room is None:
         return
-    usable = room.free - clone_plan.reserve(room.total)
+    usable = room.free - clone_plan.reserved_bytes(room.total)
     if backup.size > usable and backup.size > usable + files.size_of(data_dir):
         raise ServerError(
             f'the backup does not fit on the disk of "{data_dir}"',

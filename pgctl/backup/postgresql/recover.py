@@ -80,7 +80,7 @@ def discard_unfinished_restore(data_dir: Path) -> None:
 
 def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
     room = files.disk_space(data_dir)
-    return room is not None and backup.size > 0 and room.free - clone_plan.reserve(room.total) > 1.1 * backup.size
+    return room is not None and backup.size > 0 and room.free - clone_plan.reserved_bytes(room.total) > 1.1 * backup.size
 
 
 def _remove_replaced_data(staged: Path, reason: str, permission: Permission | None) -> None:

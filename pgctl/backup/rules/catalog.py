@@ -39,7 +39,7 @@ def current_history(cluster: Cluster) -> TimelineHistory:
     """Returns the history of the cluster's current timeline. The timeline is 0 if it is unknown."""
     leader = cluster.leader_member
     timeline = (leader.timeline if leader is not None else None) or cluster.history.timeline
-    return cluster.history.line._replace(timeline=timeline)
+    return cluster.history.timeline_history._replace(timeline=timeline)
 
 
 def choose(backups: Sequence[Backup], to: datetime, history: TimelineHistory) -> Backup | None:

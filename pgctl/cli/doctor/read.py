@@ -55,7 +55,7 @@ def _with_connection_tests(host: LocalAgent, cluster: Cluster) -> LocalAgent:
     if host.postgres is None or published_address is None:
         return host
     _, port = published_address
-    local_address = (addresses.from_here(host.postgres.listen_hosts), port)
+    local_address = (addresses.local_host_name(host.postgres.listen_hosts), port)
     leader_first = sorted((name for name in running if name != host.name), key=lambda name: name != cluster.leader_name)
     other = running[leader_first[0]] if leader_first else None
     return replace(

@@ -168,7 +168,7 @@ class FleetRestart:
         if others is not None:
             return others if isinstance(others, Wait) else seen
         has_waited = bool(seen.waits) or cluster.failover_request is not None
-        unsettled = [each for each in cluster.members if each.state != State.RUNNING and not restarts.has_failed(each)]
+        unsettled = [each for each in cluster.members if each.state != State.RUNNING and not restarts.has_failed_start(each)]
         if _in_transition(cluster) or (has_waited and (unsettled or fleet_restarts.outage(cluster))):
             return seen.linger("start", "a server has yet to start", 2 * settings.loop_wait) or seen
         if not self._pending(cluster):
@@ -254,7 +254,7 @@ class FleetRestart:
 
     def _is_busy(self, cluster: Cluster) -> bool:
         is_leader_busy = cluster.leader_member in _in_transition(cluster)
-        return is_leader_busy or bool(restarts.restarting(cluster)) or self._switches(cluster)
+        return is_leader_busy or bool(restarts.restarting_members(cluster)) or self._switches(cluster)
 
     def _switches(self, cluster: Cluster) -> bool:
         return bool(cluster.members) and request_conflicts.under_way(cluster, self._context.local_time()) is not None
@@ -289,7 +289,7 @@ def _why_stop(now: Cluster, results: Sequence[MemberResult]) -> str | None:
     if any(each.answer is ApiAnswer.WITHDRAWN for each in results):
         return f"a restart in {now.scope} was withdrawn"
     names = [each.member for each in results if restart_turn.left_down(each)]
-    names += [each.name for each in now.members if restarts.has_failed(each)]
+    names += [each.name for each in now.members if restarts.has_failed_start(each)]
     return f"the server of {names[0]} in {now.scope} was not seen to start with its new settings" if names else None
 
 

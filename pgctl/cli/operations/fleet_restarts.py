@@ -39,7 +39,9 @@ def obstacle(cluster: Cluster) -> str | None:
 
 def failed_members(cluster: Cluster) -> list[Member]:
     """Returns the members whose servers do not start, or may not."""
-    return [member for member in cluster.members if restarts.has_failed(member) or _is_between_attempts(cluster, member)]
+    return [
+        member for member in cluster.members if restarts.has_failed_start(member) or _is_between_attempts(cluster, member)
+    ]
 
 
 def _is_between_attempts(cluster: Cluster, member: Member) -> bool:

@@ -29,7 +29,7 @@ _RECONNECT_WITHIN = 10.0
 def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
     """Returns a sentence for each member that is down, by name. A server that is being restarted does not count."""
     cluster = current(seen)
-    down = {name: f"{name} is unreachable" for name in (*membership.silent(cluster), *_lost_hosts(context, cluster))}
+    down = {name: f"{name} is unreachable" for name in (*membership.silent_members(cluster), *_lost_hosts(context, cluster))}
     for member in cluster.members:
         if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
             down[member.name] = f"{member.name} {state_phrase(member.state)}"

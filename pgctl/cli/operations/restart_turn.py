@@ -143,7 +143,7 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
         subject = f"{'start' if may_retry_forever else 'restart'} of {name}"
         wait = seen.wait(subject, f"{name} restarts", patience, notes={name: _AWAITING_RESTART})
         return wait or f"{name} did not come up again"
-    if (down := restarts.left_down(cluster, seen.restarted)) is not None:
+    if (down := restarts.member_left_down(cluster, seen.restarted)) is not None:
         return f"{down} did not come up again"
     if cluster.leader is not None and request_conflicts.under_way(cluster, seen.reading.now) is not None:
         return seen.wait("switchover", "a switchover is under way", options.longest_restart(cluster))
@@ -205,8 +205,8 @@ class RestartServer(Step[Turn]):
             return None
         for standby in standbys:
             tried = {change for each in self.earlier if each.result.member == standby.name for change in each.tried}
-            lacks_changes = restarts.overlap(restarts.testable_changes(standby) - tried, changes)
-            if restarts.serves(seen.answer(standby.name)) and not lacks_changes:
+            lacks_changes = restarts.share_a_parameter(restarts.testable_changes(standby) - tried, changes)
+            if restarts.is_serving(seen.answer(standby.name)) and not lacks_changes:
                 return None
         return Turn.skipped(member.name, "no standby was seen to run with the pending settings")
 
@@ -256,7 +256,7 @@ class RestartServer(Step[Turn]):
     def _await_effect(self, seen: Observation, turn: Turn) -> Wait | Turn:
         """Fails a restart after which the same changes are still pending. Every later run would repeat it."""
         name = self.member.name
-        member = current(seen).member(name) if restarts.serves(seen.answer(name)) else None
+        member = current(seen).member(name) if restarts.is_serving(seen.answer(name)) else None
         left = turn.tried & restarts.testable_changes(member) - {restarts.UNNAMED_CHANGE} if member else frozenset()
         if not left:
             return turn
@@ -269,7 +269,7 @@ class RestartServer(Step[Turn]):
         """Believes "nothing to do" once the member serves. Patroni says the same while another run starts its server."""
         name = self.member.name
         status = seen.answer(name)
-        if restarts.serves(status):
+        if restarts.is_serving(status):
             return self._ask_again(seen) or Turn.not_needed(name, answer.status)
         text = state_phrase(status.state) if status.answered else status.why_unreachable
         longest = restarts.longest_start(seen.keys)
@@ -301,7 +301,9 @@ def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
     own = seen.answer(standby.name)
     if leader is None or leader.lsn is None or leader.name == standby.name or leader.report.pending_restart:
         return False
-    return own.patroni and restarts.serves(own) and restarts.may_lower_limits(standby) and (own.replayed or 0) < leader.lsn
+    return (
+        own.patroni and restarts.is_serving(own) and restarts.may_lower_limits(standby) and (own.replayed or 0) < leader.lsn
+    )
 
 
 def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:

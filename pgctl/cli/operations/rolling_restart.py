@@ -54,7 +54,7 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
 
 def check_no_failure(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> None:
     """Raises RequestRefused if a server has failed to start, and others would be restarted with the same settings."""
-    exposed = options.pending or any(member.pending_restart and not restarts.has_failed(member) for member in members)
+    exposed = options.pending or any(member.pending_restart and not restarts.has_failed_start(member) for member in members)
     if exposed and not options.insist and (why := restarts.blocker(cluster)) is not None:
         raise RequestRefused(f"nothing is restarted: {why}", hint="Or remove the cause, and try again with --insist.")
 
@@ -179,7 +179,9 @@ def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
     """Returns the members of Patroni that may have kept a former limit. Such a restart succeeds, and stays pending."""
     outcomes = {each.result.member: each.result.outcome for each in turns}
     restarted = (each for each in current(seen).members if outcomes.get(each.name) is RequestOutcome.DONE)
-    answering = (each for each in restarted if seen.answer(each.name).patroni and restarts.serves(seen.answer(each.name)))
+    answering = (
+        each for each in restarted if seen.answer(each.name).patroni and restarts.is_serving(seen.answer(each.name))
+    )
     return sorted(filter(restarts.may_lower_limits, answering), key=lambda each: each.name)
 
 

@@ -118,7 +118,7 @@ class Runner:
         """Has the observations remember who restarts. No request of this run is under way, so that is somebody else's."""
 
         def noting(seen: Observation) -> R:
-            self.seen = replace(seen, restarted=seen.restarted | restarts.restarting(seen.picture.cluster))
+            self.seen = replace(seen, restarted=seen.restarted | restarts.restarting_members(seen.picture.cluster))
             return condition(self.seen)
 
         return noting

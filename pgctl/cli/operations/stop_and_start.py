@@ -108,7 +108,7 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
         failed = [member_operations.describe(each) for each in self.started if each.outcome not in SUCCESSFUL]
         raise seen.store_error or PgctlError(
             "the primary has not started, so the cluster stays in maintenance mode",
-            detail=" ".join((*failed, *(f"{name} is unreachable." for name in membership.silent(seen.keys)))),
+            detail=" ".join((*failed, *(f"{name} is unreachable." for name in membership.silent_members(seen.keys)))),
             hint="Run the same command again when its host is up. If it is lost, `pgctl resume` lets a standby take over.",
         )
 

@@ -74,7 +74,7 @@ def check_request(
         known = target.member_names(cluster)
         silent: list[str] = []
         mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
-        if request.candidate in membership.silent(cluster):
+        if request.candidate in membership.silent_members(cluster):
             mistyped = []
             silent = [f"{request.candidate} is unreachable. Check the agent on its host."]
         hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]

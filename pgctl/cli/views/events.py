@@ -94,8 +94,8 @@ def summary_row(event_history: EventHistory, event: Event) -> tuple[tuple[str, .
     """Returns a change of leader as cells for people, as cells for TSV, and as a document."""
     cause = leader_change.cause(event_history, event)
     story = f"{event.what} {_members_involved(event)}".strip() + (f": {cause}" if cause else "")
-    downtime = "none" if event.standby_cluster else leader_change.downtime(event.refused)
-    lost = leader_change.loss(event)
+    downtime = "none" if event.standby_cluster else leader_change.show_downtime(event.refused)
+    lost = leader_change.show_loss(event)
     began = _wrap_if_narrow(event_text.show_time(event), len("00:00:00 UTC"), below=_WRAP_TIME_BELOW)
     return (
         (str(event.timeline), began, story, downtime, _wrap_if_narrow(lost, _WRAPPED_LOSS_WIDTH, below=_WRAP_LOSS_BELOW)),

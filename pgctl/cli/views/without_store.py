@@ -37,7 +37,7 @@ def fetch_from_local_agent(context: CommandContext, scope: str, path: str = sche
     if not api_url or scope != context.configuration().scope:
         return None
     try:
-        answer = context.client.get(Member.at(scope, "", api_url), path, budget=BUDGET)
+        answer = context.client.get(Member.from_addresses(scope, "", api_url), path, budget=BUDGET)
     except PgctlError:
         return None
     return answer.text if answer.status in (200, 503) and json_values.load(answer.text) is not None else None

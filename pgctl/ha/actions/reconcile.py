@@ -226,7 +226,9 @@ def history(view: ReadView) -> Effects:
     own_history = view.server.history
     if not timeline or timeline == 1:
         return ()
-    is_current = stored.timeline == timeline and (own_history is None or timelines.agree(own_history, stored.line))
+    is_current = stored.timeline == timeline and (
+        own_history is None or timelines.agree(own_history, stored.timeline_history)
+    )
     if is_current:
         return ()
     numbers_were_skipped = 0 < view.cluster.timeline_claim.timeline < timeline

@@ -118,11 +118,11 @@ def _automatic_election(view: ReadView) -> Election:
     return Election(
         view.cluster,
         leader=own_data.status(view) if view.leads else None,
-        planned=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
+        follows_switchover=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
         failsafe_void=failsafe.topology_void(view),
         former_leader=former_leader if former_leader != view.me and view.cluster.leader is None else None,
         seen_leader=former_leader,
-        kept_voters=emptied_dcs.voters(view),
+        remembered_voters=emptied_dcs.voters(view),
     )
 
 

@@ -127,7 +127,7 @@ def has_much_to_recover(view: View) -> bool:
 def replays_sooner(view: View, standby: PeerStatus) -> bool:
     """Returns whether the standby has less WAL to replay than the crash recovery here, and not much."""
     backlog = replay.backlog(standby.lsn, standby.replayed)
-    return backlog < min(replay.STEP, max(_wal_to_recover(view), _SLIGHT_BACKLOG))
+    return backlog < min(replay.BACKLOG_STEP, max(_wal_to_recover(view), _SLIGHT_BACKLOG))
 
 
 def _wal_to_recover(view: View) -> int:

@@ -123,7 +123,7 @@ def refusal(view: ReadView) -> str | None:
         return None
     statuses = _statuses(view)
     reasons = election.explain(
-        election.of_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values()
+        election.from_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values()
     )
     return f"no candidate is eligible: {'; '.join(reasons) or 'none answers'}"
 
@@ -193,7 +193,7 @@ def _eligible(view: ReadView, request: FailoverRequest, assume: Assume = Assume.
     """Returns the members that could take over from the leader in failsafe mode on that request, best first."""
     statuses = _statuses(view)
     return election.eligible(
-        election.of_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values(), assume
+        election.from_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values(), assume
     )
 
 
@@ -201,7 +201,7 @@ def _cluster_with_failsafe_leader(view: ReadView) -> Cluster:
     """Returns the cluster as it would be if the leader in failsafe mode still held the leader lock."""
     leader = failsafe.promised_leader(view)
     assert leader is not None
-    return election.led_by(view.cluster, leader.name)
+    return election.with_leader(view.cluster, leader.name)
 
 
 def _statuses(view: ReadView) -> dict[str, PeerStatus]:

@@ -59,7 +59,7 @@ def blocker(view: ReadView, member: Member) -> Blocker | None:
     This runs in every cycle, so it judges by the member's key in the DCS, and does not ask the member.
     """
     switchover = candidates.election_for(view, FailoverRequest(view.me, member.name))
-    switchover = switchover._replace(made_synchronous=sync_candidate.pending(switchover.cluster, switchover.request))
+    switchover = switchover._replace(made_synchronous=sync_candidate.is_pending(switchover.cluster, switchover.request))
     if found := election.blocker(switchover, election.stored_status(member)):
         return found
     senders = own_data.status(view).senders_to(member.name)

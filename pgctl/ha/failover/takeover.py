@@ -112,7 +112,7 @@ def _catch_up_timeout(view: ReadView, request: FailoverRequest, later_election: 
 
 def _being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool:
     """Returns whether the candidate streams from this primary, and only its entry in `/sync` is missing."""
-    return sync_candidate.pending(view.cluster, request) and request.candidate in evidence.streaming(view)
+    return sync_candidate.is_pending(view.cluster, request) and request.candidate in evidence.streaming(view)
 
 
 def is_too_late(view: View, request: FailoverRequest) -> bool:

@@ -29,7 +29,7 @@ def must_detach(view: View) -> bool:
     if (
         cluster.leader is not None
         or candidates.race_backoff_left(view) > 0
-        or failover_outcome.primary_retired(cluster, peers)
+        or failover_outcome.is_primary_retired(cluster, peers)
     ):
         return False
     return _votes_count(cluster) or election.is_wal_donor(candidates.election_for(view), candidates.own_status(view))

@@ -68,9 +68,9 @@ def evidence(view: View) -> str | None:
     if _no_leader_opened_timeline(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
     known = upstreams.known_timelines(view)
-    if known is None or server.history is None or timelines.agree(server.history, known.line):
+    if known is None or server.history is None or timelines.agree(server.history, known.history):
         return None
-    cluster_switch_points = {switch.timeline: switch.lsn for switch in known.line.switches}
+    cluster_switch_points = {switch.timeline: switch.lsn for switch in known.history.switches}
     differing = next(
         switch for switch in server.history.switches if cluster_switch_points.get(switch.timeline, switch.lsn) != switch.lsn
     )

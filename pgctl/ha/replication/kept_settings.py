@@ -41,5 +41,5 @@ def newer_settings(view: ReadView) -> Mapping[str, object] | None:
     revision, leaders_copy_written_at = leader.settings_copy
     if revision != cluster.revision("config") or server.kept_settings_at <= leaders_copy_written_at + MAX_CLOCK_SKEW:
         return None
-    wanted = config_owners.permitted(cluster.config, server.kept_settings, Change.RECONCILIATION)
+    wanted = config_owners.permitted_document(cluster.config, server.kept_settings, Change.RECONCILIATION)
     return None if wanted == cluster.config else wanted

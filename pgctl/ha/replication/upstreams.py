@@ -127,7 +127,9 @@ def conf_for_clone(view: View) -> ServerConfig:
     upstream = None if view.host.tags.nostream else _choose_upstream(view)
     known = known_timelines(view)
     conf = _base_conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))
-    conf = replace(conf, timelines=known, archive_line=known.line.timeline if known and view.host.tags.nostream else 0)
+    conf = replace(
+        conf, timelines=known, archive_timeline=known.history.timeline if known and view.host.tags.nostream else 0
+    )
     # The leader in an old reading of the DCS may have been deposed, so no slot is copied from it.
     leader = leader_upstream(view) if was_read(view) else None
     return _with_slot_settings(view, remote_primary.with_archive_settings(view, conf), leader)
@@ -146,7 +148,7 @@ def known_timelines(view: View) -> KnownTimelines | None:
     newest_in_use = _newest_timeline_in_use(view, cluster)
     if not cluster.history.known and (newest_in_use or cluster.event_history.reported.timeline) != 1:
         return None
-    history = cluster.history.line if cluster.history.known else TimelineHistory(1)
+    history = cluster.history.timeline_history if cluster.history.known else TimelineHistory(1)
     return KnownTimelines(history, max(history.timeline, cluster.timeline_claim.timeline, newest_in_use))
 
 

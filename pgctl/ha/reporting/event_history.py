@@ -28,7 +28,7 @@ from pgctl.model.event_history.events import (
     Reported,
     WriteDowntime,
 )
-from pgctl.model.event_history.leader_change import DRIFT
+from pgctl.model.event_history.leader_change import MAX_CLOCK_DRIFT_S
 from pgctl.model.server.server_state import Phase
 from pgctl.model.stored import settings_events
 from pgctl.model.stored.cluster import Cluster
@@ -311,7 +311,7 @@ def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> WriteDownt
         WriteDowntime(seconds_since_stop, seconds_since_stop), event.waited or WriteDowntime(0.0, 0.0)
     )
     max_s = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
-    if not refused.min_s - DRIFT <= since_stop.min_s <= max_s + DRIFT:
+    if not refused.min_s - MAX_CLOCK_DRIFT_S <= since_stop.min_s <= max_s + MAX_CLOCK_DRIFT_S:
         return refused
     handed_over = stop.what == EventKind.DEMOTION and not stop.noticed and (event.what == EventKind.SWITCHOVER or stop.by)
     if event.what == EventKind.UPGRADE or handed_over:

@@ -119,7 +119,7 @@ def _cause(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
         return "" if former.state == State.RUNNING else f"{former.name}'s server{in_past_tense}"
     own_key = cluster.member(view.me)
     is_connected = own_key is not None and not own_key.tags.replicatefrom and loss.stream_ended_at is None
-    return leader_change.probably_lost(loss.leader) if is_connected else f"{loss.leader}'s agent stopped reporting"
+    return leader_change.lost_host_cause(loss.leader) if is_connected else f"{loss.leader}'s agent stopped reporting"
 
 
 def _has_failed(view: View, cluster: Cluster, loss: LeaderLoss) -> bool:

@@ -210,7 +210,7 @@ def member(view: ReadView) -> Member:
         overrides=server.overrides,
         problems=tuple(kind_by_problem),
         problem_kinds=tuple(kind_by_problem.values()),
-        unanswered=is_up and bool(server.problem),
+        agent_has_no_session=is_up and bool(server.problem),
         warnings=host.warnings,
         unready_slots=logical_slots.unready(view),
         drained=host.is_drained,
@@ -219,7 +219,7 @@ def member(view: ReadView) -> Member:
         archive_problems=archive_problems(view),
         upgrade=view.running.upgrade if view.running else None,
         settings_copy=kept_settings.copy_to_publish(view),
-        kept=view.cluster.kept if view.leads else {},
+        substitute_settings=view.cluster.substitute_settings if view.leads else {},
         fast_failover_on=host.dcs if view.settings.fast_failover else "",
         unit=host.unit,
     )

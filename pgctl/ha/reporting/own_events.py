@@ -206,7 +206,7 @@ def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
     plan = view.cluster.upgrade
     if (plan.method, plan.step, plan.new_primary) != (LIVE, Step.UPGRADED, view.me):
         return lock_event
-    why = f"{'back ' if plan.returns else ''}to PostgreSQL {plan.to}"
+    why = f"{'back ' if plan.is_rollback else ''}to PostgreSQL {plan.to}"
     refused = WriteDowntime(round(view.since(view.recall(Vacancy).since), 3), None)
     former_leader = lock_event.source or plan.leader  # an agent that started after the handover has seen no leader
     return lock_event._replace(what=EventKind.UPGRADE, source=former_leader, by=plan.by, why=why, refused=refused)

@@ -17,7 +17,7 @@ from pgctl.model.server.server_state import Phase, Slot
 from pgctl.model.settings import pair_setting
 from pgctl.model.settings.settings_table import Settings
 from pgctl.model.stored.cluster import Cluster
-from pgctl.model.values.merge import SLOTS
+from pgctl.model.values.merge import SLOT_SETTINGS
 from pgctl.primitives.units import Instant
 
 PHYSICAL = "physical"
@@ -221,7 +221,7 @@ def _invalid_definitions(settings: Settings) -> tuple[str, ...]:
 def has_malformed_settings(view: ReadView) -> bool:
     """Returns whether `slots` or `ignore_slots` is malformed. No slot that they might mean is dropped then."""
     config = view.cluster.config
-    slots = [value for key in SLOTS if (value := (config or {}).get(key)) is not None]
+    slots = [value for key in SLOT_SETTINGS if (value := (config or {}).get(key)) is not None]
     matchers = (config or {}).get("ignore_slots") or []
     items = matchers if isinstance(matchers, list | tuple) else [None]
     return not all(isinstance(each, Mapping) for each in (*slots, *items))

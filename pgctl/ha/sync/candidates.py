@@ -58,7 +58,7 @@ def observe(view: View) -> AddedCandidate:
         return remembered
     cluster = view.cluster
     request = cluster.failover_request
-    if view.leads and request is not None and sync_candidate.pending(cluster, request):
+    if view.leads and request is not None and sync_candidate.is_pending(cluster, request):
         return AddedCandidate(request.candidate)
     named = evidence.member_spellings(view, (*cluster.sync.standbys, *parse_sync_names(view.server.sync_names).names))
     is_still_extra = remembered.name in named and len(named) > view.settings.synchronous_node_count
@@ -170,7 +170,7 @@ def _for_switchover(view: ReadView) -> tuple[str, ...]:
     will wait for it, so it must be prompt and must have caught up.
     """
     request = view.cluster.failover_request
-    candidate = sync_candidate.named(view.cluster, request)
+    candidate = sync_candidate.requested_standby(view.cluster, request)
     if request is None or candidate is None:
         return ()
     due_in = request.scheduled_at.timestamp() - view.wall if request.scheduled_at else 0.0
@@ -195,7 +195,7 @@ def _ranked(view: ReadView) -> list[Member]:
     """Returns the eligible standbys that their sites and their lag allow, the best first."""
     standbys = [standby for standby in eligible(view) if _site_allows(view, standby.member)]
     if (mode := view.settings.synchronous_cross_site) is not None:
-        turns = cross_site.turns(mode, view.host.site, [standby.member.site for standby in standbys])
+        turns = cross_site.sort_keys(mode, view.host.site, [standby.member.site for standby in standbys])
         turn_of = {standby.member.name: turn for standby, turn in zip(standbys, turns, strict=True)}
         standbys.sort(key=lambda standby: (_troubles(view, standby.member), turn_of[standby.member.name]))
     return _near_enough(view, standbys)

@@ -113,7 +113,7 @@ def watch(view: View) -> Watch:
 
     members = {member.name: member for member in (*view.recall(Vacancy).known_members, *cluster.members)}
     hosts = {str(name): places for name, member in members.items() if is_probed(name) and (places := _places(member))}
-    isolated_after = _probes(view.settings.silence - CALM) if stops_if_isolated else 0
+    isolated_after = _probes(view.settings.host_silence_s - CALM) if stops_if_isolated else 0
     return Watch(hosts, _probes(_suspected_after(view)), isolated_after)
 
 
@@ -126,7 +126,7 @@ def _places(member: Member) -> tuple[Place, ...]:
 def _suspected_after(view: View) -> float:
     """Returns the seconds of silence after which this member suspects another host."""
     is_leader = view.last_read is not None and view.last_read.sync.leads(view.me)
-    return _LEADER_SHARE * view.settings.silence if is_leader else view.settings.silence - CONFIRM
+    return _LEADER_SHARE * view.settings.host_silence_s if is_leader else view.settings.host_silence_s - CONFIRM
 
 
 def _probes(seconds: float) -> int:

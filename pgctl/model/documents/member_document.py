@@ -64,7 +64,8 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         problems=problems,
         problem_kinds=json_values.texts(own.get("problem_kinds")),
         # Earlier releases say so only among their problems.
-        unanswered=json_values.flag(own.get("unanswered")) or any(each.startswith(UNANSWERED) for each in problems),
+        agent_has_no_session=json_values.flag(own.get("unanswered"))
+        or any(each.startswith(UNANSWERED) for each in problems),
         warnings=json_values.texts(own.get("warnings")),
         unready_slots=json_values.texts(own.get("unready_slots")),
         drained=json_values.flag(own.get("drained")),
@@ -73,7 +74,7 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         archive_problems=json_values.texts(own.get("archive")),
         upgrade=json_codec.read_stored(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
         settings_copy=_read_settings_copy(own.get("settings")),
-        kept=json_values.fields(own.get("kept")),
+        substitute_settings=json_values.fields(own.get("kept")),
         fast_failover_on=json_values.text(own.get("fast_failover_on")) or "",
         unit=json_values.text(own.get("unit")) or "",
     )
@@ -121,7 +122,7 @@ def _write_pgctl_fields(member: Member) -> dict[str, object]:
         "failed_start": _write_failed_start(member.failed_start) if member.failed_start else None,
         "problems": list(member.problems),
         "problem_kinds": list(member.problem_kinds),
-        "unanswered": member.unanswered,
+        "unanswered": member.agent_has_no_session,
         "warnings": list(member.warnings),
         "unready_slots": list(member.unready_slots),
         "drained": member.drained,
@@ -130,7 +131,7 @@ def _write_pgctl_fields(member: Member) -> dict[str, object]:
         "archive": list(member.archive_problems),
         "upgrade": member.upgrade._asdict() if member.upgrade else None,
         "settings": member.settings_copy._asdict() if member.settings_copy else None,
-        "kept": dict(member.kept),
+        "kept": dict(member.substitute_settings),
         "fast_failover_on": member.fast_failover_on,
         "unit": member.unit,
     }

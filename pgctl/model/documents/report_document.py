@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from pgctl.model.documents import cluster_documents, member_document
 from pgctl.model.members.identity import AgentId
-from pgctl.model.members.member import PendingParameter, ScheduledRestart, nothing
+from pgctl.model.members.member import PendingParameter, ScheduledRestart, empty_mapping
 from pgctl.model.reports.member_report import NO_REPORT, MemberReport
 from pgctl.model.server.observations import DiskSpace, Lag, ProbeTrouble, WalPositions
 from pgctl.model.server.server_state import WalEnd
@@ -50,7 +50,7 @@ def _reports_replication_state(values: _Values) -> bool:
 _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (
     (lambda values: True,
      {"sync_standby": False, "quorum_standby": False, "pause": False, "cluster_unlocked": False, "watchdog_failed": False,
-      "failsafe_mode_is_active": False, "tags": nothing(), "site": "", "pending_restart": False}),
+      "failsafe_mode_is_active": False, "tags": empty_mapping(), "site": "", "pending_restart": False}),
     (lambda values: not values.get("pending_restart"), {"pending_restart_reason": ()}),
     (lambda values: "wal" in values, {"replication": ()}),
     (_reports_replication_state, {"replication_state": ""}),
@@ -61,7 +61,7 @@ _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (
       "holds_address": False, "trials_under_way": False, "trials_left": 0}),
     (lambda values: "lag" in values, {"errors": ()}),
     (lambda values: "failed_trials" in values,
-     {"async_subscriptions": (), "collations": nothing(), "unlogged_tables": (), "damaged_pages": (),
+     {"async_subscriptions": (), "collations": empty_mapping(), "unlogged_tables": (), "damaged_pages": (),
       "untried_databases": 0}),
     (lambda values: "failed_trials" in values and "lag" in values,
      {"checksum_failures": (), "sound_pages": (), "obstacles": (), "limits": (), "volumes": (), "edits": ()}),
@@ -113,13 +113,13 @@ def read_identity(body: Mapping[str, object]) -> AgentId:
     return AgentId(_NAME.read(agent.get("scope")), _NAME.read(agent.get("name")), identifier)
 
 
-def write_own(report: MemberReport) -> Mapping[str, object]:
+def write_pgctl_fields(report: MemberReport) -> Mapping[str, object]:
     """Returns only pgctl's fields, as the clusters of a pair exchange them."""
     return json_values.fields(write(report).get(_OWN))
 
 
-def read_own(fields: Mapping[str, object] | None) -> MemberReport:
-    """Reads what `write_own` returns."""
+def read_pgctl_fields(fields: Mapping[str, object] | None) -> MemberReport:
+    """Reads what `write_pgctl_fields` returns."""
     return read({_OWN: fields})
 
 

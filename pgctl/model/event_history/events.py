@@ -195,7 +195,7 @@ def stamp(wall: float) -> str:
     return datetime.fromtimestamp(wall, UTC).isoformat(timespec="milliseconds")
 
 
-def added(event_history: EventHistory, event: Event) -> EventHistory:
+def with_event(event_history: EventHistory, event: Event) -> EventHistory:
     """Returns the event history with that event in its place by time. One that has not begun stays as it is."""
     if not event_history.known or event in event_history.events:
         return event_history
@@ -210,7 +210,7 @@ def agent_start_failure(event_history: EventHistory, member: str) -> Event | Non
     return last if last is not None and last.failed else None
 
 
-def changes(before: Mapping[str, object], after: Mapping[str, object], path: str = "") -> tuple[str, ...]:
+def changed_settings(before: Mapping[str, object], after: Mapping[str, object], path: str = "") -> tuple[str, ...]:
     """The paths of the settings that differ. Values are shown only for numbers, so that no secret leaks."""
     names: list[str] = []
     for key in sorted({*before, *after} - ({"pause"} if not path else set())):
@@ -221,7 +221,7 @@ def changes(before: Mapping[str, object], after: Mapping[str, object], path: str
             continue
         if isinstance(old, Mapping) or isinstance(new, Mapping):
             inner = [value if isinstance(value, Mapping) else {} for value in (old, new)]
-            names += changes(inner[0], inner[1], f"{name}.") or (name,)
+            names += changed_settings(inner[0], inner[1], f"{name}.") or (name,)
         elif all(isinstance(value, int | float | None) for value in (old, new)) and not quoting.names_secret(key):
             names.append(f"{name} {_value(old)} -> {_value(new)}")
         else:

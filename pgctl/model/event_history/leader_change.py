@@ -19,7 +19,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 
 INTERRUPTS_WRITES = LEADER_CHANGES - {EventKind.RECORDED, EventKind.BOOTSTRAP, EventKind.LEAD}
 UNKNOWN = "unknown"
-DRIFT = 2.0
+MAX_CLOCK_DRIFT_S = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
 _NO_CAUSE = ENDED_REQUESTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
 
@@ -66,7 +66,7 @@ def stop_reason(stop: Event) -> str | None:
     return reason.format(why=stop.why) if reason else None
 
 
-def probably_lost(member: str) -> str:
+def lost_host_cause(member: str) -> str:
     """Returns the cause of a failover whose former leader fell silent without closing its connections."""
     return f"{member} stopped reporting (its host was probably lost)"
 
@@ -86,7 +86,7 @@ def _own_account(event_history: EventHistory, failover: Event) -> str | None:
         if leads_again:
             stop = None
         elif stop is None and each.what in STOPS and (before >= 0 or each.rule == AFTER_LEASE):
-            commits_followed = longest is not None and before > longest + DRIFT
+            commits_followed = longest is not None and before > longest + MAX_CLOCK_DRIFT_S
             stop = None if commits_followed else each
     if stop is None:
         return None
@@ -113,11 +113,11 @@ def cause(event_history: EventHistory, event: Event) -> str:
     if event.what != EventKind.FAILOVER or event.noticed:
         return event.why if event.what == EventKind.UPGRADE else ""
     stated_as_fact = event.cause == f"{event.source}'s host was lost"  # by an earlier release
-    seen = probably_lost(event.source) if stated_as_fact else event.cause
+    seen = lost_host_cause(event.source) if stated_as_fact else event.cause
     return _own_account(event_history, event) or seen or f"{event.source or 'the former leader'} lost the leader lock"
 
 
-def downtime(refused: WriteDowntime | None) -> str:
+def show_downtime(refused: WriteDowntime | None) -> str:
     """Returns the write downtime in short: `0.4s`, `18s to 19s` or `15s or more`."""
     if refused is None or not refused.is_known:
         return UNKNOWN
@@ -128,7 +128,7 @@ def downtime(refused: WriteDowntime | None) -> str:
     return least if least == most else f"{least} to {most}"
 
 
-def loss(event: Event) -> str:
+def show_loss(event: Event) -> str:
     """Returns what was lost, in short.
 
     A session may commit without waiting for a standby. So WAL that a synchronous failover left behind is named, and counts

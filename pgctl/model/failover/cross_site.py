@@ -22,7 +22,7 @@ def allows(mode: CrossSite | None, home: Site, site: Site) -> bool:
     return mode is not CrossSite.REMOTE_ONLY or site not in (home, None)
 
 
-def turns(mode: CrossSite, home: Site, sites: Sequence[Site]) -> list[int]:
+def sort_keys(mode: CrossSite, home: Site, sites: Sequence[Site]) -> list[int]:
     """Returns a number for each of the standbys' `sites`, which come in the usual order. Lower numbers go first."""
     if home is None:
         return [0] * len(sites)

@@ -38,7 +38,7 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
     """Returns the assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
     written = (leader.lsn if leader else 0) or cluster.status.optime
     may_be_behind = not member.reachable or member.lacks(written)
-    lag = lsns.lag(written, received(member, leader)) if may_be_behind else 0
+    lag = lsns.lag(written, received_lsn(member, leader)) if may_be_behind else 0
     timeline = max(cluster.history.timeline, (leader.timeline if leader else 0) or 0)
     # In a standby cluster no member is promoted: timelines are the remote primary's.
     has_own_timelines = cluster.settings.standby_cluster is None
@@ -55,7 +55,7 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
     elif not member.reachable:
         state = DataState.UNKNOWN
         evidence = "has not reported its WAL position"
-    elif lost := lost_wal(cluster, member):
+    elif lost := lost_wal_bytes(cluster, member):
         state = DataState.STALE
         evidence = f"lacks {show_bytes(lost)} of WAL that it had confirmed, or still replays it"
     elif lag:
@@ -73,13 +73,13 @@ def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
     return bool(known and identifier) and known != identifier
 
 
-def received(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
+def received_lsn(member: PeerStatus, leader: PeerStatus | None) -> Lsn:
     """Returns how far the member's WAL goes at least. Its answer is up to a loop_wait old, so its primary may know more."""
     senders = leader.senders_to(member.name) if leader else ()
     return max([member.lsn or Lsn(0), *(sender.flush_lsn or Lsn(0) for sender in senders)])
 
 
-def lost_wal(cluster: Cluster, member: PeerStatus) -> int:
+def lost_wal_bytes(cluster: Cluster, member: PeerStatus) -> int:
     """Returns the bytes that a synchronous standby had confirmed to the last leader, and no longer has.
 
     This is 0 until that leader is gone, because until then the DCS may simply be more recent than the member's answer.

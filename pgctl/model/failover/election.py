@@ -1,6 +1,10 @@
 """Decides which members may become the primary, and which goes first. Pure, over the DCS and what members publish.
 
-A switchover and its dry run ask `blocker` and `rank`. What they amount to in an automatic failover is in `failover_outcome`.
+A *blocker* is a reason why a member cannot be promoted; a member without one is *eligible*. `rank` gives their order.
+A switchover and its dry run use only these two. An automatic failover also needs votes: see `failover_outcome`.
+
+In failsafe mode a leader without the DCS stays the primary as long as all members *promise* it not to take over for a while.
+A *hazard* makes a standby a bad primary although it has all WAL: see `hazards`.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -13,9 +17,9 @@ from pgctl.model.failover.data_assessment import Assessment, DataState
 from pgctl.model.members.member import Member, MemberName, State, state_phrase
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import SyncMode
-from pgctl.model.stored import membership
-from pgctl.model.stored.cluster import Cluster, Leader, Revision
-from pgctl.model.stored.failover_request import FailoverRequest
+from pgctl.model.member_key import membership
+from pgctl.model.member_key.cluster import Cluster, Leader, Revision
+from pgctl.model.member_key.failover_request import FailoverRequest
 from pgctl.model.wal import replay
 from pgctl.primitives.units import show_bytes
 
@@ -24,13 +28,13 @@ CATCH_UP_WITHIN = 8.0
 
 
 class Election(NamedTuple):
-    """This is the choice of the next leader. It follows a `request`, or without one it is an automatic failover."""
+    """The circumstances in which the next leader is chosen. Without a `request` it is an automatic failover."""
 
     cluster: Cluster
     request: FailoverRequest | None = None
     leader: PeerStatus | None = None
     """This is the status of the member that holds the leader lock."""
-    planned: bool = False
+    follows_switchover: bool = False
     """The former leader has just stopped for a switchover, which must lose nothing."""
     failsafe_void: bool = False
     """No member can still be the leader in failsafe mode, so `/failsafe` keeps none out."""
@@ -39,11 +43,11 @@ class Election(NamedTuple):
     made_synchronous: bool = False
     """The election is held after the leader has made the candidate a synchronous standby."""
     former_leader: str | None = None
-    """This member was the leader before. It is None if that is the member that holds the election."""
+    """The previous leader. It is None if the previous leader itself evaluates this election."""
     seen_leader: str | None = None
-    """This is the last leader that the holder of the election has seen at work."""
-    kept_voters: tuple[str, ...] = ()
-    """The votes of these members take the place of `/sync` in an emptied DCS."""
+    """The last leader that was seen by the member that evaluates this election."""
+    remembered_voters: tuple[str, ...] = ()
+    """If the DCS has lost its keys: the members that `/sync` had named. A candidate then needs the votes of all of them."""
     sources: tuple[PeerStatus, ...] = ()
     """These standbys may not be promoted, but a candidate can fetch their WAL. `failover_outcome` finds them."""
 
@@ -72,6 +76,7 @@ class Reason(Enum):
     NO_STANDBY = auto()
 
 
+# These groups of reasons make up the values of `Assume`.
 _CATCHING_UP = {Reason.NOT_IN_FAILSAFE, Reason.LAG, Reason.TIMELINE, Reason.NOT_STREAMING, Reason.SLOT_NOT_READY}
 _LESS_WAL = {Reason.NOT_SYNCHRONOUS, Reason.STALE, Reason.LAG}
 _TEMPORARY = {*_LESS_WAL, Reason.UNREACHABLE, Reason.PROMISED}
@@ -86,12 +91,13 @@ _AGAINST_PROMOTION_ONLY = {
 
 
 class Assume(Enum):
-    """A caller takes this for granted when it asks about a member. Each value holds the reasons that do not count then."""
+    """What a caller assumes of a member when it asks for blockers. Each value is the set of reasons that it ignores."""
 
     NOTHING = frozenset[Reason]()
     ANSWERS = frozenset({Reason.UNREACHABLE})
+    """The member is reachable."""
     CATCHES_UP = frozenset(_CATCHING_UP)
-    """The primary keeps running for a moment, as after a restart or a burst of writes."""
+    """The member catches up while the primary keeps running, as after a restart or a burst of writes."""
     RETURNS = frozenset({*_CATCHING_UP, Reason.UNREACHABLE})
     """The member catches up, although it is unreachable now or was not asked."""
     ENOUGH_WAL = frozenset(_LESS_WAL)
@@ -124,9 +130,9 @@ def blocker(election: Election, member: PeerStatus, assume: Assume = Assume.NOTH
     blockers = (
         *_member_blockers(election, member, data),
         *_replication_blockers(election, member, data),
-        *_harm_blockers(election, member),
+        *_switchover_harm_blockers(election, member),
     )
-    return next((each for each in blockers if each.reason not in assume.value), None)
+    return next((blocker for blocker in blockers if blocker.reason not in assume.value), None)
 
 
 def worth_waiting_for(election: Election, member: PeerStatus) -> bool:
@@ -148,7 +154,7 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
-    wal = (timeline, _replaces_standby_with_hazard(cluster, member), data_assessment.received(member, election.leader))
+    wal = (timeline, _replaces_standby_with_hazard(cluster, member), data_assessment.received_lsn(member, election.leader))
     readiness = (not member.hazard, -len(member.unready_slots or ()), -replay.backlog_steps(member.lsn, member.replayed))
     # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
     preference = (0, 0) if member.name == election.former_leader else _preference(cluster, member)
@@ -159,10 +165,10 @@ def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
 
 def _preference(cluster: Cluster, member: PeerStatus) -> tuple[int, int]:
     """Returns whether the member is in the primary's site, and its failover_priority, in the order in which they count."""
-    home = cluster.status.current_site
-    is_local = home is not None and cluster.site_of(member.name) == home
+    primary_site = cluster.status.current_site
+    is_in_primary_site = primary_site is not None and cluster.site_of(member.name) == primary_site
     priority = member.tags.failover_priority
-    return (is_local, priority) if cluster.settings.site_before_priority else (priority, is_local)
+    return (is_in_primary_site, priority) if cluster.settings.site_before_priority else (priority, is_in_primary_site)
 
 
 def _replaces_standby_with_hazard(cluster: Cluster, member: PeerStatus) -> bool:
@@ -171,7 +177,8 @@ def _replaces_standby_with_hazard(cluster: Cluster, member: PeerStatus) -> bool:
     It may do so if `/sync` says that both have every commit.
     """
     sync = cluster.sync
-    has_every_commit = cluster.synchronous and not sync.quorum and not cluster.local_commits and sync.is_standby(member.name)
+    each_standby_has_every_commit = cluster.synchronous and not sync.quorum and not cluster.local_commits
+    has_every_commit = each_standby_has_every_commit and sync.is_standby(member.name)
     if member.hazard or not has_every_commit:
         return False
     return any(other.hazard and sync.is_standby(other.name) for other in cluster.members)
@@ -179,9 +186,10 @@ def _replaces_standby_with_hazard(cluster: Cluster, member: PeerStatus) -> bool:
 
 def ranked(election: Election, members: Iterable[PeerStatus]) -> tuple[PeerStatus, ...]:
     """Returns the members that the election is about, best first: the request's candidate, or else all but the leader."""
-    named = election.request.candidate if election.request else None
-    others = (member for member in members if member.name != election.cluster.leader_name)
-    by_name = sorted((member for member in others if not named or member.name == named), key=lambda member: member.name)
+    requested_name = election.request.candidate if election.request else None
+    standbys = (member for member in members if member.name != election.cluster.leader_name)
+    contenders = (member for member in standbys if not requested_name or member.name == requested_name)
+    by_name = sorted(contenders, key=lambda member: member.name)
     return tuple(sorted(by_name, key=lambda member: rank(election, member), reverse=True))
 
 
@@ -194,10 +202,14 @@ def eligible(election: Election, members: Collection[PeerStatus], assume: Assume
 
 def explain(election: Election, members: Collection[PeerStatus], assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """Returns a sentence for each member that could not take over, or one sentence for all of them."""
-    if missing := _missing_quorum(election, members):
-        return (missing.text,)
-    blockers = ((member.name, blocker(election, member, assume)) for member in ranked(election, members))
-    return tuple(f"{name} {each.text}" for name, each in blockers if each is not None)
+    if quorum_blocker := _missing_quorum(election, members):
+        return (quorum_blocker.text,)
+    sentences = []
+    for member in ranked(election, members):
+        first_blocker = blocker(election, member, assume)
+        if first_blocker is not None:
+            sentences.append(f"{member.name} {first_blocker.text}")
+    return tuple(sentences)
 
 
 def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Blocker | None:
@@ -211,7 +223,7 @@ def _missing_quorum(election: Election, members: Collection[PeerStatus]) -> Bloc
     return None if voters > sync.quorum else Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 
-def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: FailoverRequest | None = None) -> Election:
+def from_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: FailoverRequest | None = None) -> Election:
     """Returns the election as the leader would hold it, for a caller that has asked the members."""
     leader = statuses.get(cluster.leader_name or "")
     leader_agent_is_gone = leader is not None and not leader.state
@@ -226,16 +238,16 @@ def of_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: Fa
 def after_waiting(election: Election) -> Election:
     """Returns the election as it will be if the leader waits for its candidate, and serves meanwhile.
 
-    A promise of failsafe mode is awaited only by an agent that ends. Any other request can simply be repeated.
+    Only an agent that shuts down also waits for promises of failsafe mode to end. Any other request can simply be repeated.
     """
     request = election.request
     return election._replace(
-        made_synchronous=sync_candidate.expected(election.cluster, request),
+        made_synchronous=sync_candidate.is_awaited(election.cluster, request),
         promises_over=election.promises_over or (request is not None and request.by == BY_AGENT_EXIT),
     )
 
 
-def led_by(cluster: Cluster, name: str) -> Cluster:
+def with_leader(cluster: Cluster, name: str) -> Cluster:
     """Returns the cluster as if that member held the leader lock."""
     return cluster._replace(leader=Leader(MemberName(name), Revision(0)))
 
@@ -243,13 +255,13 @@ def led_by(cluster: Cluster, name: str) -> Cluster:
 def with_failsafe_leader(cluster: Cluster, statuses: Iterable[PeerStatus]) -> Cluster:
     """Returns the cluster with the leader whose lock has expired, if one answers that it continues in failsafe mode."""
     leader = next((status for status in statuses if status.primary and status.failsafe is True), None)
-    return led_by(cluster, leader.name) if cluster.leader is None and leader is not None else cluster
+    return with_leader(cluster, leader.name) if cluster.leader is None and leader is not None else cluster
 
 
 def candidates(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
     """Returns the answers of all members except the leader. A member that gave none counts as unreachable."""
     others = (member.name for member in cluster.members if member.name != cluster.leader_name)
-    return tuple(statuses.get(name) or PeerStatus(name, False) for name in others)
+    return tuple(statuses.get(name) or PeerStatus(name, reachable=False) for name in others)
 
 
 def stored_status(member: Member) -> PeerStatus:
@@ -315,15 +327,18 @@ def _leader_in_failsafe_mode(election: Election) -> PeerStatus | None:
 
 
 def _failsafe_handover_blockers(election: Election, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
-    """Yields what keeps that leader from handing over to the member. Without the DCS it cannot follow the new primary."""
+    """Yields what keeps a leader in failsafe mode from handing over to the member.
+
+    Without the DCS the former leader cannot follow the new primary, so strict mode needs a third member as its standby.
+    """
     cluster = election.cluster
     if not leader.knows_failsafe_handover or not member.knows_failsafe_handover:
         text = f"has promised {leader.name} not to take over in failsafe mode, which ends only when that agent is stopped"
         yield Blocker(Reason.PROMISED, text)
     is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    others = (each for each in cluster.members if each.name not in (leader.name, member.name))
+    others = (other for other in cluster.members if other.name not in (leader.name, member.name))
     has_standby = any(
-        each.state == State.RUNNING and sync_eligibility.may_confirm(cluster, each, member.name) for each in others
+        other.state == State.RUNNING and sync_eligibility.may_confirm(cluster, other, member.name) for other in others
     )
     if is_strict and not has_standby and not _accepts_losses(election):
         yield Blocker(Reason.PROMISED, f"would have no synchronous standby in strict mode while {leader.name} lacks the DCS")
@@ -348,17 +363,17 @@ def _commit_loss_blockers(election: Election, member: PeerStatus, data: Assessme
     """Yields the blockers that only a manual failover overrides."""
     cluster = election.cluster
     settings = cluster.settings
-    is_vouched_for = election.made_synchronous or _leader_in_failsafe_mode(election) is not None
-    counts_as_listed = is_vouched_for or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
+    leader_ensures_commits = election.made_synchronous or _leader_in_failsafe_mode(election) is not None
+    counts_as_listed = leader_ensures_commits or cluster.sync.lists(member.name) or _has_wal_of_source(election, member)
     # With quorum commit an unlisted member can win by votes, but a leader does not stop for that chance.
     must_be_listed = _has_other_leader(election, member) or settings.synchronous_mode is SyncMode.ON
     if cluster.synchronous and must_be_listed and not counts_as_listed:
         is_ruled_out = not sync_eligibility.site_allows(cluster, member.name)
         because = f", because synchronous_cross_site is {settings.synchronous_cross_site}" if is_ruled_out else ""
         yield Blocker(Reason.NOT_SYNCHRONOUS, f"is not synchronous{because}")
-    stored = cluster.member(member.name)
+    member_key = cluster.member(member.name)
     is_strict = settings.synchronous and settings.synchronous_mode_strict
-    if is_strict and stored is not None and stored.unanswered:
+    if is_strict and member_key is not None and member_key.agent_has_no_session:
         yield Blocker(Reason.NO_LOGIN, "cannot be promoted with synchronous_mode_strict while its agent cannot log in")
     if data.state is DataState.STALE:
         yield Blocker(Reason.STALE, data.evidence)
@@ -378,8 +393,8 @@ def _timeline_blockers(election: Election, member: PeerStatus, data: Assessment)
         yield Blocker(Reason.TIMELINE, "is on an unknown timeline, and check_timeline is on")
 
 
-def _harm_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
-    """Yields what a promotion would harm. Only a leader that could stay refuses for that: otherwise writes matter more."""
+def _switchover_harm_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
+    """Yields the harm that a switchover to the member would do. In a failover it matters more that writes resume."""
     request = election.request
     if request is None or not request.switchover or not _has_other_leader(election, member):
         return
@@ -390,8 +405,8 @@ def _harm_blockers(election: Election, member: PeerStatus) -> Iterator[Blocker]:
         names = ", ".join(member.unready_slots)
         text = f"has logical slots that are not ready ({names}): let their consumers catch up, or use --allow-slot-loss"
         yield Blocker(Reason.SLOT_NOT_READY, text)
-    if lack := sync_eligibility.lack_by_site(election.cluster, member.name):
-        yield Blocker(Reason.NO_STANDBY, lack)
+    if why_no_standby := sync_eligibility.why_sites_leave_no_standby(election.cluster, member.name):
+        yield Blocker(Reason.NO_STANDBY, why_no_standby)
 
 
 def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
@@ -401,9 +416,10 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
     is_requested = election.request is not None
     if is_requested and _has_other_leader(election, member):
         return cluster.settings.maximum_lag_on_failover  # writes wait until it has the rest
-    if is_requested or election.planned:
-        return None if _accepts_losses(election) or cluster.settings.standby_cluster is not None else 0
-    # What a member with every synchronous commit lacks was never acknowledged, unless some commits do not wait.
+    if is_requested or election.follows_switchover:
+        may_lose_wal = _accepts_losses(election) or cluster.settings.standby_cluster is not None
+        return None if may_lose_wal else 0
+    # If a member has every synchronous commit, it lacks only unacknowledged WAL, unless some commits do not wait.
     has_synchronous_commits = (sync.quorum == 0 and sync.is_standby(member.name)) or _has_wal_of_source(election, member)
     has_every_commit = sync.leads(member.name) or (has_synchronous_commits and not cluster.local_commits)
     return None if cluster.synchronous and has_every_commit else cluster.settings.maximum_lag_on_failover
@@ -412,27 +428,27 @@ def _allowed_lag(election: Election, member: PeerStatus) -> int | None:
 def _has_wal_of_source(election: Election, member: PeerStatus) -> bool:
     """Returns whether the member has all WAL of a standby that has every synchronous commit, and so has them too.
 
-    `/sync` says of each standby that it has them if no votes are needed (`ha.sync.planner`). The source's position must be
+    Each standby in `/sync` has those commits if its quorum is 0 (`ha.sync.planner`). The source's position must be
     the end of its WAL, and be read after the leader was gone. Positions on different timelines say nothing.
     """
     cluster = election.cluster
     if not cluster.synchronous or cluster.sync.quorum or cluster.leader is not None or member.timeline is None:
         return False
     synchronous = (source for source in election.sources if source.final and cluster.sync.is_standby(source.name))
-    complete = (source for source in synchronous if not data_assessment.lost_wal(cluster, source))
+    complete = (source for source in synchronous if not data_assessment.lost_wal_bytes(cluster, source))
     return any(source.timeline == member.timeline and source.lsn and source.lsn <= member.position for source in complete)
 
 
 def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus) -> Iterator[Blocker]:
     """Yields a blocker if the member does not stream. A primary that stops sends its last WAL only to connected standbys."""
-    stored = cluster.member(member.name)
+    member_key = cluster.member(member.name)
     if member.state in (State.STOPPING, State.RESTARTING):
         yield Blocker(Reason.NOT_STREAMING, state_phrase(member.state))
-    if stored is not None and stored.tags.replicatefrom not in (None, leader.name):
+    if member_key is not None and member_key.tags.replicatefrom not in (None, leader.name):
         return
     if leader.senders is None:
-        # The primary cannot be asked, so the standby's word does until the final positions are compared.
-        is_connected = membership.is_streaming(stored)
+        # The primary cannot be asked, so the standby's own key must do until the final positions are compared.
+        is_connected = membership.is_streaming(member_key)
     else:
         is_connected = any(sender.state == "streaming" for sender in leader.senders_to(member.name))
     if not is_connected:

@@ -90,7 +90,7 @@ def rejections(
     return found if found or case.scheduled else tuple(_against_candidates(case, statuses, final=final))
 
 
-def against_scheduled(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus] | None) -> tuple[Rejection, ...]:
+def rejections_when_due(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus] | None) -> tuple[Rejection, ...]:
     """Returns why the switchover that is scheduled for later would be refused if it were due now."""
     request = cluster.failover_request
     if request is None or request.scheduled_at is None or request.scheduled_at <= now:
@@ -98,13 +98,13 @@ def against_scheduled(cluster: Cluster, now: datetime, statuses: Mapping[str, Pe
     return rejections(cluster, request._replace(scheduled_at=None), now=now, statuses=statuses)
 
 
-def dangers(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
+def hazard_warnings(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[str, ...]:
     """Returns a sentence for each member with a hazard, published or not, that the request could make the leader."""
-    trial_election = election.of_answers(cluster, statuses, request)
+    trial_election = election.from_answers(cluster, statuses, request)
     members = election.candidates(cluster, statuses)
     names = (request.candidate,) if request.candidate else election.eligible(trial_election, members)
     found = (
-        (each.name, hazards.of_promotion(cluster, each, trial_election.leader) or hazards.untried(each))
+        (each.name, hazards.of_promotion(cluster, each, trial_election.leader) or hazards.why_unknown(each))
         for each in members
         if each.name in names
     )
@@ -119,7 +119,7 @@ def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, 
         assume = Assume.RETURNS
     elif final and case.request.switchover:
         statuses = _as_the_leader_hears(case.cluster, statuses)
-    trial_election = election.of_answers(case.cluster, statuses, case.request)
+    trial_election = election.from_answers(case.cluster, statuses, case.request)
     members = election.candidates(case.cluster, statuses)
     trial_election = trial_election if case.patroni_leads else election.after_waiting(trial_election)
     if not final and trial_election.cluster.leader is None:
@@ -213,7 +213,7 @@ def _against_site(case: _Case, site: str) -> Iterator[Rejection]:
 
 def _why_stays_asynchronous(case: _Case) -> str | None:
     """Returns why the candidate is not synchronous, and will not be made so."""
-    member = sync_candidate.named(case.cluster, case.request)
+    member = sync_candidate.requested_standby(case.cluster, case.request)
     if member is None or case.cluster.sync.is_standby(member.name):
         return None
     if case.patroni_leads:
@@ -233,7 +233,7 @@ def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
     if request.switchover and case.needs_listed_candidate and (own_text := _why_stays_asynchronous(case)):
         yield Rejection(412, "candidate name does not match with sync_standby", _sync_standbys_hint(case), own_text)
     if request.candidate and not cluster.member(request.candidate):
-        is_silent_member = request.candidate in membership.silent(cluster)
+        is_silent_member = request.candidate in membership.silent_members(cluster)
         own_text = f"{request.candidate} is unreachable" if is_silent_member else f"{request.candidate} is not a member"
         yield Rejection(412, "candidate does not exists", _other_members_hint(case), own_text)
     if case.needs_listed_candidate and not request.candidate and not listed:

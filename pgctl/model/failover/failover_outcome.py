@@ -75,7 +75,7 @@ def if_leader_fails(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Out
 
     Promises to a leader in failsafe mode end within a ttl of its failure, whether or not it still has the leader lock.
     """
-    election = elections.of_answers(cluster, statuses)._replace(promises_over=True)
+    election = elections.from_answers(cluster, statuses)._replace(promises_over=True)
     return outcome(election, elections.candidates(cluster, statuses))
 
 
@@ -122,7 +122,7 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     votes = listed_voters if sync.lists(member.name) else listed_voters - 1
     # A member without data has no commit to lose.
     without_data = {other.name.lower() for other in others if other.role == Role.UNINITIALIZED}
-    missing_voters = tuple(name for name in election.kept_voters if name.lower() not in voters | without_data)
+    missing_voters = tuple(name for name in election.remembered_voters if name.lower() not in voters | without_data)
     has_quorum = votes >= sync.quorum or sync.leads(member.name)
 
     contenders = [other for other in others if elections.worth_waiting_for(election, other)]
@@ -154,7 +154,7 @@ def _missing_votes_blocker(election: Election, place: Standing) -> Blocker:
     return Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 
-def primary_retired(cluster: Cluster, members: Collection[PeerStatus]) -> bool:
+def is_primary_retired(cluster: Cluster, members: Collection[PeerStatus]) -> bool:
     """Returns whether the leader that `/sync` names says that its server is no primary, and is not about to be one."""
     down_states = (State.STOPPED, State.CRASHED, State.START_FAILED)
     former_leaders = (member for member in members if cluster.sync.leads(member.name) and not member.primary)
@@ -173,7 +173,7 @@ def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
         cluster.leader is not None and not member.primary and membership.is_streaming(cluster.member(member.name))
     )
     confirmed = cluster.status.slots.get(slot_name(member.name), 0) if follows_leader else 0
-    lsn = max(data_assessment.received(member, election.leader), confirmed)
+    lsn = max(data_assessment.received_lsn(member, election.leader), confirmed)
     return replace(member, lsn=Lsn(lsn), up_to_date=True, final=True, detached=True)
 
 
@@ -183,7 +183,7 @@ def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
 def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> PeerStatus:
     """Returns the member's status. Its position is only a lower bound while it may confirm the former primary's commits."""
     cluster = election.cluster
-    may_still_confirm = member.detached is False and cluster.synchronous and not primary_retired(cluster, members)
+    may_still_confirm = member.detached is False and cluster.synchronous and not is_primary_retired(cluster, members)
     return replace(member, up_to_date=False, final=False) if may_still_confirm else member
 
 
@@ -194,7 +194,9 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     an earlier one, and an unknown timeline counts as equal.
     """
     has_answered = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
-    is_sound = not data_assessment.is_foreign(cluster, voter.identifier) and not data_assessment.lost_wal(cluster, voter)
+    is_sound = not data_assessment.is_foreign(cluster, voter.identifier) and not data_assessment.lost_wal_bytes(
+        cluster, voter
+    )
     if not has_answered or not is_sound:
         return False
     if voter.timeline is None or member.timeline is None:

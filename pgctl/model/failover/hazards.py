@@ -1,4 +1,4 @@
-"""Why a standby that has all WAL would still be a bad primary. Pure.
+"""Finds a standby's hazard: a reason why it would be a bad primary although it has all WAL. Pure.
 
 Each standby compares itself with the leader and publishes its hazard, so that an election knows it when the leader is gone.
 The leader of a standby cluster is compared with its remote primary by the same functions (`pair.readiness`).
@@ -15,7 +15,7 @@ from pgctl.model.stored.cluster import Cluster
 
 
 class Hazard(StrEnum):
-    """The values are published, and most are the ids of the checks that report them."""
+    """The kinds of hazard. The values are published, and most are the ids of the checks that report them."""
 
     PROXY = "proxy"
     COLLATION = "collation"
@@ -41,41 +41,45 @@ def describe(hazard: str) -> str:
 
 
 def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Hazard | None:
-    """Returns the first hazard that the two answers show."""
+    """Returns the member's first hazard, from a comparison of its answer with the leader's."""
     if no_proxy_reaches(cluster, member, leader):
         return Hazard.PROXY
     if failures := _failed_unlike_primary(member, leader):
         return Hazard(failures[0].trial)
     if _refused_replication(member, leader):
         return Hazard.REPLICATION
-    return Hazard.COLLATION if other_collation(member, leader) else None
+    return Hazard.COLLATION if collation_difference(member, leader) else None
 
 
 def of_standby_cluster(cluster: Cluster) -> Hazard | None:
     """Returns the hazard that only the leader of a standby cluster can have: the former primary will not confirm commits."""
     settings = cluster.settings
     is_strict = settings.synchronous_mode_strict and settings.synchronous_mode is not SyncMode.OFF
-    standbys = (each for each in cluster.members if each.name != cluster.leader_name and membership.is_streaming(each))
-    has_standby = any(sync_eligibility.may_confirm(cluster, each) for each in standbys)
+    standbys = (
+        member for member in cluster.members if member.name != cluster.leader_name and membership.is_streaming(member)
+    )
+    has_standby = any(sync_eligibility.may_confirm(cluster, standby) for standby in standbys)
     if settings.standby_cluster is None or not is_strict or has_standby:
         return None
     return Hazard.NO_SYNCHRONOUS_STANDBY
 
 
 def no_proxy_reaches(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> bool:
-    """Returns whether clients could not reach it: by the settings, or by the probe of its own agent or the leader's."""
+    """Returns whether the cluster's proxies do not lead to the member, by the settings or by its or the leader's probe."""
     proxy = cluster.settings.proxy
-    probes = (each.report.proxy for each in (member, leader) if each is not None)
-    probed = member.hazard == Hazard.PROXY or any(probe is not None and member.name in probe.unreached for probe in probes)
-    return proxy is not None and bool(proxy.hosts) and (member.name not in proxy.hosts or probed)
+    probes = (status.report.proxy for status in (member, leader) if status is not None)
+    fails_probe = any(probe is not None and member.name in probe.unreached for probe in probes)
+    is_unreached = member.hazard == Hazard.PROXY or fails_probe
+    return proxy is not None and bool(proxy.hosts) and (member.name not in proxy.hosts or is_unreached)
 
 
-def other_collation(member: PeerStatus, leader: PeerStatus | None) -> str | None:
+def collation_difference(member: PeerStatus, leader: PeerStatus | None) -> str | None:
     """Returns how its C library or ICU differs from the leader's, after the member's name in a sentence."""
     if leader is None:
         return None
     for locale, version in (member.report.collations or {}).items():
-        if (leader_version := (leader.report.collations or {}).get(locale, version)) != version:
+        leader_version = (leader.report.collations or {}).get(locale, version)
+        if leader_version != version:
             return f"has collation version {version} for {locale}, and {leader.name} has {leader_version}"
     return None
 
@@ -85,7 +89,7 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
     hazard = find(cluster, member, leader) or member.hazard
     if not hazard:
         return None
-    if hazard == Hazard.COLLATION and (differs := other_collation(member, leader)):
+    if hazard == Hazard.COLLATION and (differs := collation_difference(member, leader)):
         return f"{differs}, so indexes on text could be corrupted"
     failures = (*_failed_unlike_primary(member, leader), _refused_replication(member, leader))
     if failure := next((each for each in failures if each is not None and each.trial == hazard), None):
@@ -94,7 +98,7 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
     return describe(hazard)
 
 
-def untried(member: PeerStatus) -> str | None:
+def why_unknown(member: PeerStatus) -> str | None:
     """Returns why it is unknown whether the member has a hazard, to follow its name in a sentence."""
     count = member.report.untried_databases
     return f"has not tried {count} of its databases yet" if count else None

@@ -20,7 +20,7 @@ CHECKPOINT_WITHIN = 300.0
 CHECKPOINT_STEP = "waiting for a checkpoint; clients continue"
 LONGEST_REPLAY = 5.0
 """Seconds of write downtime that a switchover accepts for a candidate whose replay cannot catch up."""
-BRIEFLY = 0.5
+BRIEF_ROUND_S = 0.5
 """Seconds in which clients cannot write enough to make a shutdown long."""
 SESSIONS_END_WITHIN = 5.0
 """Seconds for a terminated session to go."""
@@ -34,7 +34,7 @@ def is_worth_repeating(durations: Sequence[float]) -> bool:
 
     A round deals with what clients wrote during the one before. That helps until a round is brief, or no shorter.
     """
-    is_brief = bool(durations) and durations[-1] < BRIEFLY
+    is_brief = bool(durations) and durations[-1] < BRIEF_ROUND_S
     is_no_shorter = len(durations) > 1 and durations[-1] > 0.8 * durations[-2]
     return not is_brief and not is_no_shorter
 
@@ -49,7 +49,7 @@ def longest_restart(settings: Settings, start_timeout: float) -> float:
     return longest_stop(settings) + max(0.0, start_timeout - CHECKPOINT_WITHIN) + max(start_timeout or 300, settings.ttl)
 
 
-def of_server(server: ServerState) -> tuple[str, ...]:
+def delaying_clients(server: ServerState) -> tuple[str, ...]:
     """Returns the clients that would delay a switchover.
 
     On a standby these are the sessions that its replay waits for. On a primary they are the logical consumers that have

@@ -43,7 +43,7 @@ def _is_for_later(request: FailoverRequest, now: datetime) -> bool:
     return bool(request.schedule_error) or (request.scheduled_at is not None and request.scheduled_at > now)
 
 
-def joins(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:
+def is_already_under_way(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:
     """Returns whether a switchover is under way that does all that this request asks for."""
     earlier = under_way(cluster, now)
     if earlier is None or not request.switchover or request.scheduled_at is not None:
@@ -58,7 +58,7 @@ def joins(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:
 def against_change_of_leader(cluster: Cluster, request: FailoverRequest, now: datetime) -> str | None:
     """Returns why a new switchover or failover is refused because of the open request, or None."""
     earlier = under_way(cluster, now)
-    if earlier is None or not request.switchover or joins(cluster, request, now):
+    if earlier is None or not request.switchover or is_already_under_way(cluster, request, now):
         return None
     return _describe(earlier)
 

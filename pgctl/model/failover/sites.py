@@ -44,15 +44,15 @@ def with_candidate(cluster: Cluster, request: FailoverRequest, statuses: Mapping
         return request
     standbys = {str(member.name): member for member in standbys_in(cluster, request.site)}
     answers = [statuses.get(name) or election.stored_status(member) for name, member in standbys.items()]
-    ranked = election.ranked(election.of_answers(cluster, statuses, request), answers)
+    ranked = election.ranked(election.from_answers(cluster, statuses, request), answers)
 
     def request_for(standby: PeerStatus) -> FailoverRequest:
         return request._replace(candidate=standby.name, site=None)
 
     def preference(standby: PeerStatus) -> tuple[bool, ...]:
         named = request_for(standby)
-        switchover = election.of_answers(cluster, statuses, named)
-        switchover = switchover._replace(made_synchronous=sync_candidate.pending(cluster, named))
+        switchover = election.from_answers(cluster, statuses, named)
+        switchover = switchover._replace(made_synchronous=sync_candidate.is_pending(cluster, named))
         stored = election.stored_status(standbys[standby.name])
         return (
             election.blocker(switchover, standby) is None,

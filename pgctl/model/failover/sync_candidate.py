@@ -12,7 +12,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 
 
-def named(cluster: Cluster, request: FailoverRequest | None) -> Member | None:
+def requested_standby(cluster: Cluster, request: FailoverRequest | None) -> Member | None:
     """Returns the standby to which the present leader of a synchronous cluster is to switch over, if any."""
     if request is None or not request.switchover or request.restored_to or not cluster.synchronous:
         return None
@@ -20,19 +20,19 @@ def named(cluster: Cluster, request: FailoverRequest | None) -> Member | None:
     return cluster.member(request.candidate or "") if is_for_this_leader else None
 
 
-def pending(cluster: Cluster, request: FailoverRequest | None) -> bool:
+def is_pending(cluster: Cluster, request: FailoverRequest | None) -> bool:
     """Returns whether the candidate is not synchronous yet, and can be made so."""
-    member = named(cluster, request)
+    member = requested_standby(cluster, request)
     return member is not None and not cluster.sync.lists(member.name) and sync_eligibility.obstacle(cluster, member) is None
 
 
-def expected(cluster: Cluster, request: FailoverRequest | None) -> bool:
+def is_awaited(cluster: Cluster, request: FailoverRequest | None) -> bool:
     """Returns whether the leader waits for a standby to become synchronous, before it refuses the request.
 
     An agent that ends names no candidate, and its server stops in any case. So it waits for any standby that can become so.
     """
     if request is None or request.by != BY_AGENT_EXIT or not cluster.synchronous:
-        return pending(cluster, request)
+        return is_pending(cluster, request)
     unlisted = (member for member in cluster.members if not cluster.sync.lists(member.name))
     allowed = (member for member in unlisted if sync_eligibility.site_allows(cluster, member.name))
     return any(sync_eligibility.obstacle(cluster, member) is None for member in allowed)

@@ -42,7 +42,7 @@ def site_allows(cluster: Cluster, name: str, primary: str | None = None) -> bool
     return cross_site.allows(cluster.settings.synchronous_cross_site, home, cluster.site_of(name))
 
 
-def lack_by_site(cluster: Cluster, primary: str) -> str | None:
+def why_sites_leave_no_standby(cluster: Cluster, primary: str) -> str | None:
     """Says if `synchronous_cross_site` leaves that primary no standby in strict mode. The text follows its name."""
     settings = cluster.settings
     running = (member for member in cluster.members if member.name != primary and member.state == State.RUNNING)

@@ -10,7 +10,7 @@ LIVE = "live"
 BACK = "back"
 """Requested instead of a method, to roll back to the previous version."""
 
-SLOTS = "pgctl_upgrade_"
+SLOT_PREFIX = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
 
 FORMAT = 2
@@ -120,14 +120,14 @@ class UpgradePlan(NamedTuple):
         return tuple(name for name in self.copies if name not in self.copied)
 
     @property
-    def returns(self) -> bool:
+    def is_rollback(self) -> bool:
         """Whether this plan rolls back to the previous version, which `new_primary` has kept."""
         return self.rollback_member != "" and self.rollback_member == self.new_primary
 
     @property
     def keeper(self) -> str:
         """The member that keeps the former version, so that the cluster can roll back; empty if it cannot."""
-        possible = not self.returns and self.step in (Step.UPGRADED, Step.DONE) and self.rollback_step != Step.GIVEN_UP
+        possible = not self.is_rollback and self.step in (Step.UPGRADED, Step.DONE) and self.rollback_step != Step.GIVEN_UP
         return self.rollback_member if possible else ""
 
     @property
@@ -176,7 +176,7 @@ class UpgradePlan(NamedTuple):
 
     def keeps_slot(self, slot: str) -> bool:
         """Returns whether a server of another version gets its changes through this slot."""
-        return self.method == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOTS)
+        return self.method == LIVE and (self.open or self.keeper != "") and slot.startswith(SLOT_PREFIX)
 
     def reversed(self, step: Step) -> "UpgradePlan":
         """Returns the plan with the two versions and the two leaders exchanged, at that step."""
@@ -202,4 +202,4 @@ class UpgradePlan(NamedTuple):
 
     def failed(self, why: str) -> "UpgradePlan":
         """Returns the plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
-        return (self.reversed(Step.DONE) if self.returns else self)._replace(fault=why[:_LONGEST_REASON])
+        return (self.reversed(Step.DONE) if self.is_rollback else self)._replace(fault=why[:_LONGEST_REASON])

@@ -20,7 +20,7 @@ MemberName = NewType("MemberName", str)
 _EMPTY: Mapping[str, object] = MappingProxyType({})
 
 
-def nothing() -> Mapping[str, object]:
+def empty_mapping() -> Mapping[str, object]:
     """The empty document, shared."""
     return _EMPTY
 
@@ -124,7 +124,7 @@ class Tags(NamedTuple):
     nostream: bool = False
     preferred_leader: bool = False
     replicatefrom: str | None = None
-    published: Mapping[str, object] = nothing()
+    published: Mapping[str, object] = empty_mapping()
     """The tags as stored in the member key, custom ones included."""
 
     def excluded(self) -> "Tags":
@@ -282,7 +282,7 @@ class Member(NamedTuple):
     """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
     problem_kinds: tuple[str, ...] = ()
     """The `ProblemKind` of each of these. An earlier release gives none."""
-    unanswered: bool = False
+    agent_has_no_session: bool = False
     """Its server runs, and gives its agent no session."""
     warnings: tuple[str, ...] = ()
     """Weaknesses that break nothing: `pgctl list --check` shows them."""
@@ -298,7 +298,7 @@ class Member(NamedTuple):
     """How far it is with its part of a live upgrade."""
     settings_copy: SettingsCopy | None = None
     """On a leader: the copy of the settings in its data directory."""
-    kept: Mapping[str, object] = nothing()
+    substitute_settings: Mapping[str, object] = empty_mapping()
     """On a leader: the values that it uses instead of unusable stored settings. The other members use the same."""
     fast_failover_on: str = ""
     """While `fast_failover` is set: the kind of its DCS. Only an agent that knows fast failover says so."""
@@ -317,7 +317,7 @@ class Member(NamedTuple):
         return self.state == State.RUNNING and not self.drained
 
     @classmethod
-    def at(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":
+    def from_addresses(cls, scope: str, name: str, api_url: str | None, conn_url: str | None = None) -> "Member":
         """Returns a member of the cluster `scope` of which only the addresses are known."""
         return cls(MemberName(name), conn_url or None, api_url or None, cluster=ClusterId(scope))
 

@@ -32,7 +32,7 @@ def programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerSt
     return tuple(sorted(seen)) or (AGENT,)
 
 
-def program(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
+def describe_programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
     """Returns `programs` as the object of a sentence."""
     return " or ".join(programs(cluster, name, answers))
 
@@ -42,7 +42,7 @@ def units(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatu
     return tuple(dict.fromkeys(unit(cluster, name, each) for each in programs(cluster, name, answers)))
 
 
-def service(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
+def describe_units(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
     """Returns `units` as the object of a sentence."""
     return " or ".join(units(cluster, name, answers))
 
@@ -62,12 +62,12 @@ def unit(cluster: Cluster | None, name: str = "", of: str = AGENT) -> str:
     return next(plain_names, f"{PATRONI}@{cluster.scope}" if is_debian_cluster else of)
 
 
-def find_cause(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:
+def for_unreachable_agent(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:
     """Returns advice for an unreachable agent. It advises no restart: the agent may run, and fail to start again."""
     if kubectl := _kubectl(cluster):
         return f"look for the cause with `{kubectl} describe pod {name}` and `{kubectl} logs {name}`"
     services = units(cluster, name, answers)
-    first_step = start(cluster, name, answers)
+    first_step = how_to_start(cluster, name, answers)
     if len(services) == 1:
         first_step = f"run `systemctl start {services[0]}` on the host of {name} if it is stopped"
     has_pgctl = programs(cluster, name, answers) == (AGENT,)
@@ -75,7 +75,7 @@ def find_cause(cluster: Cluster | None, name: str, answers: Collection[PeerStatu
     return f"{first_step}. If that does not help, check the network, and run {doctor}`{_journalctl(services)}` there"
 
 
-def log(cluster: Cluster, name: str, answers: Collection[PeerStatus] = ()) -> str:
+def describe_log(cluster: Cluster, name: str, answers: Collection[PeerStatus] = ()) -> str:
     """Returns the agent's log and how to read it, as the object of a sentence."""
     kubectl = _kubectl(cluster)
     services = units(cluster, name, answers)
@@ -93,11 +93,11 @@ def patroni_log(cluster: Cluster | None, name: str, answers: Collection[PeerStat
     return f"{_journalctl(units(cluster, name, answers))} # on {name or 'each member'}"
 
 
-def start(cluster: Cluster | None, names: str = "", answers: Collection[PeerStatus] = ()) -> str:
+def how_to_start(cluster: Cluster | None, names: str = "", answers: Collection[PeerStatus] = ()) -> str:
     """Returns advice on how to start these members, or without names on how to add a member."""
     if kubectl := _kubectl(cluster):
         return f"get the Pod {names} running (`{kubectl} get pods`)" if names else f"add a Pod by `{kubectl} scale`"
-    to_start = service(cluster, names, answers)
+    to_start = describe_units(cluster, names, answers)
     if not names:
         return f"start {to_start} on another host"
     which = ", whichever is enabled," if len(units(cluster, names, answers)) > 1 else ""

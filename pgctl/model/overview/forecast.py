@@ -59,7 +59,7 @@ def document(scope: str, forecast: Forecast) -> dict[str, object]:
     }
 
 
-def measured(event_history: EventHistory, what: EventKind) -> WritesWait:
+def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWait:
     """Returns the write downtime of the last successful events of this kind."""
     downtimes = [
         (event.refused.max_s, event.at[:10])
@@ -144,8 +144,8 @@ def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuse
     best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
     size = replay.backlog(best.lsn, best.replayed)
     name = best.name
-    if size < replay.STEP or (request.switchover and not best.replay_held):
-        return measured(cluster.event_history, EventKind.SWITCHOVER)
+    if size < replay.BACKLOG_STEP or (request.switchover and not best.replay_held):
+        return measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
     text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."
     return WritesWait(text, size / replay.SLOW_REPLAY)
 
@@ -170,10 +170,10 @@ def of_restart(
             steps.append(f"{member.name} will be skipped.")
         elif member.name == cluster.leader_name and moves:
             steps.append(f"{member.name} will hand over to a standby{condition}, and restart as a standby itself.")
-            writes = measured(cluster.event_history, EventKind.SWITCHOVER)
+            writes = measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
         elif member.name == cluster.leader_name:
             steps.append(f"{member.name} will be restarted{condition}, and stay the leader.")
-            writes = measured(cluster.event_history, EventKind.RESTART)
+            writes = measured_downtime(cluster.event_history, EventKind.RESTART)
         else:
             steps.append(_restart_of_standby(cluster, member, condition))
     problems = tuple(f"{name} {why}" for name, why in unready.items())
@@ -220,9 +220,9 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     made_synchronous = (f"{new_leader} will first be made a synchronous standby, while writes continue.",)
     return (
         *_replay_step(request, next(iter(ranked), None)),
-        *(made_synchronous if sync_candidate.pending(cluster, request) else ()),
+        *(made_synchronous if sync_candidate.is_pending(cluster, request) else ()),
         f"{opening}{new_leader} will be promoted.",
-        *poolers_wait(cluster),
+        *pooler_steps(cluster),
         *holdups.forecast(statuses.get(leader or ""), next(iter(ranked), None)),
         *_end_of_rollback_step(cluster),
         *(_describe_candidate(cluster, status) for status in ranked),
@@ -248,7 +248,7 @@ def _replay_step(request: FailoverRequest, candidate: PeerStatus | None) -> tupl
 
 def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
     """Returns the requested member, or else those that could take over, best first. An unreachable one may return."""
-    contest = election.of_answers(cluster, statuses, request)
+    contest = election.from_answers(cluster, statuses, request)
     ranked = election.ranked(contest, election.candidates(cluster, statuses))
     return tuple(each for each in ranked if request.candidate or election.blocker(contest, each, Assume.RETURNS) is None)
 
@@ -263,7 +263,7 @@ def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
     return f"  {name}: {status.state}, {show_bytes(lag)} behind, timeline {status.timeline or 'unknown'}{synchronous}{slots}"
 
 
-def poolers_wait(cluster: Cluster) -> tuple[str, ...]:
+def pooler_steps(cluster: Cluster) -> tuple[str, ...]:
     """Returns what happens to clients of the poolers that the settings name."""
     named = cluster.settings.postgresql.get("poolers")
     names = [str(name) for name in named] if isinstance(named, (list, tuple)) and cluster.leader else []

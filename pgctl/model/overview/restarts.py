@@ -36,18 +36,19 @@ def version_error(text: str) -> str | None:
 # --- a change that a server does not start with ---------------------------------------------------------------------
 
 
-def has_failed(member: Member) -> bool:
+def has_failed_start(member: Member) -> bool:
     """Returns whether its server has fallen back to its former settings, or does not start at all."""
     tries_again = member.state == State.STARTING and bool(member.problems)
     return member.failed_start is not None or is_failed_start(member.state) or tries_again
 
 
-def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:
+def blocker(cluster: Cluster, except_member: str | None = None) -> str | None:
     """Returns why no server may be restarted for pending settings, and what to do; or None."""
-    failed = [member for member in cluster.members if has_failed(member) and member.name != apart_from]
+    failed = [member for member in cluster.members if has_failed_start(member) and member.name != except_member]
     for member in failed:
         if member.failed_start is not None:
-            return f"{member.name} did not start with {member.failed_start.change}: {remedy(cluster, member.failed_start)}"
+            advice = revert_advice(cluster, member.failed_start)
+            return f"{member.name} did not start with {member.failed_start.change}: {advice}"
     if not failed:
         return None
     names = ", ".join(sorted({each.name for member in cluster.members for each in member.pending_restart_reason}))
@@ -55,7 +56,7 @@ def blocker(cluster: Cluster, apart_from: str | None = None) -> str | None:
     return f"the server of {failed[0].name} does not start{suspects}"
 
 
-def remedy(cluster: Cluster, failure: FailedStart) -> str:
+def revert_advice(cluster: Cluster, failure: FailedStart) -> str:
     """Returns the advice on how to revert the settings with which a server failed to start."""
     stored = _stored_parameters(cluster)
     in_dcs = [each for each in failure.parameters if each.name in stored or not each.new]
@@ -156,7 +157,7 @@ def with_answers(cluster: Cluster, answers: Mapping[str, PeerStatus]) -> Cluster
 
     def as_answered(member: Member) -> Member:
         answer = answers.get(member.name)
-        if answer is None or not serves(answer):
+        if answer is None or not is_serving(answer):
             return member
         reasons = answer.report.pending_restart_reason or ()
         return member._replace(pending_restart=bool(answer.report.pending_restart), pending_restart_reason=reasons)
@@ -164,7 +165,7 @@ def with_answers(cluster: Cluster, answers: Mapping[str, PeerStatus]) -> Cluster
     return cluster._replace(members=tuple(map(as_answered, cluster.members)))
 
 
-def serves(answer: PeerStatus) -> bool:
+def is_serving(answer: PeerStatus) -> bool:
     """Returns whether the member's server has just answered a query, and is not being restarted."""
     return answer.state == State.RUNNING and answer.reachable
 
@@ -186,10 +187,10 @@ def testable_changes(member: Member) -> frozenset[tuple[str, str]]:
 
 def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
     """Returns whether a testable change of the member may come from the cluster's settings, and so concern all."""
-    return overlap(testable_changes(member), [(name, "") for name in _stored_parameters(cluster)])
+    return share_a_parameter(testable_changes(member), [(name, "") for name in _stored_parameters(cluster)])
 
 
-def overlap(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
+def share_a_parameter(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
     """Returns whether two sets of changes may concern the same parameter. Members may give a value in different units."""
     is_unnamed = UNNAMED_CHANGE in (*some, *others)
     return bool(some and others) and (is_unnamed or not {name for name, _ in some}.isdisjoint(name for name, _ in others))
@@ -216,20 +217,20 @@ def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, 
     return (*early, *leader, *standbys)
 
 
-def restarting(cluster: Cluster) -> frozenset[str]:
+def restarting_members(cluster: Cluster) -> frozenset[str]:
     """Returns the members whose servers restart, or are about to for a schedule."""
     has_turn = (Stage.CLAIMED, Stage.RESTARTING)
     return frozenset(each.name for each in cluster.members if each.state == State.RESTARTING or stage(each) in has_turn)
 
 
 def unfinished_restarts(cluster: Cluster, restarted: Collection[str]) -> list[str]:
-    """Returns those of the members that were seen `restarting` whose restart has not ended. The next one waits for them."""
-    busy = restarting(cluster) | {each.name for each in cluster.members if each.state in IN_TRANSITION}
+    """Returns those of the members that were seen restarting whose restart has not ended. The next one waits for them."""
+    busy = restarting_members(cluster) | {each.name for each in cluster.members if each.state in IN_TRANSITION}
     return sorted(busy.intersection(restarted))
 
 
-def left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:
-    """Returns a member that was seen `restarting`, and is now down or gone. Then no further server is restarted."""
+def member_left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:
+    """Returns a member that was seen restarting, and is now down or gone. Then no further server is restarted."""
     running = (each.name for each in cluster.members if each.state == State.RUNNING)
     return min(set(restarted).difference(running, unfinished_restarts(cluster, restarted)), default=None)
 
@@ -245,7 +246,7 @@ def due_at(restart: ScheduledRestart) -> Wall:
     return Wall(at.timestamp() if at else 0.0)
 
 
-def taking_part(cluster: Cluster, restart: ScheduledRestart) -> list[Member]:
+def participants(cluster: Cluster, restart: ScheduledRestart) -> list[Member]:
     """Returns the members that take turns from the same time on as `restart`, and are not done yet."""
     in_turn = (each for each in cluster.members if stage(each) is not None)
     return [each for each in in_turn if each.scheduled_restart and due_at(each.scheduled_restart) == due_at(restart)]
@@ -256,7 +257,7 @@ def scheduled_turns(cluster: Cluster) -> tuple[str, ...]:
     schedules = {each.name: each.scheduled_restart for each in cluster.members if each.scheduled_restart and stage(each)}
     if not schedules:
         return ()
-    turns = [each.name for each in restart_order(cluster, taking_part(cluster, min(schedules.values(), key=due_at)))]
+    turns = [each.name for each in restart_order(cluster, participants(cluster, min(schedules.values(), key=due_at)))]
     for name, restart in schedules.items():
         if restart.second_turn and turns.count(name) > 1:
             turns.remove(name)

@@ -36,7 +36,7 @@ def progress(cluster: Cluster) -> str | None:
     return "; ".join(parts) or None
 
 
-def lost_primary(cluster: Cluster) -> str | None:
+def lost_primary_advice(cluster: Cluster) -> str | None:
     """Says how the cluster gets a leader again if the member that it was handed over to is gone; None if that is not so."""
     plan = cluster.upgrade
     if not plan.can_fall_back or cluster.leader is not None or cluster.member(plan.new_primary) is not None:
@@ -51,9 +51,9 @@ def lost_primary(cluster: Cluster) -> str | None:
 def note(cluster: Cluster) -> str | None:
     """Returns a sentence about an upgrade or a rollback that is under way; None if there is none."""
     plan = cluster.upgrade
-    if (lost := lost_primary(cluster)) is not None or not plan.open:
+    if (lost := lost_primary_advice(cluster)) is not None or not plan.open:
         return lost
-    what = f"{'Rollback' if plan.returns else 'Upgrade'} to PostgreSQL {plan.to}"
+    what = f"{'Rollback' if plan.is_rollback else 'Upgrade'} to PostgreSQL {plan.to}"
     if plan.fault and plan.revocable:
         return f"{what} is being given up: {plan.fault}"
     details = progress(cluster)

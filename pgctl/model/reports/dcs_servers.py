@@ -47,7 +47,7 @@ class DcsServers(NamedTuple):
     def quorum(self) -> int:
         return len(self.servers) // 2 + 1
 
-    def having(self, *healths: Health, without: Collection[str] = ()) -> tuple[DcsServer, ...]:
+    def with_health(self, *healths: Health, without: Collection[str] = ()) -> tuple[DcsServer, ...]:
         """Returns the servers of these healths, except those on the named hosts."""
         return tuple(each for each in self.servers if each.health in healths and not each.is_lost_with(without))
 

@@ -44,7 +44,7 @@ class EtcdHost(NamedTuple):
         return self.running != self.installed or self.reconfigured
 
 
-def tolerance(members: Sequence[EtcdStatus]) -> str:
+def describe_tolerance(members: Sequence[EtcdStatus]) -> str:
     """Says how many members may fail, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
     spare = (len(members) - 1) // 2 - len(unreachable)
@@ -59,11 +59,11 @@ def tolerance(members: Sequence[EtcdStatus]) -> str:
 def describe(members: Sequence[EtcdStatus]) -> str:
     """Returns how many may fail, with the running versions and the size of the data."""
     versions = " and ".join(sorted({member.version for member in members if member.version}))
-    data_size = f"; {show_bytes(largest(members))} of data" if largest(members) else ""
-    return f"etcd {versions}".rstrip() + f": {tolerance(members)}{data_size}"
+    data_size = f"; {show_bytes(largest_database_size(members))} of data" if largest_database_size(members) else ""
+    return f"etcd {versions}".rstrip() + f": {describe_tolerance(members)}{data_size}"
 
 
-def largest(members: Sequence[EtcdStatus]) -> int:
+def largest_database_size(members: Sequence[EtcdStatus]) -> int:
     """Returns the size of the largest database. All members hold the same data, but their free pages differ."""
     return max((member.size for member in members), default=0)
 

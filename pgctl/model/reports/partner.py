@@ -62,7 +62,7 @@ class Report(NamedTuple):
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
     findings: Mapping[str, object] | None = None
-    """What its trials have found, as `member_report.write_own` writes it."""
+    """What its trials have found, as `report_document.write_pgctl_fields` writes it."""
     hazard: str = ""
     """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
     logical_slots: tuple[str, ...] = ()

@@ -15,7 +15,7 @@ _RESERVED_SHARE = 0.05
 _MAX_RESERVED_BYTES = 1024**3
 
 
-def reserve(total: int) -> int:
+def reserved_bytes(total: int) -> int:
     """Returns the bytes that a clone leaves free on a file system of this size, which etcd and logs may share."""
     return min(_MAX_RESERVED_BYTES, int(total * _RESERVED_SHARE))
 
@@ -34,13 +34,13 @@ class Volume(NamedTuple):
 
     @property
     def usable(self) -> int:
-        return self.free - reserve(self.total)
+        return self.free - reserved_bytes(self.total)
 
     def shortage(self, needed: float) -> str:
         """Returns the figures that show why `needed` bytes do not fit."""
         return (
             f'the clone needs {show_bytes(int(needed))} in "{self.path}", where {show_bytes(self.free)} are free '
-            f"and {show_bytes(reserve(self.total))} must stay free"
+            f"and {show_bytes(reserved_bytes(self.total))} must stay free"
         )
 
 
@@ -93,6 +93,6 @@ def why_too_large(volumes: Sequence[Volume], *, at_worst: bool = False) -> str |
     return None
 
 
-def refused(refusal: str) -> NotBegun:
+def refusal_error(refusal: str) -> NotBegun:
     """Returns the error for a clone that must not begin."""
     return NotBegun("the clone cannot begin", detail=refusal, hint=HINT)

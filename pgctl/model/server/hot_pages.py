@@ -9,9 +9,9 @@ from typing import NamedTuple
 CHUNK_BYTES = 128 * 1024
 CHUNKS_PER_REGION = 32
 REGION_BYTES = CHUNK_BYTES * CHUNKS_PER_REGION
-MOST_REGIONS = 15_000
+MAX_REGIONS = 15_000
 """So many fit into one request to the REST API."""
-LONGEST = 3600.0
+MAX_PREWARM_S = 3600.0
 """Seconds that prewarming takes at most, whatever the timeout."""
 _FORK_SUFFIXES = ("", "_fsm", "_vm", "_init")
 

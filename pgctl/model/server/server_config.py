@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-from pgctl.model.members.member import nothing
+from pgctl.model.members.member import empty_mapping
 from pgctl.model.server.permissions import Permission
 from pgctl.model.server.server_state import KeptNames, WalEnd
 from pgctl.model.wal.history import History
@@ -52,7 +52,7 @@ class Replacement(NamedTuple):
 class KnownTimelines(NamedTuple):
     """The cluster's timeline history according to the DCS, and the highest timeline that a leader may have opened."""
 
-    line: TimelineHistory
+    history: TimelineHistory
     newest: int
 
 
@@ -90,7 +90,7 @@ class ServerConfig:
     """If false, WAL is kept and archived once this is true again."""
     discard_log: bool = False
     """WAL is never archived, because no server must be restored from it."""
-    postgresql: Mapping[str, object] = field(default_factory=nothing)
+    postgresql: Mapping[str, object] = field(default_factory=empty_mapping)
     restore_command: str | None = None
     archive_cleanup_command: str | None = None
     recovery_min_apply_delay: str | None = None
@@ -98,7 +98,7 @@ class ServerConfig:
     """The timelines are a remote primary's, so the archive knows them and the DCS does not."""
     timelines: KnownTimelines | None = field(default=None, compare=False)
     """The cluster's timelines, if known, for a standby that starts."""
-    archive_line: int = 0
+    archive_timeline: int = 0
     """The cluster's timeline, for a standby that follows only an archive without history files."""
     create_replica_methods: tuple[str, ...] | None = None
     """How data is cloned; None leaves it to the host's own list."""

@@ -333,13 +333,13 @@ class ServerState:
         """Whether it has just answered a query. Otherwise its slots, senders and parameters are old, or were never read."""
         return self.phase in (Phase.PRIMARY, Phase.STANDBY) and not self.problem
 
-    def reported(self, positions: Positions) -> bool:
+    def is_source_of(self, positions: Positions) -> bool:
         """Returns whether the positions were read from the same postmaster, in the same role."""
         return (self.phase, self.postmaster and self.postmaster.start_time) == (positions.phase, positions.start_time)
 
-    def at(self, positions: Positions) -> "ServerState":
+    def with_positions(self, positions: Positions) -> "ServerState":
         """Returns the state with these newer positions, unless they are of another postmaster or role."""
-        if not self.reported(positions):
+        if not self.is_source_of(positions):
             return self
         # A standby may stream a later timeline than it replays.
         positions = positions._replace(timeline=max(positions.timeline or 0, self.timeline or 0) or None)

@@ -37,7 +37,7 @@ def kind_of_patch(patch: Document) -> Change:
     return Change.UNPAIRING if "pair" in patch and patch["pair"] is None else Change.EDIT
 
 
-def permitted(stored: Document | None, wanted: Document, change: Change) -> Document:
+def permitted_document(stored: Document | None, wanted: Document, change: Change) -> Document:
     """Returns the document to write in the place of `stored`.
 
     Raises RequestRefused if it changes another owner's key, or would store the placeholder of a secret.
@@ -60,7 +60,7 @@ def permitted(stored: Document | None, wanted: Document, change: Change) -> Docu
         return _without_slot_of_pair(wanted)
     document = {**protocol_settings, **wanted} if change is Change.REPLACEMENT else wanted
     _check_owners(pair, stored, document)
-    return {**document, "pair": stored["pair"]}  # `merge.same` takes "1" for 1
+    return {**document, "pair": stored["pair"]}  # `equal_as_text` takes "1" for 1
 
 
 def _without_slot_of_pair(document: Document) -> Document:
@@ -72,21 +72,21 @@ def _without_slot_of_pair(document: Document) -> Document:
 
 def _check_owners(pair: Pair, stored: Document, wanted: Document) -> None:
     """Raises RequestRefused if an operator's write changes a key of the protocol, or of the primary cluster."""
-    if not merge.same(stored["pair"], wanted.get("pair")):
+    if not merge.equal_as_text(stored["pair"], wanted.get("pair")):
         hint = "Keep it as `pgctl show-config` prints it. `pgctl unpair` removes it."
         raise _refusal("the agents keep the setting pair", hint)
-    if not merge.same(_upstream(stored), _upstream(wanted)):
+    if not merge.equal_as_text(_upstream(stored), _upstream(wanted)):
         hint = "Use `pgctl switchover --to-cluster`, or in an emergency `pgctl promote-cluster`."
         raise _refusal(f"in the pair with {pair.partner}, the agents decide whom standby_cluster follows", hint)
-    before = shared(stored)
-    after = shared(wanted)
-    edited = sorted(key for key in {*before, *after} if not merge.same(before.get(key), after.get(key)))
+    before = shared_settings(stored)
+    after = shared_settings(wanted)
+    edited = sorted(key for key in {*before, *after} if not merge.equal_as_text(before.get(key), after.get(key)))
     if edited and not pair.is_primary:
         hint = f"Run this on a member of {pair.partner}."
         raise _refusal(f"this cluster gets {', '.join(edited)} from {pair.partner}", hint)
 
 
-def shared(document: Document) -> dict[str, object]:
+def shared_settings(document: Document) -> dict[str, object]:
     """Returns the settings that a standby cluster takes from its partner."""
     section = {key: value for key, value in json_values.fields(document.get("postgresql")).items() if key != "poolers"}
     others = {key: value for key, value in document.items() if key not in (*OWN_SETTINGS, "postgresql")}

@@ -15,7 +15,7 @@ from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.values import json_codec, json_values, merge
 from pgctl.model.wal.lsns import Lsn
 
-OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", "witness_sites", "accepted_findings", *merge.SLOTS)
+OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", "witness_sites", "accepted_findings", *merge.SLOT_SETTINGS)
 """What each site has for itself, besides `postgresql.poolers`. Nobody would consume a slot at the other site."""
 
 SLOT = "pgctl_standby_cluster"

@@ -197,12 +197,12 @@ def _ignored_parameters(written: Mapping[str, object]) -> Iterator[tuple[str, st
                 yield key, f'{name} = "{quoting.of_setting(str(name), str(value))}" has no effect: {why}'
 
 
-def unknown(written: Mapping[str, object], known: Collection[str]) -> tuple[str, ...]:
+def unknown_key_errors(written: Mapping[str, object], known: Collection[str]) -> tuple[str, ...]:
     """Returns a sentence for each key that is not known, with the nearest one that is."""
     return tuple(f'unknown key "{key}"{spelling.in_brackets(str(key), known)}' for key in written if key not in known)
 
 
-def place_of(key: str, settings: Collection[str]) -> str | None:
+def proper_section(key: str, settings: Collection[str]) -> str | None:
     """Returns the right place for a key that was written at the wrong level of the cluster's settings; None if unknown."""
     if key.lower() in managed_parameters.NAMES or key in parameter_names.NAMES:
         return "postgresql.parameters"
@@ -256,7 +256,7 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
     found = []
     for name, value in written.items():
         key = KEYS.get(name)
-        if key is None and (place := place_of(str(name), settings)) is not None:
+        if key is None and (place := proper_section(str(name), settings)) is not None:
             is_cluster_wide = place != "postgresql.parameters" or str(name).lower() in managed_parameters.NAMES
             if local and is_cluster_wide:
                 place = "bootstrap.dcs" if place == "the top level" else f"bootstrap.dcs.{place}"

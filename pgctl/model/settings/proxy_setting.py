@@ -55,7 +55,7 @@ def read(value: object) -> Proxy:
     """Reads the setting. Raises ValueError with the rest of a sentence that begins with its name."""
     if not isinstance(value, Mapping) or not isinstance(hosts := value.get("hosts") or {}, Mapping):
         raise ValueError("must be a mapping whose `hosts` maps the names of members to their addresses")
-    if unknown := postgresql_section.unknown(value, Proxy._fields):
+    if unknown := postgresql_section.unknown_key_errors(value, Proxy._fields):
         raise ValueError(f"has an {unknown[0]}")
     pooler = parse_bool(str(value.get("pooler") or False))
     router_id = json_values.integer(value.get("router_id") or 0)

@@ -108,7 +108,7 @@ _PARSERS: Mapping[Kind, Callable[[str], float]] = {
 LONGEST_LEASE = 3600
 """The largest ttl, in seconds. After a crash the cluster can be without a leader for that long."""
 
-MOST: Mapping[Kind, int] = {
+MAXIMUM: Mapping[Kind, int] = {
     Kind.TIMING: LONGEST_LEASE,
     Kind.SECONDS: 2**31 - 1,
     Kind.BYTES: 2**63 - 1,
@@ -120,7 +120,7 @@ MOST: Mapping[Kind, int] = {
 def plain_number(kind: Kind, value: object) -> object:
     """Converts a text, which may have a unit, to a bare number. Returns any other value unchanged."""
     parse = _PARSERS.get(kind)
-    if not isinstance(value, str) or kind not in MOST:
+    if not isinstance(value, str) or kind not in MAXIMUM:
         return value
     try:
         if (text := value.strip()).isdecimal() and not text.startswith("0"):
@@ -138,14 +138,14 @@ def _read_timing(value: object) -> tuple[int, str]:
     if number is None and isinstance(value, float) and math.isfinite(value):
         number = int(value)
     if number is None:
-        raise ValueError(f"must be a whole number of seconds, not {shown(value)}")
+        raise ValueError(f"must be a whole number of seconds, not {show_value(value)}")
     return number, ""
 
 
 def _number_reader(parse: Callable[[str | int | float], float]) -> Callable[[object], tuple[float, str]]:
     def reader(value: object) -> tuple[float, str]:
         if not isinstance(value, (str, int, float)) or isinstance(value, bool):
-            raise ValueError(f"must be a number, not {shown(value)}")
+            raise ValueError(f"must be a number, not {show_value(value)}")
         return parse(value), ""
 
     return reader
@@ -153,7 +153,7 @@ def _number_reader(parse: Callable[[str | int | float], float]) -> Callable[[obj
 
 def _read_flag(value: object) -> tuple[bool, str]:
     if (parsed := parse_bool(value)) is None:
-        raise ValueError(f"must be true or false, not {shown(value)}")
+        raise ValueError(f"must be true or false, not {show_value(value)}")
     return parsed, ""
 
 
@@ -164,7 +164,7 @@ def _on_off_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
         if str(value).strip().lower() == third:
             return third, ""
         if (parsed := parse_bool(value)) is None:
-            raise ValueError(f"must be on, off or {third}, not {shown(value)}")
+            raise ValueError(f"must be on, off or {third}, not {show_value(value)}")
         return type(third)("on" if parsed else "off"), ""
 
     return reader
@@ -174,12 +174,12 @@ def _read_cross_site(value: object) -> tuple[CrossSite, str]:
     try:
         return CrossSite(str(value).strip().lower()), ""
     except ValueError:
-        raise ValueError(f"must be {Kind.CROSS_SITE}, not {shown(value)}") from None
+        raise ValueError(f"must be {Kind.CROSS_SITE}, not {show_value(value)}") from None
 
 
 def _read_mapping(value: object) -> tuple[Mapping[str, object], str]:
     if (mapping := json_values.mapping(value)) is None:
-        raise ValueError(f"must be a mapping, not {shown(value)}")
+        raise ValueError(f"must be a mapping, not {show_value(value)}")
     return mapping, ""
 
 
@@ -187,7 +187,11 @@ def _read_standby_cluster(value: object) -> tuple[StandbyCluster | None, str]:
     """Reads `standby_cluster`, which needs host, port or restore_command. A list of hosts is joined with commas."""
     section, _ = _read_mapping(value)
     port = json_values.integer(section.get("port"))
-    why = "" if port is not None or not section.get("port") else f"has a port that is not a number, {shown(section['port'])}"
+    why = (
+        ""
+        if port is not None or not section.get("port")
+        else f"has a port that is not a number, {show_value(section['port'])}"
+    )
     methods = section.get("create_replica_methods")
     texts = {
         key: None if section.get(key) in (None, "") else str(section[key])
@@ -254,13 +258,13 @@ def _read_sites(value: object) -> tuple[Mapping[str, str], str]:
 def _read_names(value: object) -> tuple[tuple[str, ...], str]:
     """Takes a list, or a text with commas."""
     if not isinstance(value, str) and not (isinstance(value, list) and all(isinstance(each, str) for each in value)):
-        raise ValueError(f"must be a list of names, not {shown(value)}")
+        raise ValueError(f"must be a list of names, not {show_value(value)}")
     return json_values.listed(value), ""
 
 
 def _read_slot_matchers(value: object) -> tuple[tuple[Mapping[str, object], ...], str]:
     if not isinstance(value, list):
-        raise ValueError(f"must be a list, not {shown(value)}")
+        raise ValueError(f"must be a list, not {show_value(value)}")
     mappings = [json_values.mapping(item) for item in value]
     why = "leaves out items that are not mappings" if None in mappings else ""
     return tuple(item for item in mappings if item is not None), why
@@ -269,11 +273,11 @@ def _read_slot_matchers(value: object) -> tuple[tuple[Mapping[str, object], ...]
 def _read_postgresql_section(value: object) -> tuple[Mapping[str, object], str]:
     section, _ = _read_mapping(value)
     if not isinstance(section.get("parameters") or {}, Mapping):
-        raise ValueError(f"must have a mapping as parameters, not {shown(section['parameters'])}")
+        raise ValueError(f"must have a mapping as parameters, not {show_value(section['parameters'])}")
     return section, ""
 
 
-def shown(value: object) -> str:
+def show_value(value: object) -> str:
     """Returns a value as a message shows it."""
     if isinstance(value, (Mapping, tuple, list)):
         if not value:
@@ -329,7 +333,7 @@ def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object
             found = tuple(_key_errors(slot, ("type", "cluster_type", *_LOGICAL_SLOT_KEYS))) or _missing_key_errors(slot)
             yield from (f"slots.{name}: {why}" for why in found)
         elif slot is False or slot not in (None, 0):  # null and 0 mean a physical slot; false could mean none
-            yield f"slots.{name} must be a mapping such as {{type: physical}}, not {shown(slot)}"
+            yield f"slots.{name} must be a mapping such as {{type: physical}}, not {show_value(slot)}"
     for matcher in matchers:
         yield from (f"ignore_slots: {why}" for why in _key_errors(matcher, ("name", "type", *_LOGICAL_SLOT_KEYS)))
 
@@ -340,13 +344,13 @@ def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator
         if key == "dbname":  # libpq's word, too unlike ours for a suggestion by spelling
             yield 'unknown key "dbname" (did you mean "database"?)'
         elif key not in known:
-            yield from postgresql_section.unknown({key: value}, known)
+            yield from postgresql_section.unknown_key_errors({key: value}, known)
         elif value in (None, ""):
             continue
         elif (choices := _CHOICES.get(key)) and value not in choices:
-            yield f"{key} must be {' or '.join(choices)}, not {shown(value)}{spelling.in_brackets(str(value), choices)}"
+            yield f"{key} must be {' or '.join(choices)}, not {show_value(value)}{spelling.in_brackets(str(value), choices)}"
         elif isinstance(value, Mapping | list | tuple | bool):
-            yield f"{key} must be a name, not {shown(value)}"
+            yield f"{key} must be a name, not {show_value(value)}"
 
 
 def _missing_key_errors(slot: Mapping[str, object]) -> tuple[str, ...]:

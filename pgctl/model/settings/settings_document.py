@@ -3,19 +3,19 @@
 from collections.abc import Mapping
 from typing import Any
 
-from pgctl.model.members.member import nothing
+from pgctl.model.members.member import empty_mapping
 from pgctl.model.settings import parameter_durations, postgresql_section
-from pgctl.model.settings.setting_types import MOST, READERS, Kind, StandbyCluster, plain_number, shown, slot_errors
+from pgctl.model.settings.setting_types import MAXIMUM, READERS, Kind, StandbyCluster, plain_number, show_value, slot_errors
 from pgctl.model.settings.settings_table import BY_NAME, TABLE, Setting, Settings
 from pgctl.model.values import json_values, plain_values
 
 _DEFAULTS = Settings()
-_SINGLE = frozenset({*MOST, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
+_SINGLE = frozenset({*MAXIMUM, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
 """Kinds whose value is one number or word."""
 
 
 def read(
-    document: Mapping[str, object] | None, previous: Settings | None = None, kept: Mapping[str, object] = nothing()
+    document: Mapping[str, object] | None, previous: Settings | None = None, kept: Mapping[str, object] = empty_mapping()
 ) -> tuple[Settings, tuple[str, ...]]:
     """Returns the settings in effect, and a note on each value that is not taken as written.
 
@@ -36,30 +36,30 @@ def read(
             nearest = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
             values[name] = leader_values.get(name, getattr(before, name) if nearest is None else nearest)
     if parameter_errors := _parameter_errors(values):
-        values["postgresql"] = plain_values.fixed(values["postgresql"], before.postgresql)
+        values["postgresql"] = plain_values.with_usable_values(values["postgresql"], before.postgresql)
         remarks += [f"{sentence}: the last good value stays in effect" for sentence in parameter_errors]
     notes = [f"{name} {why}{_replacement_note(values.get(name, BY_NAME[name].default))}" for name, why in rejected]
     settings, repairs = _with_valid_timing(Settings(**values))
     return settings, (*notes, *remarks, *repairs)
 
 
-def kept(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
+def substitutes_in_effect(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
     """Returns the numbers and words that are in effect instead of the document's unusable values."""
     values, rejected, _ = _read_values(document)
     found = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
     return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
 
 
-def usable(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
+def with_usable_values(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
     """Returns the document with each unusable value taken from `before`, or left out if `before` has none."""
     document = plain_numbers(document)
     values, rejected, _ = _read_values(document)
     broken = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
-    mended = plain_values.fixed({key: value for key, value in document.items() if key not in broken}, before)
+    mended = plain_values.with_usable_values({key: value for key, value in document.items() if key not in broken}, before)
     return mended | {key: before[key] for key in broken if key in before}
 
 
-def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, float, float]:
+def repair_timing(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, float, float]:
     """Enforces loop_wait + 2 * retry_timeout <= ttl. Lowers loop_wait first, then retry_timeout, and never changes ttl.
 
     So a lease outlasts a cycle in which two operations on the DCS take as long as they may.
@@ -72,7 +72,7 @@ def repair(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, f
 def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each error in a document that is about to be stored, in the order of the table."""
     names = [name for row in TABLE for name in (row.name, *row.older)]
-    places = {key: postgresql_section.place_of(str(key), ()) for key in document if key not in names}
+    places = {key: postgresql_section.proper_section(str(key), ()) for key in document if key not in names}
     misplaced = {key: place for key, place in places.items() if place is not None}
     values, rejected, _ = _read_values(document)
     section = values.get("postgresql", {})
@@ -80,12 +80,12 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     remote = remote if isinstance(remote, Mapping) else {}
     known = set(StandbyCluster._fields)
     sentences = [
-        *postgresql_section.unknown({key: None for key in document if key not in misplaced}, names),
+        *postgresql_section.unknown_key_errors({key: None for key in document if key not in misplaced}, names),
         *(f"{key} has no effect here: it belongs to {place}" for key, place in misplaced.items()),
         *(f"{name} {why}" for name, why in rejected),
         *_parameter_errors(values),
         *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
-        *(f"standby_cluster: {why}" for why in postgresql_section.unknown(remote, known)),
+        *(f"standby_cluster: {why}" for why in postgresql_section.unknown_key_errors(remote, known)),
         *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(section, local=False, settings=names)),
     ]
     if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
@@ -121,7 +121,7 @@ def _plain_in_section(key: str, value: object) -> object:
     return plain_number(Kind.SECONDS, value) if key == "pg_ctl_timeout" else value
 
 
-def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
+def unusable_value_errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
     rejected = (f"{name} {why}" for name, why in _read_values(document)[1] if BY_NAME[name].kind in _SINGLE)
@@ -134,10 +134,12 @@ def unusable(document: Mapping[str, object]) -> tuple[str, ...]:
 def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> object:
     """Returns the largest allowed number in place of one that is too large; None for any other value."""
     try:
-        too_large = row.kind in MOST and READERS[row.kind](_stored_name_and_value(row, document)[1])[0] > MOST[row.kind]
+        too_large = (
+            row.kind in MAXIMUM and READERS[row.kind](_stored_name_and_value(row, document)[1])[0] > MAXIMUM[row.kind]
+        )
     except ValueError:
         return None
-    return MOST[row.kind] if too_large else None
+    return MAXIMUM[row.kind] if too_large else None
 
 
 def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
@@ -161,10 +163,10 @@ def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[t
             continue
         if row.minimum is not None and values[row.name] < row.minimum:
             values[row.name] = row.minimum
-            why = f"must be at least {row.minimum}, not {shown(value)}"
-        if row.kind in MOST and values[row.name] > MOST[row.kind]:
+            why = f"must be at least {row.minimum}, not {show_value(value)}"
+        if row.kind in MAXIMUM and values[row.name] > MAXIMUM[row.kind]:
             del values[row.name]
-            why = f"must be at most {MOST[row.kind]}, not {shown(value)}"
+            why = f"must be at most {MAXIMUM[row.kind]}, not {show_value(value)}"
         if why:
             rejected.append((row.name, why))
     return values, rejected, remarks
@@ -187,12 +189,12 @@ def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tupl
 
 def _replacement_note(value: object) -> str:
     """Returns the end of a note, which says what is used in the place of an unusable value."""
-    return f": {shown(value)} is used" if isinstance(value, (int, float, str)) else ""
+    return f": {show_value(value)} is used" if isinstance(value, (int, float, str)) else ""
 
 
 def _with_valid_timing(settings: Settings) -> tuple[Settings, tuple[str, ...]]:
-    """Returns the settings with a timing that `repair` accepts, and a note if that has changed them."""
-    ttl, loop_wait, retry_timeout = repair(settings.ttl, settings.loop_wait, settings.retry_timeout)
+    """Returns the settings with a timing that `repair_timing` accepts, and a note if that has changed them."""
+    ttl, loop_wait, retry_timeout = repair_timing(settings.ttl, settings.loop_wait, settings.retry_timeout)
     if (loop_wait, retry_timeout) == (settings.loop_wait, settings.retry_timeout):
         return settings, ()
     note = (

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from pgctl.model.members.member import nothing
+from pgctl.model.members.member import empty_mapping
 from pgctl.model.settings.pair_setting import Pair
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.model.settings.setting_types import Consent as Consent
@@ -55,9 +55,9 @@ class Settings(NamedTuple):
     backup_retention: float = 14 * 86400
     backup_second_retention: float = 14 * 86400
     restore_test_interval: float = 7 * 86400
-    slots: Mapping[str, object] = nothing()
+    slots: Mapping[str, object] = empty_mapping()
     ignore_slots: tuple[Mapping[str, object], ...] = ()
-    postgresql: Mapping[str, object] = nothing()
+    postgresql: Mapping[str, object] = empty_mapping()
     proxy: Proxy | None = None
     pooler_reset: Consent = Consent.ON
     pooler_refusal: Consent = Consent.ON
@@ -79,7 +79,7 @@ class Settings(NamedTuple):
         return self.primary_probe_timeout / 3
 
     @property
-    def silence(self) -> float:
+    def host_silence_s(self) -> float:
         """`host_silence_timeout` as it is used: less than a second would be too few probes."""
         return max(1.0, self.host_silence_timeout)
 

@@ -69,7 +69,7 @@ class Cluster(NamedTuple):
     upgrade: UpgradePlan = UpgradePlan()
     revisions: Mapping[str, Revision] = MappingProxyType({})
     """Key name under the cluster's path → revision; absent keys are absent."""
-    kept: Mapping[str, object] = MappingProxyType({})
+    substitute_settings: Mapping[str, object] = MappingProxyType({})
     """The numbers and words that are in effect instead of stored settings that cannot be used."""
     alarms: tuple[Alarm, ...] = ()
     """Empty also if the DCS was not asked for them."""
@@ -92,7 +92,7 @@ class Cluster(NamedTuple):
         pair = self.settings.pair
         if pair is None:
             return ()
-        return tuple(Member.at(pair.partner, name, at.api_url, at.conn_url) for name, at in pair.members.items())
+        return tuple(Member.from_addresses(pair.partner, name, at.api_url, at.conn_url) for name, at in pair.members.items())
 
     @property
     def leader_name(self) -> MemberName | None:

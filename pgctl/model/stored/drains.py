@@ -11,7 +11,7 @@ from typing import NamedTuple
 from pgctl.model.values import json_codec, json_values
 from pgctl.primitives.units import show_moment
 
-LONGEST = 30 * 86400
+MAX_DURATION_S = 30 * 86400
 """A drain may be announced for at most so many seconds."""
 _LAST_MOMENT = 2**36
 

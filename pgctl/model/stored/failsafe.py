@@ -12,7 +12,7 @@ from pgctl.model.settings.settings_table import Settings
 from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant
 
-LONGEST = 3600.0
+IMPLAUSIBLE_TTL_S = 3600.0
 """Seconds. A leader's TTL of this length or more is implausible, and is ignored."""
 
 
@@ -101,4 +101,4 @@ def read(body: Mapping[str, object]) -> Ping | None:
     slots = json_values.fields(body.get("slots"))
     positions = {slot: at for slot, value in slots.items() if (at := json_values.position(value)) is not None}
     ttl = json_values.seconds(json_values.fields(body.get("pgctl")).get("ttl")) or 0.0
-    return Ping(name, conn_url, api_url, positions, ttl if ttl < LONGEST else 0.0)
+    return Ping(name, conn_url, api_url, positions, ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0)

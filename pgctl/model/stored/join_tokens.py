@@ -56,7 +56,7 @@ def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
     return f"this token has expired: it is valid for an hour. {another}" if now >= token.expires else None
 
 
-def replaced(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:
+def with_token(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:
     """Returns the tokens with the present state of `token`, without those that expired long ago."""
     others = (each for each in tokens if each.secret != token.secret and now < each.expires + _KEPT_AFTER_EXPIRY)
     return (*others, token)

@@ -49,7 +49,7 @@ def archive_problems(cluster: Cluster) -> tuple[str, ...]:
     return (*own, *(problem.text for problem in cluster.backup.problems))
 
 
-def silent(cluster: Cluster) -> dict[str, str]:
+def silent_members(cluster: Cluster) -> dict[str, str]:
     """Returns the API URL, or "", of each member that has no key but is still known.
 
     Such a member holds the leader key, is synchronous, is in the failsafe topology, or has a retained slot. A former leader
@@ -82,12 +82,12 @@ def last_leader(cluster: Cluster) -> str:
 
 
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:
-    """All members, also the `silent` ones, of which only the name and perhaps the API URL are known."""
+    """All members, also the `silent_members` ones, of which only the name and perhaps the API URL are known."""
     identifier = None if cluster.upgrade.open else cluster.known_identifier
     expected = ClusterId(cluster.scope, identifier or "")
     unseen = (
         Member(MemberName(name), api_url=url or None, state=SILENT, cluster=expected)
-        for name, url in silent(cluster).items()
+        for name, url in silent_members(cluster).items()
     )
     return (*cluster.members, *unseen)
 

@@ -31,10 +31,12 @@ def _with_sorted_keys(value: object) -> object:
 
 def changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> str:
     """Returns the settings that differ, as an event stores them."""
-    return ", ".join(events.changes(before, after))[:_MAX_NAMES_LENGTH]
+    return ", ".join(events.changed_settings(before, after))[:_MAX_NAMES_LENGTH]
 
 
-def recorded(event_history: EventHistory, before: Cluster, written: Mapping[str, object], at: str, by: str) -> EventHistory:
+def with_settings_change(
+    event_history: EventHistory, before: Cluster, written: Mapping[str, object], at: str, by: str
+) -> EventHistory:
     """Returns the present event history with the change that replaced the settings of the reading `before`."""
     if not event_history.known or before.config is None:
         return event_history

@@ -53,7 +53,7 @@ def host_port(conn_url: str) -> tuple[str, int] | None:
     return split(netloc.rpartition("@")[2], 5432) if netloc else None
 
 
-def from_here(listens: Sequence[str]) -> str:
+def local_host_name(listens: Sequence[str]) -> str:
     """Returns the host name by which a local program reaches a server that listens on these addresses."""
     return "localhost" if not listens or any(host in _LOOPBACK for host in listens) else listens[0]
 

@@ -6,7 +6,7 @@ Source: RFC 7396 (JSON Merge Patch).
 from collections.abc import Mapping, Sequence
 from typing import TypeGuard
 
-SLOTS = ("slots", "permanent_slots", "permanent_replication_slots")
+SLOT_SETTINGS = ("slots", "permanent_slots", "permanent_replication_slots")
 """The setting with the permanent slots, and its older names."""
 
 
@@ -26,7 +26,7 @@ def merge_patch(stored: Mapping[str, object], patch: Mapping[str, object]) -> tu
         elif isinstance(value, Mapping) and isinstance(present, Mapping):
             merged[key], inner_changed = merge_patch(present, value)
             changed = changed or inner_changed
-        elif key not in merged or not same(present, value):
+        elif key not in merged or not equal_as_text(present, value):
             merged[key] = without_nulls(value)
             changed = True
     return merged, changed
@@ -34,7 +34,7 @@ def merge_patch(stored: Mapping[str, object], patch: Mapping[str, object]) -> tu
 
 def patch_settings(stored: Mapping[str, object], patch: Mapping[str, object]) -> tuple[dict[str, object], bool]:
     """Like `merge_patch`, for the cluster's settings. In a new `slots` section a null slot means a physical one."""
-    for key in SLOTS:
+    for key in SLOT_SETTINGS:
         slots = patch.get(key)
         if isinstance(slots, Mapping) and not stored.get(key):
             named = {name: {"type": "physical"} if slot is None else slot for name, slot in slots.items()}
@@ -49,12 +49,12 @@ def without_nulls(value: object) -> object:
     return {key: without_nulls(inner) for key, inner in value.items() if inner is not None}
 
 
-def same(one: object, other: object) -> bool:
+def equal_as_text(one: object, other: object) -> bool:
     """Returns whether two values are equal as text: 30 equals "30", and true equals "True" but not "true"."""
     if isinstance(one, Mapping) and isinstance(other, Mapping):
-        return one.keys() == other.keys() and all(same(value, other[key]) for key, value in one.items())
+        return one.keys() == other.keys() and all(equal_as_text(value, other[key]) for key, value in one.items())
     if _is_list(one) and _is_list(other):
-        return len(one) == len(other) and all(map(same, one, other))
+        return len(one) == len(other) and all(map(equal_as_text, one, other))
     if isinstance(one, (Mapping, list, tuple)) or isinstance(other, (Mapping, list, tuple)):
         return False
     return str(one) == str(other)

@@ -42,7 +42,7 @@ def errors(value: object, place: str = "") -> Iterator[tuple[str, str]]:
         yield place, why
 
 
-def fixed(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
+def with_usable_values(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
     """Returns `value` with each unusable leaf taken from `before`, or left out if `before` has none."""
     result: dict[str, object] = {}
     for name, inner in value.items():
@@ -50,7 +50,7 @@ def fixed(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str
         if error(str(name)) is not None:
             continue
         if isinstance(inner, Mapping):
-            result[name] = fixed(inner, previous if isinstance(previous, Mapping) else {})
+            result[name] = with_usable_values(inner, previous if isinstance(previous, Mapping) else {})
         elif next(errors(inner), None) is None:
             result[name] = inner
         elif previous is not None:

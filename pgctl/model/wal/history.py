@@ -32,7 +32,7 @@ class History(NamedTuple):
         return self.lines[-1].timeline + 1 if self.lines else 1
 
     @property
-    def line(self) -> TimelineHistory:
+    def timeline_history(self) -> TimelineHistory:
         """The ancestors of the cluster's timeline, as a server's history file lists them.
 
         Skipped numbers, which end where they begin, are left out.

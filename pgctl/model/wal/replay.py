@@ -8,14 +8,14 @@ from typing import NamedTuple
 from pgctl.model.wal.lsns import Lsn, lag
 from pgctl.primitives.units import show_duration
 
-STEP = 64 * 1024**2
+BACKLOG_STEP = 64 * 1024**2
 """Bytes. Of two members with the same WAL, the one with fewer such steps to replay can accept writes sooner."""
-FAR_BEHIND = 2 * STEP
+FAR_BEHIND = 2 * BACKLOG_STEP
 """A standby with this many bytes of WAL to replay is reported."""
 FAST_REPLAY = 100e6
 SLOW_REPLAY = 10e6
 """The range of PostgreSQL's replay speed on ordinary hosts, in bytes a second."""
-GAINS_WITHIN = 10.0
+STALLED_AFTER_S = 10.0
 """Seconds. A standby whose backlog has not become smaller for so long does not catch up."""
 _NEGLIGIBLE_REPLAY_S = 0.3
 """Seconds of replay that are not worth waiting for."""
@@ -29,8 +29,8 @@ def backlog(received: Lsn | None, replayed: Lsn | None) -> int:
 
 
 def backlog_steps(received: Lsn | None, replayed: Lsn | None) -> int:
-    """Returns the backlog in whole `STEP`s, so that a small difference does not decide an election."""
-    return backlog(received, replayed) // STEP
+    """Returns the backlog in whole `BACKLOG_STEP`s, so that a small difference does not decide an election."""
+    return backlog(received, replayed) // BACKLOG_STEP
 
 
 def forecast(size: int) -> str:
@@ -70,7 +70,7 @@ class CatchUp(NamedTuple):
     @property
     def is_stalled(self) -> bool:
         """Whether the backlog has stopped shrinking, so that more waiting would not help."""
-        return self.latest.at - self.best.at >= GAINS_WITHIN
+        return self.latest.at - self.best.at >= STALLED_AFTER_S
 
     @property
     def seconds_left(self) -> float:

@@ -52,9 +52,9 @@ def report_now(services: SharedServices, view: View, pair: Pair) -> Report:
     """Returns this member's report with the positions of this moment, if its server gives them."""
     if view.leads and view.server.queried and view.running is None:
         with suppress(ServerError):
-            view = replace(view, server=view.server.at(services.server.positions(_POSITIONS_WITHIN)))
+            view = replace(view, server=view.server.with_positions(services.server.positions(_POSITIONS_WITHIN)))
     report = reports.own_report(view, pair, services.published_state.read().scope)
-    report = report._replace(findings=report_document.write_own(services.published_state.observations))
+    report = report._replace(findings=report_document.write_pgctl_fields(services.published_state.observations))
     last = services.published_state.contact.own
     return report._replace(lag=last.lag if last is not None and report.accepts_writes else None)
 
@@ -160,7 +160,7 @@ class Link:
         A member that is silent does not delay the news that this one has meanwhile.
         """
         # No cluster is named, which saves a round trip between the sites. Both ends check the id of the pair instead.
-        calls = [ApiCall.of(Member.at("", name, url), operations.REPORT, own) for name, url in targets.items()]
+        calls = [ApiCall.of(Member.from_addresses("", name, url), operations.REPORT, own) for name, url in targets.items()]
         pending = [self._services.client.begin(call, budget=_ANSWER_WITHIN) for call in calls]
         deadline = self._services.clock.now() + _ANSWER_WITHIN
         hurries = pair.step is not Step.SETTLED

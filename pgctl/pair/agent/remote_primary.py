@@ -68,7 +68,9 @@ def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str 
     except ServerError as error:
         return f"could not read its catalogs ({error.message})", promotion_losses.of_any_switchover(own.report)
     remote = PeerStatus(remote_primary.NAME, True, report=recorded)
-    return hazards.of_promotion(cluster, own, remote) or hazards.untried(own), promotion_losses.of_any_switchover(own.report)
+    return hazards.of_promotion(cluster, own, remote) or hazards.why_unknown(own), promotion_losses.of_any_switchover(
+        own.report
+    )
 
 
 def _recorded_collations(instance: Instance) -> dict[str, str]:

@@ -42,7 +42,7 @@ def wanted(view: ReadView) -> Document | None:
 
 def with_shared_settings(own: Document, primary: Document) -> dict[str, object]:
     """Returns the primary cluster's settings, with those that this site has for itself."""
-    document = config_owners.shared(settings_document.plain_numbers(primary))
+    document = config_owners.shared_settings(settings_document.plain_numbers(primary))
     document |= {key: value for key, value in own.items() if key in OWN_SETTINGS}
     section = dict(json_values.fields(document.get("postgresql")))
     section |= {key: value for key, value in json_values.fields(own.get("postgresql")).items() if key == "poolers"}

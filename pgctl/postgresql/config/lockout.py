@@ -41,7 +41,7 @@ def locked_out(section: PostgresSection, current: Options, new: Options) -> tupl
 def _logins(section: PostgresSection, options: Options) -> Iterator[tuple[str, list[hba.ConnectionAttempt]]]:
     """Yields a description of each login that the member needs, with the attempts that libpq would make for it."""
     advertised_host, _ = addresses.split(section.connect_address, 0) or ("", 0)
-    local_host = None if options.use_unix_socket else addresses.from_here(section.listen_hosts)
+    local_host = None if options.use_unix_socket else addresses.local_host_name(section.listen_hosts)
     logins: list[tuple[str, Credentials, str | None, str | None]] = [
         ("the agent", section.superuser, section.database, local_host),
         ("replication", section.replication, None, advertised_host),

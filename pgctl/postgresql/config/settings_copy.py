@@ -50,7 +50,7 @@ def write(data_dir: Path, settings: Mapping[str, object]) -> None:
 
     An invalid value is replaced by the previous one, so that this stays in effect for the next agent too.
     """
-    settings = settings_document.usable(settings, read(data_dir) or {})
+    settings = settings_document.with_usable_values(settings, read(data_dir) or {})
     text = cluster_documents.write_config(settings)
     try:
         if files.write_if_changed(data_dir / _SETTINGS_FILE, text) or written_at(data_dir) is None:

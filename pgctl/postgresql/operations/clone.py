@@ -175,7 +175,7 @@ def _guard_disk_space(instance: Instance, source: Upstream | None, method: str) 
         staging.discard(instance.data_dir, [need.directory for need in needs])
         volumes = disk_space.volumes(needs, {})
         if is_built_in and (refusal := clone_plan.why_too_large(volumes)):
-            raise clone_plan.refused(refusal)
+            raise clone_plan.refusal_error(refusal)
         return disk_space.guarded(instance, volumes)
 
 

@@ -108,7 +108,7 @@ def guarded(instance: Instance, target_volumes: Sequence[Volume]) -> Instance:
     """
     # A method that overwrites data in place may begin with less than the reserve.
     min_free_bytes = {
-        Path(volume.path): min(clone_plan.reserve(volume.total), volume.free // 2) for volume in target_volumes
+        Path(volume.path): min(clone_plan.reserved_bytes(volume.total), volume.free // 2) for volume in target_volumes
     }
     usable_bytes = sum(max(0, volume.usable) for volume in target_volumes)
     may_compress = any(map(_may_compress, min_free_bytes))

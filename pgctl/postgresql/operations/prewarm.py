@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import accumulate
 from pathlib import Path
 
-from pgctl.model.server.hot_pages import CHUNK_BYTES, MOST_REGIONS, REGION_BYTES, Region
+from pgctl.model.server.hot_pages import CHUNK_BYTES, MAX_REGIONS, REGION_BYTES, Region
 from pgctl.postgresql import files
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.run import Cancelled
@@ -75,7 +75,7 @@ def list_hot_regions(instance: Instance, within: Seconds, cancelled: Cancelled) 
             region=REGION_BYTES,
             segment=segment_bytes,
             buffers=int(within * _BUFFERS_PER_SECOND),
-            regions=MOST_REGIONS,
+            regions=MAX_REGIONS,
         )
         rows = conn.rows(query, None, deadline)
         conn.rows("ROLLBACK", None, deadline)

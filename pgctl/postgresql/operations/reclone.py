@@ -154,7 +154,7 @@ class _PresentData:
             return None
         current_plan = plan(self._instance, self._source, (method,), loss_accepted=self._replacing.loss_accepted)
         if current_plan.refusal:
-            raise clone_plan.refused(current_plan.refusal)
+            raise clone_plan.refusal_error(current_plan.refusal)
         return current_plan.data_go_first
 
     def _give_up_data(self, method: str) -> None:

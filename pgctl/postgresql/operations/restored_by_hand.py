@@ -51,7 +51,7 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
     recovery.setdefault("recovery_target_timeline", "latest")
     if recovery["recovery_target_timeline"] == "latest" and conf.timelines is not None:
         cluster_timelines.write_history_files(instance, controldata.read(instance), conf.timelines)
-        recovery["recovery_target_timeline"] = str(conf.timelines.line.timeline)
+        recovery["recovery_target_timeline"] = str(conf.timelines.history.timeline)
     files.write(_begun_mark(data_dir), "")
     restored.replay(instance, recovery, conf, timeline)
     restored.remove_unfinished_mark(instance)

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from pgctl.model.members.member import nothing
+from pgctl.model.members.member import empty_mapping
 from pgctl.model.server.server_config import OverriddenSetting, ServerConfig
 from pgctl.model.settings import managed_parameters, postgresql_section
 from pgctl.model.values import json_values

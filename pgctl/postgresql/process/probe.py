@@ -314,7 +314,7 @@ class Probe:
             archive_failure=row["archive_failure"] or "",
             archived_at=row["archived_at"],
             can_rewind=self._can_rewind(logs_hint_bits),
-        ).at(positions)
+        ).with_positions(positions)
 
     def _standby_timeline(self, row: Mapping[str, Any], replayed: Lsn | None) -> int:
         """Returns the timeline being replayed, by the WAL files. pg_control may be one behind until a restartpoint."""

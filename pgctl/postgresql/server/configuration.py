@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from pgctl.config import machine
-from pgctl.model.members.member import RejectedParameter, nothing
+from pgctl.model.members.member import RejectedParameter, empty_mapping
 from pgctl.model.server.error_messages import Subject
 from pgctl.model.server.server_config import ServerConfig
 from pgctl.model.settings import memory_limits, postgresql_section
@@ -33,7 +33,7 @@ class Configuration:
     def __init__(self, instance: Instance) -> None:
         self.bare = instance
         """The instance without options."""
-        self.dynamic: Mapping[str, object] = nothing()
+        self.dynamic: Mapping[str, object] = empty_mapping()
         """The cluster's `postgresql` section that is now in effect."""
         self.last_written: ServerConfig | None = None
         self._merge_cache: tuple[object, object, Options] = (None, None, Options())
@@ -117,7 +117,7 @@ class Configuration:
         `with_own` includes the local section. Changes nothing; any thread may call it. Raises ServerError if the check
         fails.
         """
-        local = self.bare.section.local if with_own else nothing()
+        local = self.bare.section.local if with_own else empty_mapping()
         options = pg_options.merge(local, document)
         configured_names = {name for section in rejections.sections(options).values() for name in section}
         includes = rejections.includes(pg_options.merge(nothing(), document))

@@ -243,7 +243,7 @@ class Server:
         if probe.phase_from_files(self._instance) in (Phase.EMPTY, Phase.UNREADABLE):
             return False
         changed = self._configuration.write(conf, reload=reload)
-        if conf.standby and conf.timelines is not None and (conf.archive_line or not reload):
+        if conf.standby and conf.timelines is not None and (conf.archive_timeline or not reload):
             cluster_timelines.write_history_files(self._instance, controldata.read(self._instance), conf.timelines)
         if changed and reload:
             if conf.standby:

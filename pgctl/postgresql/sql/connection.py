@@ -118,7 +118,7 @@ def local_host(instance: Instance, *, socket: bool) -> str:
     hosts, _, directory = listening.read(instance)
     if socket:
         return directory or next(map(str, instance.socket_directories), "")
-    return addresses.from_here(hosts)
+    return addresses.local_host_name(hosts)
 
 
 def local(

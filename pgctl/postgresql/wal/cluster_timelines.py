@@ -37,7 +37,7 @@ def write_history_files(instance: Instance, control: ControlData | None, known: 
     It removes the files of later timelines, as an upstream sends the real ones again, but keeps one that a leader may have
     just begun. Diverged data are left alone: what happens to them depends on the leader.
     """
-    cluster_history = known.line
+    cluster_history = known.history
     if control is None:
         return
     own_timeline = control.last_timeline
@@ -51,7 +51,7 @@ def write_history_files(instance: Instance, control: ControlData | None, known: 
 
 def _remove_foreign_history_files(instance: Instance, known: KnownTimelines, own_timeline: int, own_lsn: Lsn) -> None:
     """Removes the history files of timelines after the cluster's, except those that a leader may have just begun."""
-    cluster_history = known.line
+    cluster_history = known.history
     for path in instance.wal_dir.glob("????????.history"):
         file_history = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
         may_be_real = (

@@ -66,7 +66,7 @@ def next_portion(room_in_segment: int, written: int, filled: int, seconds: float
     In the `seconds` since the filling began, `written` bytes of WAL were written. `filled` of those are the filling, and
     the clients wrote the others.
     """
-    sendable_in_a_moment = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEFLY)
+    sendable_in_a_moment = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEF_ROUND_S)
     client_bytes_per_second = (written - filled) / seconds
     room_left_at_stop = room_in_segment - client_bytes_per_second * _UNTIL_STOP
     if 0 <= room_left_at_stop <= sendable_in_a_moment:
@@ -87,7 +87,7 @@ def _await_receipt(instance: Instance, conn: Connection, standby: str) -> bool:
     """Waits until the standby has the WAL that exists now. Returns False if it does not stream, or makes no progress."""
     target_lsn = _read_position(instance, conn)
     received = 0
-    deadline = instance.after(replay.GAINS_WITHIN)
+    deadline = instance.after(replay.STALLED_AFTER_S)
     while instance.clock.now() < deadline and not instance.cancelled():
         rows = conn.rows(_RECEIVED, None, instance.after(_ANSWER_WITHIN))
         latest = max((position for name, position in rows if sync.is_shown_as(standby, name)), default=None)
@@ -97,6 +97,6 @@ def _await_receipt(instance: Instance, conn: Connection, standby: str) -> bool:
             return True
         if latest > received:
             received = latest
-            deadline = instance.after(replay.GAINS_WITHIN)
+            deadline = instance.after(replay.STALLED_AFTER_S)
         instance.clock.sleep(_POLL_INTERVAL)
     return False

@@ -174,7 +174,7 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     """Rolls the cluster back to its former major version, or follows a rollback that is under way."""
     if cluster.leader is None and cluster.upgrade.can_fall_back and not (cluster.upgrade.open and cluster.upgrade.fallback):
         return _fall_back(context, cluster, dry_run, force)
-    if cluster.upgrade.open and cluster.upgrade.returns:
+    if cluster.upgrade.open and cluster.upgrade.is_rollback:
         return _follow(context, cluster, session.login(context, None, None, None), dry_run)
     have_space = rollback.with_space(read.read_hosts(context, cluster))
     plan = rollback.forecast(cluster, have_space)

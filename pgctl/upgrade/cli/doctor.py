@@ -26,7 +26,7 @@ def under_way(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     note = upgrade_status.note(cluster)
     if note is None:
         return
-    if upgrade_status.lost_primary(cluster) is not None:
+    if upgrade_status.lost_primary_advice(cluster) is not None:
         remedy = f"start {plan.new_primary} again, or roll back with `{reading.command('upgrade', '--back')}`"
         yield Finding(f"the primary with PostgreSQL {plan.to} is lost", note, remedy, plan.new_primary, Severity.ERROR)
     else:

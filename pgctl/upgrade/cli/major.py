@@ -6,7 +6,7 @@ from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import LIVE, Step, UpgradePlan
 from pgctl.model.members.member import Member
 from pgctl.model.overview import upgrade_status
-from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, poolers_wait
+from pgctl.model.overview.forecast import NO_LOSS, NO_WAIT, Forecast, WritesWait, pooler_steps
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_leading, is_streaming
 from pgctl.primitives.units import show_bytes, show_duration, show_version
@@ -34,7 +34,7 @@ def forecast(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) 
     steps = [
         f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which keeps running.",
         f"{leader} is shut down, pg_upgrade links its data to the new version, and it starts again as the leader.",
-        *poolers_wait(cluster),
+        *pooler_steps(cluster),
         "Until it accepts writes everything can be undone, and is undone if it fails. After that there is no rollback.",
     ]
     if standbys:
@@ -84,7 +84,7 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
         Step.UPGRADED: f"{plan.new_primary} becomes the leader with PostgreSQL {plan.to}.",
         Step.DONE: f"{plan.new_primary} accepts writes with PostgreSQL {plan.to}.",
     }
-    if (lost := upgrade_status.lost_primary(cluster)) is not None:
+    if (lost := upgrade_status.lost_primary_advice(cluster)) is not None:
         yield lost
     elif plan.fault and plan.revocable:
         yield f"The upgrade is being given up: {plan.fault}"
@@ -127,7 +127,7 @@ def forecast_live(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstac
         f"{leader} is shut down, and the new version becomes the leader.",
         "Clients must find the primary by target_session_attrs=read-write, or by a load balancer.",
         rollback.promise(cluster, reading.running // 10000, keep),
-        *poolers_wait(cluster),
+        *pooler_steps(cluster),
     ]
     if _any_eligible(member for member in others if member.name in parts.copies):
         steps.append(
@@ -158,7 +158,7 @@ def forecast_under_way(cluster: Cluster) -> Forecast:
         f"{cluster.scope} is already on its way to PostgreSQL {plan.to}. The command would follow that, and request nothing."
     )
     return Forecast(
-        "return" if plan.returns else "upgrade",
+        "return" if plan.is_rollback else "upgrade",
         (step,),
         WritesWait("The command adds no pause of writes."),
         "It loses no data.",
@@ -169,9 +169,9 @@ def forecast_cancel(cluster: Cluster) -> Forecast:
     """Returns the forecast of --cancel."""
     plan = cluster.upgrade
     steps = [
-        f"The {'rollback' if plan.returns else 'upgrade'} to PostgreSQL {plan.to} ends. {plan.leader} stays the primary."
+        f"The {'rollback' if plan.is_rollback else 'upgrade'} to PostgreSQL {plan.to} ends. {plan.leader} stays the primary."
     ]
-    if plan.is_upgrade_subscriber(plan.new_primary) and not plan.returns:
+    if plan.is_upgrade_subscriber(plan.new_primary) and not plan.is_rollback:
         steps.append(f"{plan.new_primary} is cloned from it, and becomes a standby again.")
     return Forecast("cancellation", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
 
@@ -195,7 +195,7 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
         todo.append(f"{cluster_view.rollback_state(cluster)}. Run no DDL until you have decided.")
     else:
         todo.append(f"Once all is well, {finish} removes the former version's files.")
-    if not plan.returns:
+    if not plan.is_rollback:
         todo.append(f"Before you remove the packages of PostgreSQL {plan.former}, set postgresql.bin_dir on every host.")
     return (f"{cluster.scope} runs PostgreSQL {plan.to}. Left to do:", *(f"  - {each}" for each in todo))
 

@@ -64,7 +64,7 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     context.withdrawal_hint = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
     started = context.clock.now()
     deadline = context.deadline(LONGEST)
-    post_upgrade_done = requested.returns
+    post_upgrade_done = requested.is_rollback
     monitor = ClusterMonitor(context, cluster, started, lambda current: _phases(current, requested))
     warnings: list[str] = []
     while True:
@@ -72,8 +72,9 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
         _show_progress(monitor)
         plan = current.upgrade if current.upgrade.to else UpgradePlan(step=Step.GIVEN_UP, fault="the DCS lost the plan")
         if plan.step == Step.GIVEN_UP or plan.to != requested.to:
+            failure = "was not rolled back" if requested.is_rollback else "was not upgraded"
             raise PgctlError(
-                f"{cluster.scope} {'was not rolled back' if requested.returns else 'was not upgraded'}, and runs as before",
+                f"{cluster.scope} {failure}, and runs as before",
                 detail=plan.fault,
                 hint="`pgctl list` shows the members. Fix what has failed, and run the same command again.",
             )
@@ -133,7 +134,9 @@ def _phases(current: Cluster, requested: UpgradePlan) -> Iterable[str]:
 
 
 def _resume_command(scope: str, requested: UpgradePlan) -> str:
-    which = "--back" if requested.returns else f"--to {requested.to}{' --in-place' if requested.method == IN_PLACE else ''}"
+    which = (
+        "--back" if requested.is_rollback else f"--to {requested.to}{' --in-place' if requested.method == IN_PLACE else ''}"
+    )
     return f"pgctl upgrade {scope} {which}"
 
 
@@ -142,7 +145,7 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
         cluster = _end_rollback(context, cluster)
     plan = cluster.upgrade
-    if plan.step == Step.DONE and plan.rollback_step and not plan.returns:  # also if the rollback was given up already
+    if plan.step == Step.DONE and plan.rollback_step and not plan.is_rollback:  # also if the rollback was given up already
         for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
     results = member_operations.send(context, cluster.members, operations.FINISH, None)

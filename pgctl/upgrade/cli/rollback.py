@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from pgctl.cli.views import cluster_view
 from pgctl.model.features.upgrade import Step, UpgradePlan
-from pgctl.model.overview.forecast import Forecast, WritesWait, poolers_wait
+from pgctl.model.overview.forecast import Forecast, WritesWait, pooler_steps
 from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.rules import parts
@@ -57,7 +57,7 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
         *((f"The data of {plan.keeper} are copied to {', '.join(copies)}, beside the present ones.",) if copies else ()),
         "Rows and the schema are compared. Changed tables, functions or roles, and large objects would stop it.",
         f"{leader} is shut down, and {plan.keeper} is promoted with PostgreSQL {plan.former} and everything written since.",
-        *poolers_wait(cluster),
+        *pooler_steps(cluster),
         f"Some seconds later it has a standby, {' and '.join(copies)}. Until then none can take over. {late} afterwards."
         if copies
         else f"{late}. Until the first is done no member can take over.",

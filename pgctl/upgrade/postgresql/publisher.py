@@ -13,7 +13,7 @@ import hashlib
 from functools import partial
 from typing import NamedTuple
 
-from pgctl.model.features.upgrade import SLOTS
+from pgctl.model.features.upgrade import SLOT_PREFIX
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.slots import physical_slots
@@ -58,7 +58,7 @@ class Published(NamedTuple):
 
 def slot_name(database: str) -> str:
     """Returns the name of a database's slot. It uses a hash, because slot names allow few characters."""
-    return f"{SLOTS}{hashlib.sha256(database.encode()).hexdigest()[:16]}"
+    return f"{SLOT_PREFIX}{hashlib.sha256(database.encode()).hexdigest()[:16]}"
 
 
 def publish(connect: Connect, clock: Clock, until: Instant) -> None:
@@ -132,7 +132,7 @@ def terminate_clients(conn: Connection, until: Instant) -> None:
 
 def confirmed_lsn(conn: Connection, until: Instant) -> Lsn | None:
     """Returns the position up to which the subscriber has flushed all commits; None without a slot. Raises ServerError."""
-    ((found,),) = conn.rows(_CONFIRMED, [SLOTS], until)
+    ((found,),) = conn.rows(_CONFIRMED, [SLOT_PREFIX], until)
     return lsns.parse(found) if found else None
 
 

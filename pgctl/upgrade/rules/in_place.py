@@ -259,7 +259,7 @@ def _may_have_abandoned_wal(view: ReadView) -> bool:
     timeline = end.timeline if end is not None else control_timeline
     if timeline is None or timeline >= view.cluster.upgrade.timeline:
         return False
-    return end is None or not timelines.can_follow(view.cluster.history.line, timeline, end.lsn)
+    return end is None or not timelines.can_follow(view.cluster.history.timeline_history, timeline, end.lsn)
 
 
 def clone_leader(view: ReadView) -> Plan:

@@ -115,7 +115,7 @@ def blocker(view: ReadView) -> str | None:
         return why
     if (new_primary := cluster.member(upgrade.new_primary)) is None:
         return f"{upgrade.new_primary}, which was to get the new version, is gone"
-    if upgrade.returns and (new_primary.timeline or 0) <= (view.server.timeline or 0):
+    if upgrade.is_rollback and (new_primary.timeline or 0) <= (view.server.timeline or 0):
         return (
             f"{upgrade.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
             "try again shortly"
@@ -191,10 +191,10 @@ def next_job(view: ReadView) -> Job | None:
     if upgrade.step != Step.FOLLOWING or upgrade.copying or new_primary is None:
         return None
     timeout = view.settings.stop_timeout
-    keep_former = upgrade.rollback_member != "" and not upgrade.returns
+    keep_former = upgrade.rollback_member != "" and not upgrade.is_rollback
     conf = upstreams.primary_conf(view)
     return HandOverUpgrade(
-        by=upgrade.by, first=new_primary, conf=conf, timeout=timeout, keep_former=keep_former, returns=upgrade.returns
+        by=upgrade.by, first=new_primary, conf=conf, timeout=timeout, keep_former=keep_former, returns=upgrade.is_rollback
     )
 
 

@@ -244,7 +244,7 @@ def losses_are_true(record: Record) -> Seen:
         acknowledged = len(own - kept)
         until = min((began.at for began in _of(record, WritesBegan, former) if began.at > opening.at), default=inf)
         written = {one for one, (at, member) in record.commits.items() if at < (until if member == former else opening.at)}
-        cell = leader_change.loss(each.event)
+        cell = leader_change.show_loss(each.event)
         counted = re.search(r"lost ([\d,]+) transaction", each.text)
         if re.search("^nothing|only uncommitted|synchronous commits kept", cell):
             yield f"{each} lost {cell}, but {acknowledged} acknowledged commits are gone" if acknowledged else HELD

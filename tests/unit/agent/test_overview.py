@@ -245,7 +245,7 @@ def test_a_silent_member_has_its_own_name() -> None:
     """Not that of its slot, which is all that is left in the store."""
     reading = cluster("a", "b", leader="b", event_history=site.event_history("b", "a", "pg-frankfurt-01"))
     gone = reading._replace(status=Status(END, retain_slots=("a", "pg_frankfurt_01")))
-    assert membership.silent(gone) == {"pg-frankfurt-01": ""}
+    assert membership.silent_members(gone) == {"pg-frankfurt-01": ""}
 
 
 def test_the_disk_the_slots_and_the_backup_of_each_member(agent: Agent) -> None:

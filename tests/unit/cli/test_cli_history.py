@@ -26,7 +26,7 @@ HOST_LOST = FAILOVER._replace(cause="a's host was lost", synchronous=True, refus
     ],
 )
 def test_commits_are_said_to_be_kept_only_where_that_is_proven(synchronous, lost, said):
-    assert leader_change.loss(FAILOVER._replace(synchronous=synchronous, lost=lost)) == said
+    assert leader_change.show_loss(FAILOVER._replace(synchronous=synchronous, lost=lost)) == said
 
 
 def test_the_cause_is_what_happened_and_never_the_election():

@@ -118,7 +118,7 @@ def test_a_word_that_is_not_of_the_type_of_its_setting_is_refused(prod, assignme
     result = prod.run("edit-config", "-s", assignment, "-y")
     assert result.exit_code == 1 and assignment.partition("=")[0] in result.stderr
     assert prod.get("config") == before
-    assert settings_document.unusable(edit_config.assign({}, assignment))  # so the REST API refuses it too
+    assert settings_document.unusable_value_errors(edit_config.assign({}, assignment))  # so the REST API refuses it too
 
 
 def test_such_a_word_in_an_agents_file_is_a_warning():

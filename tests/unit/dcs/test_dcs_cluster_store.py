@@ -263,8 +263,8 @@ def test_all_use_what_the_leader_uses_for_a_setting_that_cannot_be_used(shared_s
     late.read(budget=SOON)
     filled(shared_store, {"config": broken})
     found = leads.read(budget=SOON)
-    assert found.kept == {"ttl": 40, "synchronous_mode": "quorum"} and found.settings.loop_wait == 5
-    leads.write_member(Member(NAME, kept=found.kept), ttl=TTL, budget=SOON)
+    assert found.substitute_settings == {"ttl": 40, "synchronous_mode": "quorum"} and found.settings.loop_wait == 5
+    leads.write_member(Member(NAME, substitute_settings=found.substitute_settings), ttl=TTL, budget=SOON)
     assert late.read(budget=SOON).settings == opened(shared_store).read(budget=SOON).settings == found.settings
     assert any("7200: 40 is used" in note for note in late.notes)
 

@@ -232,7 +232,7 @@ def test_a_change_of_settings_is_one_event_with_its_author_whoever_records_it_fi
     seen = view(known=before.cluster.event_history, config=document, pause=True, now=102, memory=memory)
     journal = written(seen) if leader_first else seen.cluster.event_history
     at = events.stamp(AT + 101)
-    journal = settings_events.recorded(journal, before.cluster, document, at, "alice")
+    journal = settings_events.with_settings_change(journal, before.cluster, document, at, "alice")
     signed = (Event(at, "settings", by="alice", why="ttl 20 -> 30"), Event(at, "pause", by="alice"))
     assert journal.events == (*before.cluster.event_history.events, *signed)
     assert event_history.update(after(seen, journal), memory)[0] == ()
@@ -315,7 +315,7 @@ def test_the_journal_comes_last_of_all_that_a_leader_does() -> None:
 def test_changes_of_settings_name_no_text(
     before: Mapping[str, object], after_: Mapping[str, object], said: tuple[str, ...]
 ) -> None:
-    assert events.changes(before, after_) == said
+    assert events.changed_settings(before, after_) == said
 
 
 def test_a_full_journal_drops_the_oldest_and_minor_events_first() -> None:

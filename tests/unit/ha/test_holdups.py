@@ -100,7 +100,9 @@ def test_a_promotion_is_kept_once_the_data_is_on_its_timeline_and_told_to_others
 def test_a_new_primary_keeps_its_promotion_before_the_dcs_shows_it() -> None:
     def kept(claimer: str) -> History | None:
         view = seen(f"host b; cluster timeline 1 claim {claimer}", "server primary timeline 2")
-        return outdated_dcs.promotion_to_record(replace(view, server=replace(view.server, history=PROMOTION.line)))
+        return outdated_dcs.promotion_to_record(
+            replace(view, server=replace(view.server, history=PROMOTION.timeline_history))
+        )
 
     assert (kept("b").timeline, kept("b").lines[-1].leader) == (2, "b")
     assert kept("c") is None

@@ -20,5 +20,5 @@ def test_the_election_believes_it_only_after_a_cycle(rule, is_believed):
     view = replace(reader.read(LEADERLESS), peers=(answer,))
     assert failsafe.former_leader_gave_up(view) is is_believed
     assert failsafe.topology_void(view) is is_believed
-    assert failover_outcome.primary_retired(view.cluster, view.peers) is is_believed
+    assert failover_outcome.is_primary_retired(view.cluster, view.peers) is is_believed
     assert (early_loss.time_to_wait(view) == 0) is is_believed

@@ -16,7 +16,9 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.rest.schema import COMPATIBLE_VERSION
 
 
-@pytest.mark.parametrize("advice", [agent_advice.find_cause, agent_advice.log, agent_advice.start])
+@pytest.mark.parametrize(
+    "advice", [agent_advice.for_unreachable_agent, agent_advice.describe_log, agent_advice.how_to_start]
+)
 def test_only_pods_get_kubectl(advice):
     on_hosts = Cluster("prod", settings=settings_table.Settings())
     in_pod = advice(on_hosts._replace(pod_namespace="db"), "prod-1")
@@ -28,7 +30,9 @@ def answer(name, *, patroni):
     return PeerStatus(name, True, patroni=patroni, report=MemberReport(state="running"))
 
 
-@pytest.mark.parametrize("advice", [agent_advice.find_cause, agent_advice.log, agent_advice.start])
+@pytest.mark.parametrize(
+    "advice", [agent_advice.for_unreachable_agent, agent_advice.describe_log, agent_advice.how_to_start]
+)
 @pytest.mark.parametrize(
     ("versions", "answers", "has_events", "named"),
     [
@@ -52,7 +56,9 @@ def moved(name, unit):
     return Member(name, version=COMPATIBLE_VERSION, unit=unit)
 
 
-@pytest.mark.parametrize("advice", [agent_advice.find_cause, agent_advice.log, agent_advice.start])
+@pytest.mark.parametrize(
+    "advice", [agent_advice.for_unreachable_agent, agent_advice.describe_log, agent_advice.how_to_start]
+)
 @pytest.mark.parametrize(
     ("scope", "members", "last_leaders", "unit"),
     [

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import pgctl
-from pgctl.model.settings.config_owners import Change, kind_of_patch, permitted
+from pgctl.model.settings.config_owners import Change, kind_of_patch, permitted_document
 from pgctl.model.values import merge
 from pgctl.primitives.errors import RequestRefused
 
@@ -17,19 +17,19 @@ STANDBY = {**ALONE, "pair": RECORD, "standby_cluster": {"host": "db1", "port": 5
 
 
 def patched(stored, patch):
-    return permitted(stored, merge.patch_settings(stored, patch)[0], kind_of_patch(patch))
+    return permitted_document(stored, merge.patch_settings(stored, patch)[0], kind_of_patch(patch))
 
 
 @pytest.mark.parametrize("stored", [ALONE, PRIMARY, STANDBY])
 def test_an_ordinary_document_leaves_the_role_as_it_is(stored):
-    assert permitted(stored, {**ALONE, "pause": True}, Change.REPLACEMENT) == {**stored, "pause": True}
+    assert permitted_document(stored, {**ALONE, "pause": True}, Change.REPLACEMENT) == {**stored, "pause": True}
 
 
 @pytest.mark.parametrize(("stored", "copy"), [(ALONE, STANDBY), (PRIMARY, STANDBY), (STANDBY, PRIMARY)])
 def test_a_copy_from_another_time_or_cluster_does_not_change_the_role(stored, copy):
-    assert permitted(stored, {**copy, "ttl": 20}, Change.RECONCILIATION) == {**stored, "ttl": 20}
+    assert permitted_document(stored, {**copy, "ttl": 20}, Change.RECONCILIATION) == {**stored, "ttl": 20}
     with pytest.raises(RequestRefused):
-        permitted(stored, copy, Change.REPLACEMENT)
+        permitted_document(stored, copy, Change.REPLACEMENT)
 
 
 @pytest.mark.parametrize(

@@ -50,9 +50,9 @@ def test_a_slot_without_a_value_is_physical_where_a_patch_brings_the_section() -
     ],
 )
 def test_same(one: object, other: object, equal: bool) -> None:
-    assert merge.same(one, other) is equal
+    assert merge.equal_as_text(one, other) is equal
 
 
-@pytest.mark.parametrize("key", merge.SLOTS)
+@pytest.mark.parametrize("key", merge.SLOT_SETTINGS)
 def test_a_slot_whose_plugin_is_a_path_names_a_program(key: str) -> None:
     assert program_settings.changed_paths({}, {key: {"a": {"plugin": "/tmp/x"}}}) == ("slots.a.plugin",)

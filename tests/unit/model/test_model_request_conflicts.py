@@ -34,7 +34,10 @@ FAILOVER = FailoverRequest(None, "c")
 def test_a_second_change_of_leader(earlier, later, outcome):
     cluster = THREE._replace(failover_request=earlier)
     statuses = [each.status for each in failover_checks.rejections(cluster, later, now=NOW)]
-    assert (409 in statuses, request_conflicts.joins(cluster, later, NOW)) == (outcome == "refused", outcome == "joins")
+    assert (409 in statuses, request_conflicts.is_already_under_way(cluster, later, NOW)) == (
+        outcome == "refused",
+        outcome == "joins",
+    )
 
 
 def test_only_a_possible_candidate_may_not_stop_meanwhile():
@@ -50,7 +53,7 @@ def test_only_a_possible_candidate_may_not_stop_meanwhile():
 def test_a_scheduled_switchover_is_judged_as_if_it_were_due():
     def texts(request):
         cluster = THREE._replace(failover_request=request._replace(scheduled_at=LATER))
-        return [each.own_text for each in failover_checks.against_scheduled(cluster, NOW, None)]
+        return [each.own_text for each in failover_checks.rejections_when_due(cluster, NOW, None)]
 
     assert texts(TO_B) == []
     assert texts(FailoverRequest("a", "d")) == ["d is not a member"]

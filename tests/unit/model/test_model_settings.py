@@ -59,14 +59,16 @@ def test_what_nobody_can_use_is_refused_and_leaves_the_last_good_value(document:
     before, _ = settings_document.read(good)
     changed, _ = merge.merge_patch(good, document)
     assert any(sentence in fault for fault in settings_document.errors(changed)), "edit-config refuses it"
-    assert settings_document.unusable(changed) and not settings_document.unusable(good), "so does the REST API"
+    assert settings_document.unusable_value_errors(changed) and not settings_document.unusable_value_errors(good), (
+        "so does the REST API"
+    )
     after, notes = settings_document.read(changed, before)
     assert after == before and any(sentence in note for note in notes)
 
 
 def test_several_lines_and_large_numbers_are_no_fault() -> None:
     document = {"postgresql": {"parameters": {"archive_command": "test\n\tcp %p /a\n", "seq_page_cost": 1e300}}}
-    assert settings_document.errors(document) == settings_document.unusable(document) == ()
+    assert settings_document.errors(document) == settings_document.unusable_value_errors(document) == ()
     assert settings_document.read({"member_slots_ttl": "365d", "maximum_lag_on_failover": 2**63 - 1})[1] == ()
     assert settings_document.read({"primary_start_timeout": 10**12})[0].primary_start_timeout == 2**31 - 1
 
@@ -94,21 +96,26 @@ def test_without_a_last_good_value_the_largest_allowed_number_or_the_default_cou
 def test_what_the_leader_uses_comes_before_the_own_last_good_value() -> None:
     document, by_leader = {"ttl": 7200, "synchronous_mode": "maybe", "loop_wait": 5}, {"ttl": 40, "synchronous_mode": "on"}
     leads = settings_document.read(document, settings_document.read(by_leader)[0])[0]
-    assert settings_document.kept(document, leads) == by_leader
+    assert settings_document.substitutes_in_effect(document, leads) == by_leader
     for before in (None, Settings(), Settings(ttl=20, loop_wait=7)):
         assert settings_document.read(document, before, by_leader)[0] == leads
     assert settings_document.read({"ttl": 50}, None, by_leader)[0].ttl == 50
-    assert settings_document.kept({"ttl": 50}, Settings(ttl=50)) == {}
+    assert settings_document.substitutes_in_effect({"ttl": 50}, Settings(ttl=50)) == {}
 
 
 @pytest.mark.parametrize("value", [-1, 0, 4, 3601, "soon", "4s"])
 def test_what_the_rest_api_refuses(value: object) -> None:
-    assert len(settings_document.unusable({"ttl": value, "pause": True})) == 1
+    assert len(settings_document.unusable_value_errors({"ttl": value, "pause": True})) == 1
     assert (
-        settings_document.unusable({"ttl": "30s", "maximum_lag_on_failover": "1MB", "unknown": 1, "slots": {"No": None}})
+        settings_document.unusable_value_errors(
+            {"ttl": "30s", "maximum_lag_on_failover": "1MB", "unknown": 1, "slots": {"No": None}}
+        )
         == ()
     )
-    assert settings_document.usable({"ttl": 7200, "pause": True}, {"ttl": 40, "pause": False}) == {"ttl": 40, "pause": True}
+    assert settings_document.with_usable_values({"ttl": 7200, "pause": True}, {"ttl": 40, "pause": False}) == {
+        "ttl": 40,
+        "pause": True,
+    }
 
 
 def test_what_is_stored_has_bare_numbers_that_every_member_reads() -> None:
@@ -243,11 +250,13 @@ def test_the_table_and_the_settings_have_the_same_names() -> None:
 
 
 def test_what_is_no_number_is_not_called_too_large():
-    assert settings_document.unusable({"ttl": "at most"}) == ("ttl must be a whole number of seconds, not at most",)
-    assert settings_document.unusable({"ttl": 99999999}) == ("ttl must be at most 3600, not 99999999",)
+    assert settings_document.unusable_value_errors({"ttl": "at most"}) == (
+        "ttl must be a whole number of seconds, not at most",
+    )
+    assert settings_document.unusable_value_errors({"ttl": 99999999}) == ("ttl must be at most 3600, not 99999999",)
 
 
 def test_a_text_of_more_digits_than_python_converts_is_refused():
     document = {"ttl": "1" * 5000}
-    assert len(settings_document.unusable(document)) == 1
-    assert settings_document.usable(document, {"ttl": 20}) == {"ttl": 20}
+    assert len(settings_document.unusable_value_errors(document)) == 1
+    assert settings_document.with_usable_values(document, {"ttl": 20}) == {"ttl": 20}

@@ -22,9 +22,9 @@ def test_two_timelines_of_one_number_are_told_by_where_they_began():
 
 def test_the_clusters_line_has_no_number_that_was_skipped():
     lines = [HistoryLine(1, Lsn(100), "why"), HistoryLine(2, Lsn(100), "skipped"), HistoryLine(3, Lsn(300), "because")]
-    line = History(tuple(lines), True).line
+    line = History(tuple(lines), True).timeline_history
     assert (line.timeline, [(each.timeline, each.lsn) for each in line.switches]) == (4, [(1, 100), (3, 300)])
-    assert History((), True).line == TimelineHistory(1)
+    assert History((), True).timeline_history == TimelineHistory(1)
 
 
 def line(timeline, *switches):

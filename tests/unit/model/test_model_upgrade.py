@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.model.documents.cluster_documents import read_upgrade, write_upgrade
-from pgctl.model.features.upgrade import SLOTS, Step, UpgradePlan
+from pgctl.model.features.upgrade import SLOT_PREFIX, Step, UpgradePlan
 from pgctl.model.stored.cluster import Cluster
 
 OLD, NEW = "7000000000000000001", "7000000000000000002"
@@ -53,7 +53,7 @@ def test_the_new_data_count_from_one_write_on(step: Step, initialize: str, known
 
 
 def test_the_former_version_is_kept_apart_until_its_data_count_again() -> None:
-    slot = f"{SLOTS}1"
+    slot = f"{SLOT_PREFIX}1"
     assert (
         KEPT.keeper == "a"
         and KEPT.is_upgrade_subscriber("a")
@@ -63,7 +63,7 @@ def test_the_former_version_is_kept_apart_until_its_data_count_again() -> None:
     back = KEPT.reversed(Step.FOLLOWING)
     assert (back.to, back.new_primary, back.leader, back.old, back.new) == (15, "a", "b", NEW, OLD)
     assert (
-        back.returns
+        back.is_rollback
         and back.is_upgrade_subscriber("a")
         and not back.is_upgrade_subscriber("b")
         and back.keeps_slot(slot)
@@ -81,7 +81,12 @@ def test_the_former_version_is_kept_apart_until_its_data_count_again() -> None:
 
 def test_a_plan_of_an_earlier_pgctl_has_no_way_back() -> None:
     plan = read_upgrade('{"to":17,"way":"live","step":"done","leader":"a","old":"1","new":"2","first":"b"}')
-    assert plan is not None and not plan.keeper and not plan.is_upgrade_subscriber("a") and not plan.keeps_slot(f"{SLOTS}1")
+    assert (
+        plan is not None
+        and not plan.keeper
+        and not plan.is_upgrade_subscriber("a")
+        and not plan.keeps_slot(f"{SLOT_PREFIX}1")
+    )
 
 
 def test_fields_with_another_stored_key_are_read_and_written_under_that_key() -> None:

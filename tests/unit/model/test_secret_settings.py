@@ -46,9 +46,9 @@ def test_a_secret_is_hidden_and_survives_being_written_back(stored):
     shown = secret_settings.for_access_files(stored)
     assert "4711" not in str(shown) and settings_document.errors(shown) == settings_document.errors(stored)
     for change in Change.EDIT, Change.REPLACEMENT, Change.UNPAIRING:
-        assert config_owners.permitted(stored, {**shown, "ttl": 40}, change) == {**stored, "ttl": 40}
+        assert config_owners.permitted_document(stored, {**shown, "ttl": 40}, change) == {**stored, "ttl": 40}
         with pytest.raises(RequestRefused, match="placeholder"):
-            config_owners.permitted(None, shown, change)
+            config_owners.permitted_document(None, shown, change)
 
 
 @pytest.mark.parametrize(
@@ -83,9 +83,9 @@ def test_a_placeholder_that_is_stored_already_keeps_no_other_change_out():
 def test_no_message_about_a_setting_has_its_secret(name, value):
     rejected = RejectedParameter(name, value, f"»{value}« ist falsch", value)
     failure = LastRun({}, {name: value}, {name: value}, f"»{value}« ist falsch").failure({name: value})
-    remedy = restarts.remedy(Cluster("prod", settings=settings_document.read(parameter(name, value))[0]), failure)
+    remedy = restarts.revert_advice(Cluster("prod", settings=settings_document.read(parameter(name, value))[0]), failure)
     assert "4711" not in f"{rejected} {rejected.consequence} {failure!r}" and f"{name}=FORMER_VALUE" in remedy
 
 
 def test_an_event_has_no_secret_number():
-    assert events.changes({}, parameter("app.password", 4711)) == ("postgresql.parameters.app.password",)
+    assert events.changed_settings({}, parameter("app.password", 4711)) == ("postgresql.parameters.app.password",)

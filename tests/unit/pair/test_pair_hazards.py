@@ -27,7 +27,7 @@ LIBRARY = FailedTrial(Trial.LIBRARY, "$libdir/pg_trgm", "there is no file")
 
 def having(report, *failures, **findings):
     """Returns the report with these findings, as the other site reads it."""
-    report = report._replace(findings=report_document.write_own(MemberReport(failed_trials=failures, **findings)))
+    report = report._replace(findings=report_document.write_pgctl_fields(MemberReport(failed_trials=failures, **findings)))
     return partner.read_report(json.loads(json.dumps(partner.write_report(report))))
 
 

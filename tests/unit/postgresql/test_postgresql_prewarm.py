@@ -2,7 +2,7 @@
 
 import pytest
 
-from pgctl.model.server.hot_pages import CHUNK_BYTES, MOST_REGIONS, REGION_BYTES, Region
+from pgctl.model.server.hot_pages import CHUNK_BYTES, MAX_REGIONS, REGION_BYTES, Region
 from pgctl.postgresql.operations.prewarm import read_into_cache
 from pgctl.postgresql.run import never
 from pgctl.primitives.errors import ServerError
@@ -49,4 +49,4 @@ def test_an_unreadable_file_is_named(tmp_path):
 
 def test_the_longest_list_fits_into_a_request():
     longest = Region(ALL, ALL, ALL, 3, 32767, 255, ALL)
-    assert len(json_body({"timeout": 1 / 3, "regions": [longest] * MOST_REGIONS})) < schema.BODY_LIMIT
+    assert len(json_body({"timeout": 1 / 3, "regions": [longest] * MAX_REGIONS})) < schema.BODY_LIMIT

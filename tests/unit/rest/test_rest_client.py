@@ -103,7 +103,7 @@ def drips(wire: socket.socket) -> None:
 
 
 def at(name, url):
-    return model.Member.at("prod", name, url)
+    return model.Member.from_addresses("prod", name, url)
 
 
 def nobody() -> str:

@@ -118,13 +118,17 @@ def test_an_endpoint_replaces_the_path(api_url: str, path: str, wanted: str) -> 
 
 def test_a_server_that_recovers_tells_where_its_wal_ends() -> None:
     end = WalEnd(3, Lsn(500))
-    found = read({"state": "starting", "role": "replica", "pgctl": report_document.write_own(MemberReport(wal_end=end))})
+    found = read(
+        {"state": "starting", "role": "replica", "pgctl": report_document.write_pgctl_fields(MemberReport(wal_end=end))}
+    )
     assert (found.reachable, found.lsn, found.timeline, found.wal_end) == (False, None, 3, end)
     assert (
-        read({"state": "starting", "pgctl": report_document.write_own(MemberReport(wal_end=UNKNOWN_END))}).wal_end
+        read({"state": "starting", "pgctl": report_document.write_pgctl_fields(MemberReport(wal_end=UNKNOWN_END))}).wal_end
         == UNKNOWN_END
     )
-    assert read({"state": "starting", "pgctl": report_document.write_own(MemberReport(wal_end=None))}).wal_end is None
+    assert (
+        read({"state": "starting", "pgctl": report_document.write_pgctl_fields(MemberReport(wal_end=None))}).wal_end is None
+    )
     assert read({"state": "starting", "pgctl": {"wal_end": {"location": -1, "timeline": "x"}}}).wal_end == UNKNOWN_END
 
 
@@ -137,7 +141,7 @@ def test_patroni_does_not_tell_it() -> None:
 def test_what_the_election_needs_of_a_member_is_read_from_its_status() -> None:
     sender = WalSender("", "b", None, "streaming", "", 0, flush_lsn=Lsn(7))
     own = {
-        **report_document.write_own(MemberReport(senders=(Sender("b", "streaming", Lsn(7)),))),
+        **report_document.write_pgctl_fields(MemberReport(senders=(Sender("b", "streaming", Lsn(7)),))),
         "withdrawn": "is on a foreign timeline",
     }
     text = json.dumps({"dcs_last_seen": 1_700_000_000, "pgctl": own})

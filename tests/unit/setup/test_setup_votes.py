@@ -7,7 +7,7 @@ import pytest
 
 from pgctl.cli.doctor import checks
 from pgctl.model.members.member import Member, MemberName
-from pgctl.model.reports.etcd_status import EtcdStatus, describe, host_report, tolerance
+from pgctl.model.reports.etcd_status import EtcdStatus, describe, describe_tolerance, host_report
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.verdict.reading import Certificate, LocalAgent, Reading
@@ -33,7 +33,7 @@ def votes(count, silent=0):
     ],
 )
 def test_more_than_half_have_to_answer(count, silent, text):
-    assert tolerance(votes(count, silent)) == text
+    assert describe_tolerance(votes(count, silent)) == text
 
 
 def test_what_runs_there_is_told_with_the_votes():

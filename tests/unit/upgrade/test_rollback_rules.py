@@ -3,7 +3,7 @@
 import pytest
 
 from pgctl.ha.types.view import MemberConfig, View
-from pgctl.model.features.upgrade import LIVE, SLOTS, Step, UpgradePlan
+from pgctl.model.features.upgrade import LIVE, SLOT_PREFIX, Step, UpgradePlan
 from pgctl.model.members.member import MemberName
 from pgctl.model.server.server_state import DiskSpace, Phase, ServerState, Slot
 from pgctl.model.stored.cluster import Cluster, Leader, Revision
@@ -21,7 +21,8 @@ MB = 1024**2
 def test_what_is_kept_for_it_never_takes_more_room_than_is_left(free: int, ends: bool) -> None:
     """Of two databases the one that is further behind counts, and no other slot."""
     slots = tuple(
-        Slot(name, "logical", False, Lsn(at * MB)) for name, at in ((f"{SLOTS}1", 150), (f"{SLOTS}2", 180), ("feed", 1))
+        Slot(name, "logical", False, Lsn(at * MB))
+        for name, at in ((f"{SLOT_PREFIX}1", 150), (f"{SLOT_PREFIX}2", 180), ("feed", 1))
     )
     server = ServerState(Phase.PRIMARY, lsn=Lsn(200 * MB), slots=slots, disk=DiskSpace(0, 0, free * MB, 1000 * MB))
     cluster = Cluster("c", Leader(MemberName("b"), Revision(1)), upgrade=KEPT)

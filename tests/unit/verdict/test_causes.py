@@ -88,7 +88,7 @@ LOCALE = {"trial": "database", "target": "shop", "message": "FATAL: database loc
 
 def dangers(**own):
     reading = read(healthy(), own=own)
-    return failover_checks.dangers(reading.cluster, FailoverRequest("a", "b"), reading.statuses)
+    return failover_checks.hazard_warnings(reading.cluster, FailoverRequest("a", "b"), reading.statuses)
 
 
 def test_an_error_that_the_primary_does_not_have_is_a_hazard():

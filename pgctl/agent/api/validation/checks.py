@@ -60,7 +60,7 @@ def switchover(change: ChangeRequest[FailoverRequest]) -> TimeLimit | None:
 
 
 def prewarm(change: ChangeRequest[Prewarm]) -> TimeLimit:
-    return TimeLimit(min(change.body.timeout, hot_pages.LONGEST))
+    return TimeLimit(min(change.body.timeout, hot_pages.MAX_PREWARM_S))
 
 
 def stop(change: ChangeRequest[DryRun]) -> Reply | None:

@@ -56,7 +56,7 @@ def _plan(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:
     """Returns whether the data must go before the clone. Raises NotBegun if they may not, or if the clone cannot fit."""
     plan = steps.server.plan_clone(job.source, job.conf.create_replica_methods, loss_accepted=job.loss_accepted)
     if plan.refusal:
-        raise clone_plan.refused(plan.refusal)
+        raise clone_plan.refusal_error(plan.refusal)
     obstacle = plan.why_not_kept(can_set_aside=can_set_aside)
     if obstacle and job.permission is None:
         hint = _ACCEPT_LOSS if job.only_copy else _FREE_SPACE

@@ -41,7 +41,7 @@ def prepare(
     _settle(steps, checkpoint_within, candidate, longest_replay)
     steps.check_not_cancelled()
     begun = steps.clock.now()
-    if _end_transactions(steps) or steps.clock.now() - begun >= holdups.BRIEFLY:
+    if _end_transactions(steps) or steps.clock.now() - begun >= holdups.BRIEF_ROUND_S:
         _settle(steps, checkpoint_within, candidate, longest_replay)
 
 
@@ -77,7 +77,7 @@ def _settle(steps: Steps, checkpoint_within: float, candidate: str, longest_repl
         begun = steps.clock.now()
         _await_replay(steps, candidate, _await_restartpoint(steps, candidate), longest_replay)
         waits.append(steps.clock.now() - begun)
-        if waits[-1] < holdups.BRIEFLY:
+        if waits[-1] < holdups.BRIEF_ROUND_S:
             return
 
 
@@ -101,10 +101,10 @@ def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_repl
     """Waits for as long as the candidate's replay gains on the primary. Raises NotBegun if it stays too far behind."""
     catch_up: CatchUp | None = None
     announced = 0
-    silent_at = steps.after(replay.GAINS_WITHIN)
+    silent_at = steps.after(replay.STALLED_AFTER_S)
     while not steps.cancelled() and not _only_promotion_helps(status):
         if status.lsn is not None and status.replayed is not None:
-            silent_at = steps.after(replay.GAINS_WITHIN)
+            silent_at = steps.after(replay.STALLED_AFTER_S)
             sample = Sample(steps.clock.now(), status.lsn, status.replayed)
             catch_up = catch_up.after(sample) if catch_up else CatchUp(sample, sample, sample)
             if catch_up.is_done:

@@ -25,7 +25,7 @@ _host = click.option("--host", metavar="HOST", help="The members of all clusters
 @click.option(
     "--for",
     "seconds",
-    type=options.Duration(1, drains.LONGEST),
+    type=options.Duration(1, drains.MAX_DURATION_S),
     default="1h",
     show_default=True,
     help="For so long its absence raises no alert.",

@@ -76,9 +76,9 @@ def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tup
 def _blocked_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[str, ...]:
     """Returns an error if the sites would leave the primary no standby in strict mode, unless they do so already."""
     leader = cluster.leader_name
-    if leader is None or sync_eligibility.lack_by_site(cluster, leader):
+    if leader is None or sync_eligibility.why_sites_leave_no_standby(cluster, leader):
         return ()
-    lack = sync_eligibility.lack_by_site(
+    lack = sync_eligibility.why_sites_leave_no_standby(
         cluster._replace(settings=settings_document.read(changed, cluster.settings)[0]), leader
     )
     return (f"the primary {leader} {lack}",) if lack else ()
@@ -151,7 +151,7 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     try:
         changed = apply_edits(stored, **edits) if text is None else document(context, text, "the edited text")
         kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
-        permitted = config_owners.permitted(found.config, settings_document.plain_numbers(changed), kind)
+        permitted = config_owners.permitted_document(found.config, settings_document.plain_numbers(changed), kind)
         return _store(context, found, permitted, quiet, force)
     except PgctlError as error:
         if text is not None:
@@ -202,7 +202,7 @@ def _read_document(context: CommandContext, path: str) -> dict[str, object]:
 
 def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, object], quiet: bool, force: bool) -> ExitCode:
     stored = cluster.config or {}
-    if merge.same(stored, changed):
+    if merge.equal_as_text(stored, changed):
         return context.print_output(render(cluster, changed, ParameterCheck((), {}), changed=False))
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
     checked = settings_operations.check_parameters(context, cluster, stored, changed)

@@ -43,7 +43,7 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     names = tuple(dict.fromkeys(names))
     check_names(cluster, names)
     if reasons := signs_of_life(cluster, names, _ask(context, cluster)):
-        program = agent_advice.service(cluster, min(reasons))
+        program = agent_advice.describe_units(cluster, min(reasons))
         raise RequestRefused(
             f"{', '.join(reasons)} cannot be forgotten while it runs",
             detail="; ".join(reasons.values()),
@@ -99,7 +99,7 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
     """Raises PgctlError if no member is named, one is unknown or the leader, or no agent could carry out the request."""
     known = known_names(cluster, names)
     if not names:
-        silent = ", ".join(sorted(membership.silent(cluster)))
+        silent = ", ".join(sorted(membership.silent_members(cluster)))
         raise UsageError("no member is named", hint=f"Unreachable members of {cluster.scope}: {silent or 'none'}.")
     if unknown := [name for name in names if name not in known]:
         hint = did_you_mean(unknown[0], known)

@@ -40,7 +40,7 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     results = list(last_results.values())
     if member_operations.exit_code(results) is not ExitCode.DONE:
         context.warn(f"{found.scope} is in maintenance mode. {context.hint_if_interrupted}")
-    silent = membership.silent(runner.seen.keys)
+    silent = membership.silent_members(runner.seen.keys)
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in silent]
     worded = [each.worded(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
     return context.print_output(member_operations.render(worded))

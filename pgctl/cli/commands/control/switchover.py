@@ -125,7 +125,7 @@ def _request(
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, own_words=not context.is_patronictl
     )
-    dangers = failover_checks.dangers(cluster, as_of_now, statuses)
+    dangers = failover_checks.hazard_warnings(cluster, as_of_now, statuses)
     if dangers and not context.is_patronictl and is_planned:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)

@@ -58,7 +58,7 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequenc
         if not cluster.members:
             raise PgctlError(
                 f"no agent of {cluster.scope} reports to the DCS",
-                hint=f"Start {agent_advice.service(cluster)} on the members' hosts.",
+                hint=f"Start {agent_advice.describe_units(cluster)} on the members' hosts.",
             )
         members = target.select_members(cluster, names)
         return members, survey.ask_members(context, cluster)

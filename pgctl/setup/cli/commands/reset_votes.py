@@ -7,7 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import member_operations, switchover
 from pgctl.cli.output import prompt
 from pgctl.model.failover import failover_outcome
-from pgctl.model.reports.etcd_status import EtcdStatus, tolerance
+from pgctl.model.reports.etcd_status import EtcdStatus, describe_tolerance
 from pgctl.model.stored import membership
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ConfigError, ExitCode, OutcomeUnknown, PgctlError, RequestRefused, StoreUnreachable
@@ -75,7 +75,7 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
         raise PgctlError("etcd's data could not be copied", detail=str(error), hint=hint) from error
     context.print_message(f"etcd's data as they were are kept in {copy}.")
     host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout, answers))
-    context.print_message(f"etcd: {tolerance((EtcdStatus(name, own),))}")
+    context.print_message(f"etcd: {describe_tolerance((EtcdStatus(name, own),))}")
     if not configuration.section(text, "postgresql"):
         return ExitCode.DONE
     hosts.use_file_of_agent(context)

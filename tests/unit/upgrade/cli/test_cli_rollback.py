@@ -11,7 +11,7 @@ from pgctl.cli.views import cluster_view
 from pgctl.model.documents.cluster_documents import write_upgrade
 from pgctl.model.documents.member_document import read_member, write_member
 from pgctl.model.features.backups import BackupState, RepositoryState
-from pgctl.model.features.upgrade import LIVE, SLOTS, Step, UpgradePlan, UpgradeProgress
+from pgctl.model.features.upgrade import LIVE, SLOT_PREFIX, Step, UpgradePlan, UpgradeProgress
 from pgctl.model.members.member import Member, MemberName, Tags
 from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.wal.lsns import Lsn
@@ -31,7 +31,7 @@ def led_by(leader: str, plan: UpgradePlan = KEPT, *names: str) -> Cluster:
     found = tuple(
         Member(MemberName(name), state="running", role="primary" if name == leader else "replica") for name in names or "abc"
     )
-    status = Status(Lsn(9 * MB), {f"{SLOTS}1": Lsn(7 * MB), f"{SLOTS}2": Lsn(8 * MB), "b": Lsn(0)})
+    status = Status(Lsn(9 * MB), {f"{SLOT_PREFIX}1": Lsn(7 * MB), f"{SLOT_PREFIX}2": Lsn(8 * MB), "b": Lsn(0)})
     return Cluster("prod", leader=Leader(MemberName(leader), Revision(1)), members=found, upgrade=plan, status=status)
 
 
