@@ -221,4 +221,4 @@ def _read_status(answer: CallResult) -> EtcdStatus:
 
 def fault_tolerance(members: tuple[EtcdMember, ...]) -> str:
     """Returns the words that say how many voting members etcd can lose."""
-    return tolerance([EtcdStatus(member.name, "") for member in members if not member.learner])
+    return describe_tolerance([EtcdStatus(member.name, "") for member in members if not member.learner])

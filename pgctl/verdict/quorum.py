@@ -109,7 +109,7 @@ def few_etcd_members(reading: Reading) -> Iterator[Finding]:
 
 
 def full_etcd(reading: Reading) -> Iterator[Finding]:
-    size = largest(reading.etcd_members)
+    size = largest_database_size(reading.etcd_members)
     if size > _ETCD_WARNING_BYTES:
         evidence = f"its database has {show_bytes(size)}, and etcd refuses writes at {show_bytes(_ETCD_QUOTA_BYTES)}"
         remedy = (

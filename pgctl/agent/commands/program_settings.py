@@ -60,7 +60,7 @@ def _changed_keys(old: Mapping[str, object], new: Mapping[str, object]) -> list[
 def _slots(document: Mapping[str, object]) -> dict[str, object]:
     """Returns the permanent slots by name, from all spellings of the setting `slots`."""
     slots: dict[str, object] = {}
-    for key in SLOTS:
+    for key in SLOT_SETTINGS:
         slots.update(json_values.fields(document.get(key)))
     return slots
 

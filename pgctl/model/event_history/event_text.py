@@ -17,12 +17,13 @@ from pgctl.primitives.units import show_bytes, show_duration, show_moment
 
 
 class Wording(NamedTuple):
-    """The sentences for one kind of event. They name the event's fields in braces.
+    """The templates of the sentences for one kind of event. They have placeholders in braces: see `_placeholder_values`.
 
-    The first sentence whose fields are all known is shown: that of the event's rule, or else one of `done`.
+    The first sentence whose placeholders all have a value is shown: that of the event's rule, or else one of `done`.
     """
 
     done: tuple[str, ...]
+    """The sentences for an event that has succeeded, the most detailed first."""
     failed: str = ""
     """What did not work. The error follows it."""
     by_rule: Mapping[str, str] = MappingProxyType({})
@@ -31,23 +32,23 @@ class Wording(NamedTuple):
     """The sentence for an event of which only the result was seen."""
 
 
-def _stop(server: str) -> Wording:
+def _wording_of_stop(server: str) -> Wording:
     stopped = f"{server} on {{member}} was stopped"
     sentences = (f"{stopped} because {{stop_reason}}.", f"{stopped}. Reason: {{why}}.", f"{stopped}.")
     noticed = "{member} noticed that its server had been shut down."
-    return Wording(sentences, f"{server} on {{member}} could not be stopped", noticed=noticed)
+    return Wording(sentences, failed=f"{server} on {{member}} could not be stopped", noticed=noticed)
 
 
 _FOUND_FENCED = "{member} noticed that its server was down. Its lease had run out, so the fence had probably stopped it."
 _FOUND_PROMOTED = "{target} noticed that it had become the primary{timeline}. It is not known when and why."
-_TAKEN_BACK = "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30"
+_RULES_THAT_RECLAIM_LOCK = "lead.10 lame.15 standby_lead.10 paused.20 backup.20 upgrade.30"
 
 WORDINGS: Mapping[EventKind, Wording] = {
-    EventKind.BOOTSTRAP: Wording(("{member} created the cluster.",), "{member} could not create the cluster"),
+    EventKind.BOOTSTRAP: Wording(("{member} created the cluster.",), failed="{member} could not create the cluster"),
     EventKind.RECORDED: Wording(("The event history begins here. The leader is {target}{timeline}.",)),
     EventKind.SWITCHOVER: Wording(
         ("The primary moved from {source} to {target}{timeline}.", "The primary moved to {target}{timeline}."),
-        "{target} could not be promoted in a switchover",
+        failed="{target} could not be promoted in a switchover",
     ),
     EventKind.FAILOVER: Wording(
         (
@@ -56,23 +57,25 @@ WORDINGS: Mapping[EventKind, Wording] = {
             "{target} was promoted to primary in place of {source}{timeline}.",
             "{target} was promoted to primary{timeline}.",
         ),
-        "{target} could not be promoted in a failover",
+        failed="{target} could not be promoted in a failover",
         noticed=_FOUND_PROMOTED,
     ),
     EventKind.PROMOTION: Wording(
         ("{target} was promoted to primary{timeline}.",),
-        "{target} could not be promoted",
-        {"race.35": "The upgraded primary was lost, so {target} was promoted with the former major version{timeline}."},
-        _FOUND_PROMOTED,
+        failed="{target} could not be promoted",
+        by_rule={
+            "race.35": "The upgraded primary was lost, so {target} was promoted with the former major version{timeline}."
+        },
+        noticed=_FOUND_PROMOTED,
     ),
     EventKind.LEAD: Wording(
         ("{target} became the leader in place of {source}{timeline}.", "{target} became the leader{timeline}."),
         by_rule={
-            _TAKEN_BACK: "{target} stayed the leader, and took its leader lock again with a new lease.",
+            _RULES_THAT_RECLAIM_LOCK: "{target} stayed the leader, and took its leader lock again with a new lease.",
             "backup.10": "{target} became the leader, in order to recover the backup that was restored there.",
         },
     ),
-    EventKind.DEMOTION: _stop("The primary")._replace(by_rule={events.AFTER_LEASE: _FOUND_FENCED}),
+    EventKind.DEMOTION: _wording_of_stop("The primary")._replace(by_rule={events.AFTER_LEASE: _FOUND_FENCED}),
     EventKind.UNFULFILLED: Wording(
         (
             "The request to make {target} the leader was not carried out, because {why}.",
@@ -91,8 +94,8 @@ WORDINGS: Mapping[EventKind, Wording] = {
     ),
     EventKind.START: Wording(
         ("The server on {member} was started.",),
-        "The server on {member} could not be started",
-        {
+        failed="The server on {member} could not be started",
+        by_rule={
             "lame.90 lame.60": "The server on {member} {outage} and was restarted.",
             "cut.16": "The server on {member} {outage} and was restarted, in failsafe mode.",
             "down.70 lame.50 resting.85": "The server on {member} was started as a standby.",
@@ -102,24 +105,26 @@ WORDINGS: Mapping[EventKind, Wording] = {
             "restored.70": "The server on {member} was started read-only, with the data of its recovery target.",
         },
     ),
-    EventKind.STOP: _stop("The server"),
+    EventKind.STOP: _wording_of_stop("The server"),
     EventKind.RESTART: Wording(
         ("The server on {member} was {restarted}.",),
-        "The server on {member} could not be restarted",
-        {
+        failed="The server on {member} could not be restarted",
+        by_rule={
             "follow.70 standby_lead.80": "The server on {member} was restarted, because it could not replay more WAL "
             "without a setting that was raised on the primary."
         },
     ),
-    EventKind.CLONE: Wording(("{member} was cloned from {source}.", "{member} was cloned."), "{member} could not be cloned"),
+    EventKind.CLONE: Wording(
+        ("{member} was cloned from {source}.", "{member} was cloned."), failed="{member} could not be cloned"
+    ),
     EventKind.REWIND: Wording(
         ("The data of {member} had diverged from that of {source}, and was rewound.", "The data of {member} was rewound."),
-        "The data of {member} could not be rewound",
+        failed="The data of {member} could not be rewound",
     ),
     EventKind.REINITIALIZE: Wording(
         ("The data of {member} was replaced by a clone of {source}.", "The data of {member} was replaced by a new clone."),
-        "{member} could not be reinitialized",
-        {
+        failed="{member} could not be reinitialized",
+        by_rule={
             "down.60 follow.50 standby_lead.45": "The data of {member} could not be used any more, and was replaced by a "
             "new clone. Reason: {why}.",
             "upgrade.70": "The data of {member} was replaced by a clone with the cluster's new major version.",
@@ -127,26 +132,26 @@ WORDINGS: Mapping[EventKind, Wording] = {
     ),
     EventKind.RECOVER: Wording(
         ("The data of {member} was recovered from the archive.",),
-        "The data of {member} could not be recovered",
-        {"backup.40 lead.82 restored.30": "The data of {member} was restored from a backup and recovered {why}."},
+        failed="The data of {member} could not be recovered",
+        by_rule={"backup.40 lead.82 restored.30": "The data of {member} was restored from a backup and recovered {why}."},
     ),
     EventKind.UPGRADE: Wording(
         ("The cluster moved {why}, with {target} as the primary.", "The cluster moved to another major version."),
-        "The server on {member} could not be upgraded",
+        failed="The server on {member} could not be upgraded",
     ),
     EventKind.PAUSE: Wording(("Maintenance mode was turned on, so there is no automatic failover.",)),
     EventKind.RESUME: Wording(("Maintenance mode was turned off.",)),
     EventKind.DRAIN: Wording(("The drain of {target} began, which takes it out of service.", "A drain began.")),
     EventKind.UNDRAIN: Wording(("The drain of {target} was ended.", "A drain was ended.")),
     EventKind.SETTINGS: Wording(("The cluster's settings were changed: {why}.", "The cluster's settings were changed.")),
-    EventKind.AGENT: Wording(("The agent of {member} runs again.",), "The agent of {member} could not start"),
+    EventKind.AGENT: Wording(("The agent of {member} runs again.",), failed="The agent of {member} could not start"),
     EventKind.JOINED: Wording(("{member} joined the cluster.",)),
     EventKind.GONE: Wording(("{member} left the cluster, or its agent stopped reporting.",)),
 }
 """Every kind of event, by the value of its field `what`."""
 
 _OF_LATER_RELEASE = Wording(
-    ("{member} reported this event. Reason: {why}.", "{member} reported this event."), "{member} reported a failure"
+    ("{member} reported this event. Reason: {why}.", "{member} reported this event."), failed="{member} reported a failure"
 )
 
 
@@ -154,18 +159,19 @@ def describe(event_history: EventHistory, event: Event) -> str:
     """Returns what happened and why, what it cost, and who requested it."""
     sentences = (
         _what_happened(event_history, event),
-        _downtime(event),
-        _loss(event),
+        _downtime_sentence(event),
+        _loss_sentence(event),
         *side_effects(event),
-        _requester(event),
+        _requester_sentence(event),
     )
     return " ".join(filter(None, sentences))
 
 
 def of_failover(event_history: EventHistory, event: Event) -> str:
     """Returns how the alert of a failover begins."""
-    former = f" from {event.source}" if event.source else ""
-    return f"failover{former} to {event.target or event.member} at {show_time(event)}. {describe(event_history, event)}"
+    from_source = f" from {event.source}" if event.source else ""
+    new_leader = event.target or event.member
+    return f"failover{from_source} to {new_leader} at {show_time(event)}. {describe(event_history, event)}"
 
 
 def document(event_history: EventHistory, event: Event) -> dict[str, object]:
@@ -191,35 +197,35 @@ def side_effects(event: Event) -> list[str]:
 
 def _what_happened(event_history: EventHistory, event: Event) -> str:
     wording = WORDINGS.get(event.what, _OF_LATER_RELEASE)
-    fields = _fields(event_history, event)
+    values = _placeholder_values(event_history, event)
     if event.failed:
         error, _, hint = Failure.parse(event.failed)
-        attempt = (wording.failed or _OF_LATER_RELEASE.failed).format_map(fields)
+        attempt = (wording.failed or _OF_LATER_RELEASE.failed).format_map(values)
         return f"{attempt}: {error.removesuffix('.')}. {hint}".rstrip()
-    of_rule = (sentence for rules, sentence in wording.by_rule.items() if event.rule in rules.split())
-    done = (wording.noticed,) if event.noticed and wording.noticed else wording.done
-    usable = (sentence for sentence in (*of_rule, *done) if _has_fields(sentence, fields))
-    return next(usable).format_map(fields)
+    for_rule = (sentence for rules, sentence in wording.by_rule.items() if event.rule in rules.split())
+    for_kind = (wording.noticed,) if event.noticed and wording.noticed else wording.done
+    usable = (sentence for sentence in (*for_rule, *for_kind) if _can_fill(sentence, values))
+    return next(usable).format_map(values)
 
 
-def _fields(event_history: EventHistory, event: Event) -> Mapping[str, str | None]:
-    """Returns the values that a sentence may name. None means unknown, and rules the sentence out."""
+def _placeholder_values(event_history: EventHistory, event: Event) -> Mapping[str, str | None]:
+    """Returns the value of each placeholder. None means unknown, and rules out the sentences that have the placeholder."""
     target = event.target or event.member or "a member"
-    starts = event.crashed or event.what == EventKind.RESTART
-    previous = leader_change.previous_event(event_history, event.member, event) if starts else None
+    may_follow_stop = event.crashed or event.what == EventKind.RESTART
+    previous = leader_change.previous_event(event_history, event.member, event) if may_follow_stop else None
     was_stopped = previous is not None and previous.what in STOPS and not previous.failed
+    requested_target = event.target or None
+    ended_by = "the leader's agent as it shut down" if event.ended_by == events.BY_AGENT_EXIT else event.ended_by
     return {
         "member": event.member or target,
         "source": event.source if event.source not in ("", target) else None,
-        "target": (event.target or None) if event.what == EventKind.UNFULFILLED else target,
+        "target": requested_target if event.what == EventKind.UNFULFILLED else target,
         "timeline": f" (timeline {event.timeline})" if event.timeline else "",
         "number": f" ({event.timeline})" if event.timeline else "",
         "why": event.why.removesuffix(".") or None,
         "restored_to": event.restored_to or None,
         "request": _ended_request(event),
-        "ended_by": "the leader's agent as it shut down"
-        if event.ended_by == events.BY_AGENT_EXIT
-        else event.ended_by or None,
+        "ended_by": ended_by or None,
         "stop_reason": leader_change.stop_reason(event),
         "cause": _failover_cause(event_history, event),
         "outage": "crashed" if event.crashed and not was_stopped else "was down",
@@ -234,7 +240,8 @@ def _ended_request(event: Event) -> str:
     due, _ = json_values.timestamp(event.scheduled_at)
     when = f" at {show_moment(due)}" if due else ""
     if event.request in events.LEADER_CHANGES:
-        return f"The request for a {event.request}{f' to {event.target}' if event.target else ''}{when}"
+        to_target = f" to {event.target}" if event.target else ""
+        return f"The request for a {event.request}{to_target}{when}"
     return f"The request to {event.request} {event.member}{when}"
 
 
@@ -247,11 +254,12 @@ def _failover_cause(event_history: EventHistory, event: Event) -> str | None:
     return cause if begins_with_name else cause[:1].upper() + cause[1:]
 
 
-def _has_fields(sentence: str, fields: Mapping[str, str | None]) -> bool:
-    return all(fields[name] is not None for _, name, _, _ in Formatter().parse(sentence) if name)
+def _can_fill(sentence: str, values: Mapping[str, str | None]) -> bool:
+    placeholders = (name for _, name, _, _ in Formatter().parse(sentence) if name)
+    return all(values[name] is not None for name in placeholders)
 
 
-def _requester(event: Event) -> str | None:
+def _requester_sentence(event: Event) -> str | None:
     if event.by and event.what in events.ENDED_REQUESTS:
         return f"It had been made by {event.by}."
     if event.by == events.BY_AGENT_EXIT:
@@ -264,29 +272,30 @@ def _requester(event: Event) -> str | None:
     return "It is not known who requested this." if has_author else None
 
 
-def _downtime(event: Event) -> str | None:
-    """Returns how long writes paused. Only a change of primary says that this is unknown."""
+def _downtime_sentence(event: Event) -> str | None:
+    """Returns how long writes paused. An unknown downtime is mentioned only for a change of primary."""
     if event.refused is not None and event.refused.is_known:
-        return f"Writes paused for {_span(event.refused)}."
+        return f"Writes paused for {_show_downtime(event.refused)}."
     interrupts = event.what in leader_change.INTERRUPTS_WRITES and not event.failed
     return "It is not known how long writes paused." if interrupts else None
 
 
-def _span(refused: WriteDowntime) -> str:
-    least = show_duration(refused.min_s)
+def _show_downtime(refused: WriteDowntime) -> str:
+    shortest = show_duration(refused.min_s)
     if refused.max_s is None:
-        return f"at least {least}"
-    most = show_duration(refused.max_s)
-    return f"about {least}" if least == most else f"{least} to {most}"
+        return f"at least {shortest}"
+    longest = show_duration(refused.max_s)
+    return f"about {shortest}" if shortest == longest else f"{shortest} to {longest}"
 
 
-def _loss(event: Event) -> str | None:
+def _loss_sentence(event: Event) -> str | None:
     """Returns what was lost. A failover always says so, and any other event only if WAL was given up."""
     lost = event.lost
     if lost is not None and lost.size and event.what not in events.LEADER_CHANGES:
-        # They need not be the cluster's commits. If they were, the event of the failover says so.
+        # This WAL need not hold commits of the cluster. If it did, the event of the failover says so.
         return f"That gave up {lost} that the leader does not have."
-    if lost is None and (event.what != EventKind.FAILOVER or event.failed or event.restored_to):
+    is_ordinary_failover = event.what == EventKind.FAILOVER and not event.failed and not event.restored_to
+    if lost is None and not is_ordinary_failover:
         return None
     if lost is None and event.synchronous:
         return "All acknowledged commits were kept."

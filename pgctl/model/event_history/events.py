@@ -1,4 +1,4 @@
-"""The event history in the key `events`: what happened to the cluster, and which state it has already reported. Pure.
+"""Defines, reads and writes the event history in the DCS key `events`, which lists what happened to the cluster. Pure.
 
 Invariant: events are derived from state. `Reported` holds the state that the event history covers: the leader and its
 timeline, pause, the settings, the members and the last event of each. Every difference between the DCS and `Reported`
@@ -91,7 +91,7 @@ BY_AGENT_EXIT = "the end of its agent"
 AT_AGENT_EXIT = "shutdown"
 """The stored value of `rule` for the stop of a server whose agent shuts down."""
 AFTER_LEASE = "fence"
-"""The same for a primary that its agent found stopped when the lease had run out."""
+"""The stored value of `rule` for a primary that its agent found stopped when the lease had run out."""
 
 
 class WriteDowntime(NamedTuple):
@@ -126,20 +126,25 @@ class LostWal(NamedTuple):
 class Event(NamedTuple):
     """Something that happened at `at` (ISO 8601, UTC), by the clock of the `member` that reports it.
 
-    `source` and `target` are the members that it went from and to. `by` names who requested it, as far as known: the agent
-    saw the address, but the user name is only the client's claim. `failed` says why it did not work.
+    The names of the fields are stored and published.
     """
 
     at: str
     what: EventKind
     member: str = ""
     source: str = ""
+    """The former leader, or the member that data was cloned or rewound from."""
     target: str = ""
+    """The new leader, or the member that a request or a drain is about."""
     timeline: int | None = None
     rule: str = ""
+    """The id of the rule that caused the event."""
     by: str = ""
+    """Who requested it, as far as known. The agent saw the address, but the user name is only the client's claim."""
     why: str = ""
+    """The reason or the details, in words."""
     failed: str = ""
+    """The error, if the operation has failed."""
     refused: WriteDowntime | None = None
     """How long writes were refused because of this event."""
     lost: LostWal | None = None
@@ -164,7 +169,7 @@ class Event(NamedTuple):
     waited: WriteDowntime | None = None
     """The part of `refused` that came after `at`: commits waited for synchronous standbys to connect."""
     noticed: bool = False
-    """No rule did this, or no agent remembers it. `at` is when one found the result."""
+    """An agent has only noticed the result, at the time `at`. No rule caused the event, or no agent remembers that."""
     standby_cluster: bool = False
     """Of a new leader: it follows a primary elsewhere, so no write depended on the change."""
 
@@ -196,56 +201,60 @@ def stamp(wall: float) -> str:
 
 
 def with_event(event_history: EventHistory, event: Event) -> EventHistory:
-    """Returns the event history with that event in its place by time. One that has not begun stays as it is."""
+    """Returns the event history with the event inserted by its time. A history that is not `known` stays as it is."""
     if not event_history.known or event in event_history.events:
         return event_history
-    return event_history._replace(events=trimmed(sorted((*event_history.events, event), key=lambda each: each.at)))
+    return event_history._replace(events=trimmed(sorted((*event_history.events, event), key=lambda event: event.at)))
 
 
 def agent_start_failure(event_history: EventHistory, member: str) -> Event | None:
     """Returns the event that says why that member's agent does not start, unless it has started since."""
-    last = next(
-        (event for event in reversed(event_history.events) if event.what == EventKind.AGENT and event.member == member), None
-    )
-    return last if last is not None and last.failed else None
+    for event in reversed(event_history.events):
+        if event.what == EventKind.AGENT and event.member == member:
+            return event if event.failed else None
+    return None
 
 
 def changed_settings(before: Mapping[str, object], after: Mapping[str, object], path: str = "") -> tuple[str, ...]:
-    """The paths of the settings that differ. Values are shown only for numbers, so that no secret leaks."""
+    """Returns the dotted paths of the settings that differ. Values are shown only for numbers, so that no secret leaks."""
+    ignored_keys = set() if path else {"pause"}  # maintenance mode has events of its own
     names: list[str] = []
-    for key in sorted({*before, *after} - ({"pause"} if not path else set())):
+    for key in sorted({*before, *after} - ignored_keys):
         old = before.get(key)
         new = after.get(key)
         name = f"{path}{key}"
         if old == new:
             continue
         if isinstance(old, Mapping) or isinstance(new, Mapping):
-            inner = [value if isinstance(value, Mapping) else {} for value in (old, new)]
-            names += changed_settings(inner[0], inner[1], f"{name}.") or (name,)
+            old_section = old if isinstance(old, Mapping) else {}
+            new_section = new if isinstance(new, Mapping) else {}
+            names += changed_settings(old_section, new_section, f"{name}.") or (name,)
         elif all(isinstance(value, int | float | None) for value in (old, new)) and not quoting.names_secret(key):
-            names.append(f"{name} {_value(old)} -> {_value(new)}")
+            names.append(f"{name} {_show_setting(old)} -> {_show_setting(new)}")
         else:
             names.append(name)
     return tuple(names)
 
 
-def _value(value: object) -> str:
+def _show_setting(value: object) -> str:
     return "unset" if value is None else json_values.dump(value)
 
 
-def trimmed(events: Sequence[Event], most: int = MAX_EVENTS, size: int = MAX_BYTES) -> tuple[Event, ...]:
-    """The events that fit, in order. While more than half are minor, the oldest minor event is dropped first."""
-    kept = list(events)
-    sizes = [len(json_values.dump(to_mapping(event))) + 1 for event in kept]
-    minor = sum(event.what in MINOR for event in kept)
-    total = sum(sizes)
-    while kept and (len(kept) > most or total > size):
-        is_mostly_minor = 2 * minor > len(kept)
-        index = next(place for place, event in enumerate(kept) if event.what in MINOR) if is_mostly_minor else 0
-        if kept.pop(index).what in MINOR:
-            minor -= 1
-        total -= sizes.pop(index)
-    return tuple(kept)
+def trimmed(events: Sequence[Event], max_events: int = MAX_EVENTS, max_bytes: int = MAX_BYTES) -> tuple[Event, ...]:
+    """Drops the oldest events until the others fit. While more than half are `MINOR`, the oldest of those goes first."""
+    remaining = list(events)
+    sizes = [len(json_values.dump(to_mapping(event))) + 1 for event in remaining]
+    minor_count = sum(event.what in MINOR for event in remaining)
+    total_bytes = sum(sizes)
+    while remaining and (len(remaining) > max_events or total_bytes > max_bytes):
+        is_mostly_minor = 2 * minor_count > len(remaining)
+        minor_indexes = (index for index, event in enumerate(remaining) if event.what in MINOR)
+        index_to_drop = next(minor_indexes) if is_mostly_minor else 0
+        dropped = remaining.pop(index_to_drop)
+        if dropped.what in MINOR:
+            minor_count -= 1
+        total_bytes -= sizes.pop(index_to_drop)
+    return tuple(remaining)
 
 
 # --- documents ---
@@ -258,12 +267,19 @@ def from_mapping(document: Mapping[str, object]) -> Event | None:
     if not at or not what:
         return None
     texts: dict[str, Any] = {name: json_values.text(document.get(key)) or "" for name, key in _TEXT_KEYS.items()}
-    timeline = json_values.timeline(document.get("timeline"))
-    refused = _read_downtime(document.get("refused_s"))
-    event = Event(at, EventKind(what), timeline=timeline, refused=refused, lost=_read_lost_wal(document))._replace(**texts)
     flags: dict[str, Any] = {name: document.get(name) is True for name in _FLAGS}
-    request = EventKind(texts["request"]) if texts["request"] else None
-    return event._replace(request=request, waited=_read_downtime(document.get("waited_s")), **flags)
+    requested_kind = texts.pop("request")
+    return Event(
+        at=at,
+        what=EventKind(what),
+        timeline=json_values.timeline(document.get("timeline")),
+        refused=_read_downtime(document.get("refused_s")),
+        waited=_read_downtime(document.get("waited_s")),
+        lost=_read_lost_wal(document),
+        request=EventKind(requested_kind) if requested_kind else None,
+        **texts,
+        **flags,
+    )
 
 
 _FLAGS = ("synchronous", "crashed", "noticed", "standby_cluster")
@@ -281,39 +297,42 @@ _TEXT_FIELDS = (
     "scheduled_at",
     "ended_by",
 )
-_TEXT_KEYS = {"source": "from", "target": "to"} | dict(zip(_TEXT_FIELDS, _TEXT_FIELDS, strict=True))
+_TEXT_KEYS = {"source": "from", "target": "to"} | {name: name for name in _TEXT_FIELDS}
+"""The stored key of each field of an event that is a text."""
 
 
 def to_mapping(event: Event) -> dict[str, object]:
-    """The event as it is stored and shown. Unknown fields are omitted."""
-    written: dict[str, object] = {"at": event.at, "what": str(event.what)}
-    written |= {key: str(getattr(event, name)) for name, key in _TEXT_KEYS.items() if getattr(event, name)}
+    """Returns the event as it is stored and shown. Unknown fields are omitted."""
+    document: dict[str, object] = {"at": event.at, "what": str(event.what)}
+    document |= {key: str(getattr(event, name)) for name, key in _TEXT_KEYS.items() if getattr(event, name)}
     if event.timeline is not None:
-        written["timeline"] = event.timeline
-    for key, span in (("refused_s", event.refused), ("waited_s", event.waited)):
-        if span is not None:
-            written[key] = span.min_s if span.min_s == span.max_s else list(span)
-    written |= {name: True for name in _FLAGS if getattr(event, name)}
+        document["timeline"] = event.timeline
+    for key, downtime in (("refused_s", event.refused), ("waited_s", event.waited)):
+        if downtime is not None:
+            document[key] = downtime.min_s if downtime.min_s == downtime.max_s else list(downtime)
+    document |= {name: True for name in _FLAGS if getattr(event, name)}
     if event.lost is not None:
-        written["lost_bytes"] = event.lost.size
+        document["lost_bytes"] = event.lost.size
     if event.lost is not None and event.lost.commits is not None:
-        written["lost_transactions"] = event.lost.commits
-    return written
+        document["lost_transactions"] = event.lost.commits
+    return document
 
 
 def _read_downtime(value: object) -> WriteDowntime | None:
-    spans = value if isinstance(value, list) and len(value) == 2 else [value, value]
-    min_s, max_s = (json_values.seconds(each) for each in spans)
+    """Reads `[minimum, maximum]`, or one number if the downtime is known exactly."""
+    bounds = value if isinstance(value, list) and len(value) == 2 else [value, value]
+    min_s, max_s = (json_values.seconds(bound) for bound in bounds)
     return None if min_s is None else WriteDowntime(min_s, max_s)
 
 
 def _read_lost_wal(document: Mapping[str, object]) -> LostWal | None:
-    size, commits = (json_values.integer(document.get(key)) for key in ("lost_bytes", "lost_transactions"))
+    size = json_values.integer(document.get("lost_bytes"))
+    commits = json_values.integer(document.get("lost_transactions"))
     return None if size is None else LostWal(size, commits)
 
 
 def read_list(value: object) -> tuple[Event, ...]:
-    """The events of a list, in order. Invalid items are dropped."""
+    """Reads the events of a JSON list, in order. Invalid items are dropped."""
     items = value if isinstance(value, list) else []
     parsed = (from_mapping(json_values.fields(item)) for item in items)
     return tuple(event for event in parsed if event is not None)
@@ -321,16 +340,16 @@ def read_list(value: object) -> tuple[Event, ...]:
 
 @lru_cache(maxsize=1)  # every cycle reads it, and it seldom changes
 def read(text: str) -> EventHistory:
-    """The event history in `events`; an empty one, not `known`, when it cannot be read."""
+    """Reads the key `events`. An unreadable text gives an empty event history that is not `known`."""
     document = json_values.mapping(json_values.load(text))
     if document is None:
         return EventHistory()
-    reported = json_values.fields(document.get("seen"))
-    members = {name: json_values.text(at) or "" for name, at in json_values.fields(reported.get("members")).items()}
-    seen = json_codec.read_stored(Reported, reported, members=members)
-    return EventHistory(read_list(document.get("events")), seen, known=bool(reported))
+    stored_reported = json_values.fields(document.get("seen"))
+    members = {name: json_values.text(at) or "" for name, at in json_values.fields(stored_reported.get("members")).items()}
+    reported = json_codec.read_stored(Reported, stored_reported, members=members)
+    return EventHistory(read_list(document.get("events")), reported, known=bool(stored_reported))
 
 
 def write(event_history: EventHistory) -> str:
-    seen = {name: value for name, value in event_history.reported._asdict().items() if value or name != "unit"}
-    return json_values.dump({"seen": seen, "events": [to_mapping(event) for event in event_history.events]})
+    reported = {name: value for name, value in event_history.reported._asdict().items() if value or name != "unit"}
+    return json_values.dump({"seen": reported, "events": [to_mapping(event) for event in event_history.events]})

@@ -1,4 +1,4 @@
-"""The cause of a change of leader, its write downtime and what it lost, as the cells of `pgctl history` show them. Pure."""
+"""Describes a change of leader for the table of `pgctl history`: its cause, its write downtime and what it lost. Pure."""
 
 from datetime import UTC, datetime
 
@@ -21,7 +21,7 @@ INTERRUPTS_WRITES = LEADER_CHANGES - {EventKind.RECORDED, EventKind.BOOTSTRAP, E
 UNKNOWN = "unknown"
 MAX_CLOCK_DRIFT_S = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
-_NO_CAUSE = ENDED_REQUESTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
+_WITHOUT_EFFECT_ON_SERVER = ENDED_REQUESTS | {EventKind.GONE, EventKind.JOINED, EventKind.AGENT, EventKind.LEAD}
 
 _STOP_REASONS = {
     "follow.10 restored.10": "it accepted writes while another member was the leader",
@@ -55,9 +55,10 @@ def time_of(event: Event) -> datetime:
 
 
 def previous_event(event_history: EventHistory, member: str, event: Event) -> Event | None:
-    """Returns what that member last did before the event."""
-    own = (each for each in event_history.events if each.member == member and each.what not in _NO_CAUSE)
-    return max((each for each in own if time_of(each) < time_of(event)), key=time_of, default=None)
+    """Returns the member's last event before this one, except for those that did nothing to its server."""
+    of_member = (other for other in event_history.events if other.member == member)
+    relevant = (other for other in of_member if other.what not in _WITHOUT_EFFECT_ON_SERVER)
+    return max((other for other in relevant if time_of(other) < time_of(event)), key=time_of, default=None)
 
 
 def stop_reason(stop: Event) -> str | None:
@@ -67,33 +68,44 @@ def stop_reason(stop: Event) -> str | None:
 
 
 def lost_host_cause(member: str) -> str:
-    """Returns the cause of a failover whose former leader fell silent without closing its connections."""
+    """Returns the cause of a failover whose former leader became unreachable without closing its connections."""
     return f"{member} stopped reporting (its host was probably lost)"
 
 
-def _own_account(event_history: EventHistory, failover: Event) -> str | None:
-    """Returns how the former leader says that its time as the primary ended. What it did after that is no cause."""
-    former = failover.source
+def _stop_of_former_leader(event_history: EventHistory, failover: Event) -> Event | None:
+    """Returns the stop that ended the former leader's time as the primary, if that member has reported one.
+
+    This is its first stop since it last began to accept writes. A stop after the failover is no cause, except for one by the
+    fence, which its agent notices only later. Nor is a stop that came before the write downtime began.
+    """
     promoted_at = time_of(failover)
-    own = sorted((each for each in event_history.events if each.member == former and not each.failed), key=time_of)
-    longest = failover.refused.max_s if failover.refused else None
+    max_downtime_s = failover.refused.max_s if failover.refused else None
+    of_former_leader = (event for event in event_history.events if event.member == failover.source and not event.failed)
     stop = None
-    for each in own:
-        before = (promoted_at - time_of(each)).total_seconds()
-        leads_again = each.what in LEADER_CHANGES or each.refused is not None
-        if leads_again and before < 0:
+    for event in sorted(of_former_leader, key=time_of):
+        before_promotion_s = (promoted_at - time_of(event)).total_seconds()
+        resumes_writes = event.what in LEADER_CHANGES or event.refused is not None
+        if resumes_writes and before_promotion_s < 0:
             break
-        if leads_again:
+        may_be_cause = event.what in STOPS and (before_promotion_s >= 0 or event.rule == AFTER_LEASE)
+        if resumes_writes:
             stop = None
-        elif stop is None and each.what in STOPS and (before >= 0 or each.rule == AFTER_LEASE):
-            commits_followed = longest is not None and before > longest + MAX_CLOCK_DRIFT_S
-            stop = None if commits_followed else each
+        elif stop is None and may_be_cause:
+            commits_followed = max_downtime_s is not None and before_promotion_s > max_downtime_s + MAX_CLOCK_DRIFT_S
+            stop = None if commits_followed else event
+    return stop
+
+
+def _cause_reported_by_former_leader(event_history: EventHistory, failover: Event) -> str | None:
+    """Returns why the former leader's server stopped, according to that member's own events."""
+    former_leader = failover.source
+    stop = _stop_of_former_leader(event_history, failover)
     if stop is None:
         return None
     if stop.rule == AFTER_LEASE:
-        return f"{former}'s agent did not renew its lease in the DCS in time"
+        return f"{former_leader}'s agent did not renew its lease in the DCS in time"
     reason = stop_reason(stop) or stop.why
-    return f"the server on {former} was stopped" + (f" because {reason}" if reason else "")
+    return f"the server on {former_leader} was stopped" + (f" because {reason}" if reason else "")
 
 
 def cause(event_history: EventHistory, event: Event) -> str:
@@ -103,7 +115,8 @@ def cause(event_history: EventHistory, event: Event) -> str:
     about the election, and so is no cause.
     """
     if event.restored_to:
-        return f"point-in-time recovery to {event.restored_to}{f', requested by {event.by}' if event.by else ''}"
+        requester = f", requested by {event.by}" if event.by else ""
+        return f"point-in-time recovery to {event.restored_to}{requester}"
     if event.by == BY_AGENT_EXIT:
         return "the leader's agent was shutting down"
     if event.by:
@@ -113,8 +126,9 @@ def cause(event_history: EventHistory, event: Event) -> str:
     if event.what != EventKind.FAILOVER or event.noticed:
         return event.why if event.what == EventKind.UPGRADE else ""
     stated_as_fact = event.cause == f"{event.source}'s host was lost"  # by an earlier release
-    seen = lost_host_cause(event.source) if stated_as_fact else event.cause
-    return _own_account(event_history, event) or seen or f"{event.source or 'the former leader'} lost the leader lock"
+    seen_by_new_leader = lost_host_cause(event.source) if stated_as_fact else event.cause
+    default_cause = f"{event.source or 'the former leader'} lost the leader lock"
+    return _cause_reported_by_former_leader(event_history, event) or seen_by_new_leader or default_cause
 
 
 def show_downtime(refused: WriteDowntime | None) -> str:
@@ -123,9 +137,9 @@ def show_downtime(refused: WriteDowntime | None) -> str:
         return UNKNOWN
     if refused.max_s is None:
         return f"{show_duration(refused.min_s, compact=True)} or more"
-    least = show_duration(refused.min_s, compact=True)
-    most = show_duration(refused.max_s, compact=True)
-    return least if least == most else f"{least} to {most}"
+    shortest = show_duration(refused.min_s, compact=True)
+    longest = show_duration(refused.max_s, compact=True)
+    return shortest if shortest == longest else f"{shortest} to {longest}"
 
 
 def show_loss(event: Event) -> str:

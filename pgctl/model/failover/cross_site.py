@@ -13,46 +13,53 @@ from pgctl.model.settings.settings_table import CrossSite
 Site = str | None
 
 
-def allows(mode: CrossSite | None, home: Site, site: Site) -> bool:
-    """Returns whether a standby in `site` may be synchronous for a primary in `home`."""
-    if home is None:
+def allows(mode: CrossSite | None, primary_site: Site, site: Site) -> bool:
+    """Returns whether a standby in `site` may be synchronous for a primary in `primary_site`."""
+    if primary_site is None:
         return True
     if mode is CrossSite.LOCAL_ONLY:
-        return site == home
-    return mode is not CrossSite.REMOTE_ONLY or site not in (home, None)
+        return site == primary_site
+    return mode is not CrossSite.REMOTE_ONLY or site not in (primary_site, None)
 
 
-def sort_keys(mode: CrossSite, home: Site, sites: Sequence[Site]) -> list[int]:
-    """Returns a number for each of the standbys' `sites`, which come in the usual order. Lower numbers go first."""
-    if home is None:
+def sort_keys(mode: CrossSite, primary_site: Site, sites: Sequence[Site]) -> list[int]:
+    """Returns a sort key for each standby, given their `sites` in the usual order of preference. Lower keys go first."""
+    if primary_site is None:
         return [0] * len(sites)
     match mode:
         case CrossSite.ANY | CrossSite.LOCAL_ONLY | CrossSite.REMOTE_ONLY:
             return [0] * len(sites)
         case CrossSite.PREFER_LOCAL:
-            return [0 if site == home else 1 for site in sites]
+            return [0 if site == primary_site else 1 for site in sites]
         case CrossSite.PREFER_REMOTE:
-            places = {home: 1, None: 2}  # other sites come first, and members without a site last
-            return [places.get(site, 0) for site in sites]
+            key_by_site = {primary_site: 1, None: 2}  # other sites come first, and members without a site last
+            return [key_by_site.get(site, 0) for site in sites]
         case CrossSite.BALANCED:
-            return _balanced_order(home, sites)
+            return _balanced_order(primary_site, sites)
         case _:
             assert_never(mode)
 
 
-def _balanced_order(home: str, sites: Sequence[Site]) -> list[int]:
-    """Each round has one standby of each other site, and then one of `home`. Those without a site come after all rounds."""
+def _balanced_order(primary_site: str, sites: Sequence[Site]) -> list[int]:
+    """Returns sort keys that take the standbys in rounds: one of each other site, and then one of the primary's site.
+
+    Standbys without a site come after all rounds.
+    """
     standbys_per_site = Counter[Site]()
-    numbers = []
+    keys = []
     for site in sites:
         round_number = len(sites) if site is None else standbys_per_site[site]
         standbys_per_site[site] += 1
-        numbers.append(2 * round_number + (site == home))
-    return numbers
+        position_in_round = 1 if site == primary_site else 0
+        keys.append(2 * round_number + position_in_round)
+    return keys
 
 
-def is_first_choice(mode: CrossSite, home: Site, site: Site) -> bool:
-    """Returns whether a quorum lists such a standby even if the others are enough for `synchronous_node_count`."""
+def is_first_choice(mode: CrossSite, primary_site: Site, site: Site) -> bool:
+    """Returns whether the mode prefers a standby in `site`.
+
+    With quorum commit such a standby is listed even if the others are enough for `synchronous_node_count`.
+    """
     if mode is CrossSite.PREFER_LOCAL:
-        return allows(CrossSite.LOCAL_ONLY, home, site)
-    return mode is not CrossSite.PREFER_REMOTE or allows(CrossSite.REMOTE_ONLY, home, site)
+        return allows(CrossSite.LOCAL_ONLY, primary_site, site)
+    return mode is not CrossSite.PREFER_REMOTE or allows(CrossSite.REMOTE_ONLY, primary_site, site)

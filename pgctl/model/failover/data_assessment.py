@@ -1,4 +1,4 @@
-"""The assessment of a member's data, from the DCS and from what members publish. Pure.
+"""Judges whether a member's data is current, behind, stale or foreign, from the DCS and what members publish. Pure.
 
 A member knows more of its own data than it publishes: `ha.replication.own_data` adds that.
 """
@@ -25,7 +25,10 @@ class DataState(StrEnum):
 
 
 class Assessment(NamedTuple):
-    """`evidence` follows the member's name in a sentence. `lag` and `on_old_timeline` are set in every state."""
+    """The state of a member's data.
+
+    `evidence` follows the member's name in a sentence. `lag` and `on_old_timeline` are set in every state.
+    """
 
     state: DataState
     evidence: str = ""
@@ -36,10 +39,12 @@ class Assessment(NamedTuple):
 
 def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None) -> Assessment:
     """Returns the assessment of that member's data. The status of a running `leader` is more recent than the DCS."""
-    written = (leader.lsn if leader else 0) or cluster.status.optime
-    may_be_behind = not member.reachable or member.lacks(written)
-    lag = lsns.lag(written, received_lsn(member, leader)) if may_be_behind else 0
-    timeline = max(cluster.history.timeline, (leader.timeline if leader else 0) or 0)
+    reported_lsn = leader.lsn if leader else None
+    leader_lsn = reported_lsn or cluster.status.optime
+    may_be_behind = not member.reachable or member.lacks(leader_lsn)
+    lag = lsns.lag(leader_lsn, received_lsn(member, leader)) if may_be_behind else 0
+    leader_timeline = leader.timeline if leader else None
+    timeline = max(cluster.history.timeline, leader_timeline or 0)
     # In a standby cluster no member is promoted: timelines are the remote primary's.
     has_own_timelines = cluster.settings.standby_cluster is None
     on_old_timeline = has_own_timelines and member.timeline is not None and member.timeline < timeline
@@ -55,9 +60,9 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
     elif not member.reachable:
         state = DataState.UNKNOWN
         evidence = "has not reported its WAL position"
-    elif lost := lost_wal_bytes(cluster, member):
+    elif lost_bytes := lost_wal_bytes(cluster, member):
         state = DataState.STALE
-        evidence = f"lacks {show_bytes(lost)} of WAL that it had confirmed, or still replays it"
+        evidence = f"lacks {show_bytes(lost_bytes)} of WAL that it had confirmed, or still replays it"
     elif lag:
         state = DataState.BEHIND
         evidence = f"is {show_bytes(lag)} behind"
@@ -69,8 +74,8 @@ def judge(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None = None
 
 def is_foreign(cluster: Cluster, identifier: str | None) -> bool:
     """Returns whether data with this system identifier is known not to be the cluster's."""
-    known = cluster.known_identifier
-    return bool(known and identifier) and known != identifier
+    cluster_identifier = cluster.known_identifier
+    return bool(cluster_identifier and identifier) and cluster_identifier != identifier
 
 
 def received_lsn(member: PeerStatus, leader: PeerStatus | None) -> Lsn:

@@ -17,9 +17,9 @@ from pgctl.model.failover.data_assessment import Assessment, DataState
 from pgctl.model.members.member import Member, MemberName, State, state_phrase
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.settings.settings_table import SyncMode
-from pgctl.model.member_key import membership
-from pgctl.model.member_key.cluster import Cluster, Leader, Revision
-from pgctl.model.member_key.failover_request import FailoverRequest
+from pgctl.model.stored import membership
+from pgctl.model.stored.cluster import Cluster, Leader, Revision
+from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.wal import replay
 from pgctl.primitives.units import show_bytes
 

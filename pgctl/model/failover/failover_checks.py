@@ -29,11 +29,12 @@ class Rejection:
     own_text: str = ""
     """What pgctl's own command and page say instead of `text`, which is Patroni's."""
     rests_on_answers: bool = False
+    """The rejection follows from the state of the candidates, and not from the request alone."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Case:
-    """The request that is checked, with all that the checks know about it."""
+    """The request that is checked, together with all that the checks know about it."""
 
     cluster: Cluster
     request: FailoverRequest
@@ -55,9 +56,9 @@ class _Case:
     def needs_listed_candidate(self) -> bool:
         """Whether a switchover may promote only a member that `/sync` lists, as in synchronous mode without quorum."""
         settings = self.cluster.settings
-        wanted = settings.synchronous and settings.synchronous_mode is SyncMode.ON
+        is_priority_mode = settings.synchronous and settings.synchronous_mode is SyncMode.ON
         # A leader that keeps no synchronous standbys has cleared the list: then any standby is as good as another.
-        return wanted and self.cluster.sync.active
+        return is_priority_mode and self.cluster.sync.active
 
     @property
     def others(self) -> tuple[Member, ...]:
@@ -85,9 +86,13 @@ def rejections(
     patroni_leads = leader is not None and leader.reachable and leader.patroni
     if request.scheduled_at is None and not failover:
         request = sites.with_candidate(cluster, request, statuses or {})
-    case = _Case(cluster, request, now, not request.switchover if failover is None else failover, patroni_leads)
-    found = (*_against_any_request(case), *(() if case.scheduled else _against_immediate_request(case)))
-    return found if found or case.scheduled else tuple(_against_candidates(case, statuses, final=final))
+    if failover is None:
+        failover = not request.switchover
+    case = _Case(cluster, request, now, failover=failover, patroni_leads=patroni_leads)
+    if case.scheduled:
+        return tuple(_against_any_request(case))
+    basic_rejections = (*_against_any_request(case), *_against_immediate_request(case))
+    return basic_rejections or tuple(_against_candidates(case, statuses, final=final))
 
 
 def rejections_when_due(cluster: Cluster, now: datetime, statuses: Mapping[str, PeerStatus] | None) -> tuple[Rejection, ...]:
@@ -103,12 +108,13 @@ def hazard_warnings(cluster: Cluster, request: FailoverRequest, statuses: Mappin
     trial_election = election.from_answers(cluster, statuses, request)
     members = election.candidates(cluster, statuses)
     names = (request.candidate,) if request.candidate else election.eligible(trial_election, members)
-    found = (
-        (each.name, hazards.of_promotion(cluster, each, trial_election.leader) or hazards.why_unknown(each))
-        for each in members
-        if each.name in names
-    )
-    return tuple(f"{name} {hazard}" for name, hazard in found if hazard)
+    warnings = []
+    for member in members:
+        if member.name not in names:
+            continue
+        if hazard := hazards.of_promotion(cluster, member, trial_election.leader) or hazards.why_unknown(member):
+            warnings.append(f"{member.name} {hazard}")
+    return tuple(warnings)
 
 
 def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
@@ -118,28 +124,30 @@ def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, 
         statuses = {member.name: election.stored_status(member) for member in case.others}
         assume = Assume.RETURNS
     elif final and case.request.switchover:
-        statuses = _as_the_leader_hears(case.cluster, statuses)
+        statuses = _answers_that_leader_gets(case.cluster, statuses)
     trial_election = election.from_answers(case.cluster, statuses, case.request)
     members = election.candidates(case.cluster, statuses)
-    trial_election = trial_election if case.patroni_leads else election.after_waiting(trial_election)
+    if not case.patroni_leads:
+        trial_election = election.after_waiting(trial_election)
     if not final and trial_election.cluster.leader is None:
         trial_election = trial_election._replace(promises_over=True)  # the request stays open until then
     elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):
-        assume = Assume.CATCHES_UP  # Patroni's statuses are live, and it does not wait
+        assume = Assume.CATCHES_UP  # only pgctl waits for that, and Patroni's statuses are all `live`
     if not election.eligible(trial_election, members, assume):
         reasons = election.explain(trial_election, members, assume) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"
-        yield Rejection(
-            412, text, " ".join(f"{reason}." for reason in reasons), "no standby is eligible", rests_on_answers=True
-        )
+        hint = " ".join(f"{reason}." for reason in reasons)
+        yield Rejection(412, text, hint, "no standby is eligible", rests_on_answers=True)
 
 
-def _as_the_leader_hears(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
-    """Returns the answers without those that the leader would not get, because it decides on a switchover."""
-    heard = dict(statuses)
+def _answers_that_leader_gets(cluster: Cluster, statuses: Mapping[str, PeerStatus]) -> Mapping[str, PeerStatus]:
+    """Marks the members that the leader cannot reach as unreachable, because it is the leader that decides a switchover."""
+    answers = dict(statuses)
     for agent in agent_links.unreached_by(cluster.leader_name or "", cluster, statuses):
-        heard[agent.name] = PeerStatus(agent.name, False, problem=f"the leader gets no answer from {agent.address}")
-    return heard
+        answers[agent.name] = PeerStatus(
+            agent.name, reachable=False, problem=f"the leader gets no answer from {agent.address}"
+        )
+    return answers
 
 
 def _leader_hint(case: _Case) -> str:
@@ -162,7 +170,7 @@ def _against_any_request(case: _Case) -> Iterator[Rejection]:
     request = case.request
     paused = case.cluster.settings.pause
     scheduled_at = case.request.scheduled_at
-    zoneless = request.schedule_lacks_zone or (scheduled_at is not None and scheduled_at.tzinfo is None)
+    lacks_zone = request.schedule_lacks_zone or (scheduled_at is not None and scheduled_at.tzinfo is None)
     if case.failover and not request.candidate:
         text = "Failover could be performed only to a specific candidate"
         yield Rejection(400, text, _other_members_hint(case), "a failover needs a candidate")
@@ -173,13 +181,13 @@ def _against_any_request(case: _Case) -> Iterator[Rejection]:
         yield Rejection(400, "Failover can't be scheduled", "Schedule a switchover instead.")
     if not case.failover and case.scheduled and paused:
         yield Rejection(400, "Can't schedule switchover in the paused state", "Resume the cluster first.")
-    if zoneless:
+    if lacks_zone:
         text = "Timezone information is mandatory for the scheduled switchover"
         yield Rejection(400, text, "Add an offset, such as +00:00.")
-    if scheduled_at is not None and not zoneless and scheduled_at < case.now:
+    if scheduled_at is not None and not lacks_zone and scheduled_at < case.now:
         now = case.now.isoformat(timespec="seconds")
         yield Rejection(422, "Cannot schedule switchover in the past", f"It is {now} now.")
-    if request.schedule_error and not zoneless:
+    if request.schedule_error and not lacks_zone:
         text = "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601"
         yield Rejection(422, text)
     if paused and request.switchover and not request.candidate:
@@ -218,8 +226,8 @@ def _why_stays_asynchronous(case: _Case) -> str | None:
         return None
     if case.patroni_leads:
         return f"{member.name} is not a synchronous standby, and the leader runs Patroni, which does not make it one"
-    why = sync_eligibility.obstacle(case.cluster, member)
-    return why and f"{member.name} cannot be made a synchronous standby: it {why}"
+    obstacle = sync_eligibility.obstacle(case.cluster, member)
+    return f"{member.name} cannot be made a synchronous standby: it {obstacle}" if obstacle else None
 
 
 def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
@@ -227,7 +235,7 @@ def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
     request = case.request
     cluster = case.cluster
     impossible = f"{case.action} is not possible"
-    listed = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
+    sync_standbys = [member.name for member in cluster.members if cluster.sync.is_standby(member.name)]
     if request.switchover and request.leader != cluster.leader_name:
         yield Rejection(412, "leader name does not match", _leader_hint(case), f"{request.leader} is not the leader")
     if request.switchover and case.needs_listed_candidate and (own_text := _why_stays_asynchronous(case)):
@@ -236,7 +244,7 @@ def _against_immediate_request(case: _Case) -> Iterator[Rejection]:
         is_silent_member = request.candidate in membership.silent_members(cluster)
         own_text = f"{request.candidate} is unreachable" if is_silent_member else f"{request.candidate} is not a member"
         yield Rejection(412, "candidate does not exists", _other_members_hint(case), own_text)
-    if case.needs_listed_candidate and not request.candidate and not listed:
+    if case.needs_listed_candidate and not request.candidate and not sync_standbys:
         yield Rejection(
             412, f"{impossible}: can not find sync_standby", _sync_standbys_hint(case), "no standby is synchronous"
         )

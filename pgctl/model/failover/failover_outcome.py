@@ -1,8 +1,12 @@
 """Predicts what happens if the leader fails now: who is promoted, what it fetches or waits for first, and what can be lost.
 Pure, over the DCS and what members publish.
 
-`outcome` is the `standing` of every member. A candidate acts on its own standing, and a leader that fails and every view
-read the outcome, so they agree. Only how long a candidate waits is its own affair (`ha.failover`).
+A member's `Standing` is its position in the election, and the `Outcome` follows from the standings of all members. A
+candidate acts on its own standing, while a failing leader and every display read the outcome, so they all agree. Only how
+long a candidate waits is decided elsewhere (`ha.failover`).
+
+A member *votes* for a candidate if it has no WAL that the candidate lacks. A *source* is a standby that may not be promoted,
+but from which a candidate can fetch WAL.
 
 Invariant. A member that answers, has more WAL and is eligible is never passed over, unless `/sync` says otherwise. That also
 holds while its server recovers. Two equal members may both try, and one of them acquires the leader lock. An unreachable
@@ -13,8 +17,9 @@ members of `/sync`, and the winner is behind none of them; in priority mode the 
 needs no votes. A member that it does not name may win by the WAL of one that it names and that may not be promoted.
 
 A position proves this only if it is final. A former primary may be frozen rather than dead, and commit again later. So a
-position counts once its owner has stopped receiving from that primary, or that member says itself that it is none. The
-winner stops receiving by its promotion. So of any standbys that could confirm a commit, one no longer does.
+standby's position counts once it has stopped receiving from the former primary, or once that member reports that it is no
+primary any more. The winner stops receiving by its promotion. So in every set of standbys that could confirm a commit, at
+least one no longer does.
 """
 
 from collections.abc import Collection, Mapping
@@ -34,7 +39,7 @@ from pgctl.model.wal.lsns import Lsn
 
 
 class Standing(NamedTuple):
-    """This is one member's place in an election without a leader."""
+    """This is one member's position in an election without a leader."""
 
     member: PeerStatus
     blocker: Blocker | None
@@ -42,13 +47,13 @@ class Standing(NamedTuple):
     votes: int
     """Each other member in `/sync` that has no more WAL gives a vote. A member that is not listed itself loses one."""
     missing_voters: tuple[str, ...]
-    """In an emptied DCS, the member lacks the votes of these."""
+    """These members of `Election.remembered_voters` do not vote for the member."""
     elected: bool
     """The member has the votes that it needs."""
     rivals: tuple[str, ...]
     """These members answer, and go before this one."""
     source: PeerStatus | None
-    """That member may not be promoted, and has WAL that this one should fetch first."""
+    """The source from which the member should fetch WAL first."""
     awaited: tuple[PeerStatus, ...]
     """These members are not up yet, and may have more WAL."""
 
@@ -83,22 +88,22 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     """Returns the result of the automatic election among `members`, once they have all noticed that the leader is gone."""
     cluster = election.cluster
     leader = election.leader
-    leader_position = max(cluster.status.optime, (leader and leader.lsn) or 0)
+    reported_lsn = leader.lsn if leader else None
+    leader_position = max(cluster.status.optime, reported_lsn or 0)
     standbys = [_status_at_election(election, member) for member in members if member.name != cluster.leader_name]
     # The members will know only the position that the leader last wrote into the DCS.
-    leaderless = election._replace(cluster=cluster._replace(leader=None), leader=leader and replace(leader, lsn=None))
-    at_first = [standing(leaderless, member, standbys) for member in elections.ranked(leaderless, standbys)]
-    after_fetching = [_after_fetching(leaderless, place, standbys) for place in at_first]
-    winner = next((place for place in after_fetching if place.blocker is None and place.elected), None)
+    leader_without_position = replace(leader, lsn=None) if leader else None
+    leaderless = election._replace(cluster=cluster._replace(leader=None), leader=leader_without_position)
+    before_fetching = [standing(leaderless, member, standbys) for member in elections.ranked(leaderless, standbys)]
+    after_fetching = [_after_fetching(leaderless, standing, standbys) for standing in before_fetching]
+    winner = next((standing for standing in after_fetching if standing.blocker is None and standing.elected), None)
     if winner is None:
-        return Outcome(
-            {place.member.name: place.blocker or _missing_votes_blocker(leaderless, place) for place in after_fetching}
-        )
+        return Outcome({loser.member.name: _blocker_of_loser(leaderless, loser) for loser in after_fetching})
 
     name = winner.member.name
-    blockers = {place.member.name: place.blocker for place in after_fetching}
+    blockers = {standing.member.name: standing.blocker for standing in after_fetching}
     sources = _sources(leaderless, [standby for standby in standbys if standby is not winner.member])
-    lacked_wal = at_first[after_fetching.index(winner)].source is not None
+    lacked_wal = before_fetching[after_fetching.index(winner)].source is not None
     is_unlisted = cluster.synchronous and not cluster.sync.lists(name)
     return Outcome(
         blockers,
@@ -111,7 +116,7 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
 
 
 def standing(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> Standing:
-    """Returns the place of `member` among `members`, as they answer now."""
+    """Returns the standing of `member` among `members`, as they answer now."""
     cluster = election.cluster
     sync = cluster.sync
     others = [_as_voter(election, other, members) for other in members if other.name != member.name]
@@ -130,10 +135,10 @@ def standing(election: Election, member: PeerStatus, members: Collection[PeerSta
     rivals = (other for other in answering if elections.rank(election, other) > elections.rank(election, member))
     awaited = (other for other in contenders if _may_be_ahead(election, other, member))
     return Standing(
-        member,
-        elections.blocker(election, member),
-        votes,
-        missing_voters,
+        member=member,
+        blocker=elections.blocker(election, member),
+        votes=votes,
+        missing_voters=missing_voters,
         elected=has_quorum if cluster.synchronous else not missing_voters,
         rivals=tuple(rival.name for rival in rivals),
         source=_source_for(election, member, others),
@@ -146,11 +151,13 @@ def _answers_and_counts(cluster: Cluster, member: PeerStatus) -> bool:
     return member.reachable and (not cluster.synchronous or cluster.sync.lists(member.name))
 
 
-def _missing_votes_blocker(election: Election, place: Standing) -> Blocker:
-    """Returns the blocker of a member that is eligible, but not elected."""
+def _blocker_of_loser(election: Election, standing: Standing) -> Blocker:
+    """Returns why a member does not win: its own blocker, or else that it lacks votes."""
+    if standing.blocker:
+        return standing.blocker
     sync = election.cluster.sync
-    extra = 0 if sync.lists(place.member.name) else 1  # it needs one more in place of its own
-    text = f"has {place.votes + extra} of the {sync.quorum + extra} votes that confirm that it has every commit"
+    extra_vote = 0 if sync.lists(standing.member.name) else 1  # it needs one more in place of its own
+    text = f"has {standing.votes + extra_vote} of the {sync.quorum + extra_vote} votes that confirm that it has every commit"
     return Blocker(Reason.NOT_SYNCHRONOUS, text)
 
 
@@ -181,7 +188,7 @@ def _status_at_election(election: Election, member: PeerStatus) -> PeerStatus:
 
 
 def _as_voter(election: Election, member: PeerStatus, members: Collection[PeerStatus]) -> PeerStatus:
-    """Returns the member's status. Its position is only a lower bound while it may confirm the former primary's commits."""
+    """Returns the member's status, marked as not final while the member may still confirm the former primary's commits."""
     cluster = election.cluster
     may_still_confirm = member.detached is False and cluster.synchronous and not is_primary_retired(cluster, members)
     return replace(member, up_to_date=False, final=False) if may_still_confirm else member
@@ -237,11 +244,11 @@ def _source_for(election: Election, member: PeerStatus, others: Collection[PeerS
     return source
 
 
-def _after_fetching(election: Election, place: Standing, members: Collection[PeerStatus]) -> Standing:
-    """Returns the place that a member will have once it has the WAL of its source, if it has one."""
-    if place.source is None:
-        return place
-    return standing(election, replace(place.member, lsn=place.source.lsn, timeline=place.source.timeline), members)
+def _after_fetching(election: Election, before: Standing, members: Collection[PeerStatus]) -> Standing:
+    """Returns the standing that a member will have once it has the WAL of its source, if it has one."""
+    if before.source is None:
+        return before
+    return standing(election, replace(before.member, lsn=before.source.lsn, timeline=before.source.timeline), members)
 
 
 def _may_be_ahead(election: Election, other: PeerStatus, member: PeerStatus) -> bool:
@@ -254,10 +261,12 @@ def _may_be_ahead(election: Election, other: PeerStatus, member: PeerStatus) -> 
     last_promoted = history[-1].leader if history else ""
     if other.reachable or other.wal_end is None:
         was_leader = last_promoted == other.name if history else membership.is_leading(election.cluster.member(other.name))
-        return other.unserved and election.seen_leader is None and was_leader
+        all_have_just_started = election.seen_leader is None
+        return other.unserved and all_have_just_started and was_leader
     if other.wal_end != UNKNOWN_END:
         return other.wal_end.lsn > member.position
-    return (election.seen_leader or last_promoted) in ("", other.name)
+    last_leader = election.seen_leader or last_promoted
+    return last_leader in ("", other.name)
 
 
 def _wal_end(member: PeerStatus) -> WalEnd:

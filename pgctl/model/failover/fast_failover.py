@@ -10,8 +10,8 @@ PROVEN_ON = frozenset({"etcd3"})
 def obstacle(cluster: Cluster) -> str | None:
     """Returns why a lost primary is replaced only when its lease has ended; None if fast failover is in effect."""
     settings = cluster.settings
-    unready_members = ", ".join(each.name for each in cluster.members if not each.fast_failover_on)
-    unproven_dcs = ", ".join(sorted({each.fast_failover_on for each in cluster.members} - {"", *PROVEN_ON}))
+    unready_members = ", ".join(member.name for member in cluster.members if not member.fast_failover_on)
+    unproven_dcs = ", ".join(sorted({member.fast_failover_on for member in cluster.members} - {"", *PROVEN_ON}))
     reasons = (
         (not settings.fast_failover, "fast_failover is off"),
         (not settings.host_silence_timeout, "host_silence_timeout is 0"),
@@ -24,4 +24,4 @@ def obstacle(cluster: Cluster) -> str | None:
         (cluster.upgrade.open, "a major upgrade is under way"),
         (not cluster.sync.standbys, "there is no synchronous standby"),
     )
-    return next((text for holds, text in reasons if holds), None)
+    return next((text for applies, text in reasons if applies), None)

@@ -89,12 +89,13 @@ def of_promotion(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None
     hazard = find(cluster, member, leader) or member.hazard
     if not hazard:
         return None
-    if hazard == Hazard.COLLATION and (differs := collation_difference(member, leader)):
-        return f"{differs}, so indexes on text could be corrupted"
+    if hazard == Hazard.COLLATION and (difference := collation_difference(member, leader)):
+        return f"{difference}, so indexes on text could be corrupted"
     failures = (*_failed_unlike_primary(member, leader), _refused_replication(member, leader))
-    if failure := next((each for each in failures if each is not None and each.trial == hazard), None):
-        target = "" if hazard == Hazard.REPLICATION else f"{failure.target}: "
-        return f"{describe(hazard)} ({target}{failure.message})"
+    for failure in failures:
+        if failure is not None and failure.trial == hazard:
+            target = "" if hazard == Hazard.REPLICATION else f"{failure.target}: "
+            return f"{describe(hazard)} ({target}{failure.message})"
     return describe(hazard)
 
 
@@ -108,12 +109,16 @@ def _failed_unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tup
     """Returns the databases and libraries that fail on this member, and are known to work on the leader."""
     if leader is None or leader.report.failed_trials is None:
         return ()
-    shared = {(failure.trial, failure.target) for failure in leader.report.failed_trials}
-    local = (failure for failure in member.report.failed_trials or () if failure.trial in (Trial.DATABASE, Trial.LIBRARY))
-    return tuple(failure for failure in local if (failure.trial, failure.target) not in shared)
+    also_on_leader = {(failure.trial, failure.target) for failure in leader.report.failed_trials}
+    on_member = (
+        failure for failure in member.report.failed_trials or () if failure.trial in (Trial.DATABASE, Trial.LIBRARY)
+    )
+    return tuple(failure for failure in on_member if (failure.trial, failure.target) not in also_on_leader)
 
 
 def _refused_replication(member: PeerStatus, leader: PeerStatus | None) -> FailedTrial | None:
     """Returns why the leader could not stream from this member after a switchover, or None if it could."""
     failures = leader.report.failed_trials if leader else None
-    return next((each for each in failures or () if (each.trial, each.target) == (Trial.REPLICATION, member.name)), None)
+    return next(
+        (failure for failure in failures or () if (failure.trial, failure.target) == (Trial.REPLICATION, member.name)), None
+    )

@@ -1,7 +1,7 @@
-"""The downtime budget of a planned stop: how long each step may take, and the clients that are disconnected for it. Pure.
+"""The time limits for the steps of a planned stop, and its holdups: the clients that would delay it. Pure.
 
-What is slow comes first, while clients still write; if it does not end, nothing is stopped. What holds up the stop itself is
-cut short within seconds. `postgresql.process.holdups` finds and ends it.
+Slow steps, such as a checkpoint, come first, while clients still write. If such a step does not end, nothing is stopped. A
+holdup of the stop itself is disconnected within seconds, by `postgresql.process.holdups`.
 """
 
 from collections.abc import Sequence
@@ -14,16 +14,16 @@ from pgctl.primitives.units import show_duration
 CONFIRM_WITHIN = 1.0
 """Seconds that a stopping primary gives logical consumers to confirm the last changes."""
 CANDIDATE_WITHIN = 10.0
-"""Seconds that it gives the candidate of a switchover to take the last WAL. After that it starts again."""
+"""Seconds that a stopping primary gives the candidate of a switchover to receive the last WAL. Then it starts again."""
 CHECKPOINT_WITHIN = 300.0
 """Seconds for which the checkpoint before a stop may make no progress."""
 CHECKPOINT_STEP = "waiting for a checkpoint; clients continue"
 LONGEST_REPLAY = 5.0
 """Seconds of write downtime that a switchover accepts for a candidate whose replay cannot catch up."""
 BRIEF_ROUND_S = 0.5
-"""Seconds in which clients cannot write enough to make a shutdown long."""
+"""In a round of preparation as short as this, clients cannot write enough to make the shutdown long."""
 SESSIONS_END_WITHIN = 5.0
-"""Seconds for a terminated session to go."""
+"""Seconds for a terminated session to end."""
 _SHORT_STEPS = 30.0
 """Seconds for open transactions and the poolers before a stop, and for forcing it."""
 _MAX_CLIENTS_SHOWN = 3
@@ -46,7 +46,9 @@ def longest_stop(settings: Settings) -> float:
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
     """Returns the seconds that a restart may take. A longer `start_timeout` also counts for the checkpoint."""
-    return longest_stop(settings) + max(0.0, start_timeout - CHECKPOINT_WITHIN) + max(start_timeout or 300, settings.ttl)
+    longer_checkpoint_s = max(0.0, start_timeout - CHECKPOINT_WITHIN)
+    start_s = max(start_timeout or 300, settings.ttl)
+    return longest_stop(settings) + longer_checkpoint_s + start_s
 
 
 def delaying_clients(server: ServerState) -> tuple[str, ...]:
@@ -57,10 +59,10 @@ def delaying_clients(server: ServerState) -> tuple[str, ...]:
     """
     if server.phase is not Phase.PRIMARY:
         return server.replay_blockers
-    consumed = (slot for slot in server.slots if slot.active and slot.type == "logical")
+    consumed_slots = (slot for slot in server.slots if slot.active and slot.type == "logical")
     return tuple(
         f"the logical consumer of the slot {slot.name}"
-        for slot in consumed
+        for slot in consumed_slots
         if (slot.confirmed_flush_lsn or 0) < (server.lsn or 0)
     )
 

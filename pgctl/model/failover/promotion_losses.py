@@ -29,7 +29,7 @@ class Wal(Enum):
 class Loss(NamedTuple):
     kind: Kind
     what: str
-    """A noun phrase."""
+    """What is lost, as a noun phrase."""
 
     @property
     def survives_crash_recovery(self) -> bool:
@@ -63,5 +63,5 @@ def of_failover(primary: MemberReport | None, candidate: PeerStatus | None, *, k
 
 
 def of_any_switchover(primary: MemberReport) -> tuple[str, ...]:
-    """Returns in words what no promotion keeps, whichever standby it is of."""
+    """Returns in words what every promotion loses, whichever standby is promoted."""
     return tuple(loss.what for loss in find(primary, None, Wal.ALL))

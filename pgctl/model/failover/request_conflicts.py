@@ -1,4 +1,4 @@
-"""Which of two requests that overlap is refused. Pure.
+"""Decides which of two overlapping requests is refused. The open request is the one in the DCS key `failover`. Pure.
 
     open request               new switchover   new failover   new restart or reinitialization
     switchover, scheduled      replaces it      replaces it    accepted
@@ -29,8 +29,9 @@ def under_way(cluster: Cluster, now: datetime) -> FailoverRequest | None:
     if request is None or _is_for_later(request, now):
         return None
     leader = cluster.leader_name
-    fulfilled = leader is not None and (request.candidate == leader or request.leader not in (None, leader))
-    return None if fulfilled else request
+    leader_has_changed = request.leader not in (None, leader)
+    is_fulfilled = leader is not None and (request.candidate == leader or leader_has_changed)
+    return None if is_fulfilled else request
 
 
 def outstanding(cluster: Cluster, now: datetime) -> FailoverRequest | None:
@@ -45,22 +46,22 @@ def _is_for_later(request: FailoverRequest, now: datetime) -> bool:
 
 def is_already_under_way(cluster: Cluster, request: FailoverRequest, now: datetime) -> bool:
     """Returns whether a switchover is under way that does all that this request asks for."""
-    earlier = under_way(cluster, now)
-    if earlier is None or not request.switchover or request.scheduled_at is not None:
+    open_request = under_way(cluster, now)
+    if open_request is None or not request.switchover or request.scheduled_at is not None:
         return False
-    same_kind = (earlier.leader, earlier.restored_to) == (request.leader, request.restored_to)
+    is_same_kind = (open_request.leader, open_request.restored_to) == (request.leader, request.restored_to)
     if request.site is not None:
-        candidate = cluster.member(earlier.candidate or "")
-        return same_kind and request.site == (candidate.site if candidate else earlier.site)
-    return same_kind and request.candidate in (None, earlier.candidate)
+        candidate = cluster.member(open_request.candidate or "")
+        return is_same_kind and request.site == (candidate.site if candidate else open_request.site)
+    return is_same_kind and request.candidate in (None, open_request.candidate)
 
 
 def against_change_of_leader(cluster: Cluster, request: FailoverRequest, now: datetime) -> str | None:
     """Returns why a new switchover or failover is refused because of the open request, or None."""
-    earlier = under_way(cluster, now)
-    if earlier is None or not request.switchover or is_already_under_way(cluster, request, now):
+    open_request = under_way(cluster, now)
+    if open_request is None or not request.switchover or is_already_under_way(cluster, request, now):
         return None
-    return _describe(earlier)
+    return _describe(open_request)
 
 
 def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
@@ -69,10 +70,10 @@ def against_stop_of(cluster: Cluster, name: str, now: datetime) -> str | None:
     The leader would stop its primary for a candidate that is about to stop too. Without a leader, a restart may be what
     the candidate needs.
     """
-    earlier = under_way(cluster, now)
-    if earlier is None or cluster.leader_name in (None, name) or earlier.candidate not in (None, name):
+    open_request = under_way(cluster, now)
+    if open_request is None or cluster.leader_name in (None, name) or open_request.candidate not in (None, name):
         return None
-    return _describe(earlier)
+    return _describe(open_request)
 
 
 def against_withdrawal(cluster: Cluster, now: datetime) -> str | None:
@@ -95,5 +96,5 @@ def too_late(name: str) -> str:
 
 
 def _describe(request: FailoverRequest) -> str:
-    goal = f" to {request.destination}" if request.destination else ""
-    return f"{'switchover' if request.switchover else 'failover'}{goal} {ApiAnswer.BUSY}"
+    to_destination = f" to {request.destination}" if request.destination else ""
+    return f"{'switchover' if request.switchover else 'failover'}{to_destination} {ApiAnswer.BUSY}"

@@ -50,14 +50,15 @@ def with_candidate(cluster: Cluster, request: FailoverRequest, statuses: Mapping
         return request._replace(candidate=standby.name, site=None)
 
     def preference(standby: PeerStatus) -> tuple[bool, ...]:
-        named = request_for(standby)
-        switchover = election.from_answers(cluster, statuses, named)
-        switchover = switchover._replace(made_synchronous=sync_candidate.is_pending(cluster, named))
-        stored = election.stored_status(standbys[standby.name])
+        """Prefers a standby that is eligible now, then after catching up, then by its key; and then a synchronous one."""
+        request_with_candidate = request_for(standby)
+        switchover = election.from_answers(cluster, statuses, request_with_candidate)
+        switchover = switchover._replace(made_synchronous=sync_candidate.is_pending(cluster, request_with_candidate))
+        status_from_key = election.stored_status(standbys[standby.name])
         return (
             election.blocker(switchover, standby) is None,
             election.blocker(switchover, standby, Assume.CATCHES_UP) is None,
-            election.blocker(switchover, stored, Assume.RETURNS) is None,
+            election.blocker(switchover, status_from_key, Assume.RETURNS) is None,
             cluster.sync.is_standby(standby.name),
         )
 

@@ -24,7 +24,7 @@ class Configured(Protocol):
 
 def may_be_synchronous(member: Configured) -> bool:
     """Returns whether the member's tags and name let it be synchronous, once it streams from the primary."""
-    return _own_obstacle(member) is None
+    return _obstacle_in_tags_or_name(member) is None
 
 
 def may_confirm(cluster: Cluster, member: Configured, primary: str | None = None) -> bool:
@@ -38,17 +38,21 @@ def may_confirm(cluster: Cluster, member: Configured, primary: str | None = None
 def site_allows(cluster: Cluster, name: str, primary: str | None = None) -> bool:
     """Returns whether `synchronous_cross_site` lets that primary, or else the present one, choose the member."""
     primary = primary or cluster.leader_name
-    home = cluster.site_of(primary) if primary else cluster.status.current_site
-    return cross_site.allows(cluster.settings.synchronous_cross_site, home, cluster.site_of(name))
+    primary_site = cluster.site_of(primary) if primary else cluster.status.current_site
+    return cross_site.allows(cluster.settings.synchronous_cross_site, primary_site, cluster.site_of(name))
 
 
 def why_sites_leave_no_standby(cluster: Cluster, primary: str) -> str | None:
-    """Says if `synchronous_cross_site` leaves that primary no standby in strict mode. The text follows its name."""
+    """Returns a text, to follow the primary's name, if `synchronous_cross_site` leaves it no standby in strict mode."""
     settings = cluster.settings
     running = (member for member in cluster.members if member.name != primary and member.state == State.RUNNING)
-    able = [member for member in running if may_be_synchronous(member)]
+    possible_standbys = [member for member in running if may_be_synchronous(member)]
     is_strict = settings.synchronous and settings.synchronous_mode_strict
-    if not is_strict or not able or any(site_allows(cluster, member.name, primary) for member in able):
+    if (
+        not is_strict
+        or not possible_standbys
+        or any(site_allows(cluster, member.name, primary) for member in possible_standbys)
+    ):
         return None
     return (
         f"would have no synchronous standby in strict mode, because synchronous_cross_site is "
@@ -63,8 +67,8 @@ def obstacle(cluster: Cluster, member: Member) -> str | None:
     """
     if member.tags.nosync:
         return cluster.why_tagged(member.name, "nosync")
-    if own := _own_obstacle(member):
-        return own
+    if member_obstacle := _obstacle_in_tags_or_name(member):
+        return member_obstacle
     upstream = member.tags.replicatefrom or member.name
     prefers_other_standby = upstream not in (member.name, cluster.leader_name, *cluster.drains)
     cascades = prefers_other_standby and membership.is_streaming(cluster.member(upstream))
@@ -76,7 +80,7 @@ def name_error(member: Configured) -> str | None:
     return None if member.tags.nosync else sync.name_error(member.name)
 
 
-def _own_obstacle(member: Configured) -> str | None:
+def _obstacle_in_tags_or_name(member: Configured) -> str | None:
     if member.tags.nosync:
         return "has the tag nosync"
     error = sync.name_error(member.name)

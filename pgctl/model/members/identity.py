@@ -8,14 +8,14 @@ from typing import NamedTuple
 
 
 class ClusterId(NamedTuple):
-    """This names the cluster that an agent must belong to. A field that is empty is not compared."""
+    """The cluster that an agent must belong to. A field that is empty is not compared."""
 
     scope: str = ""
     identifier: str = ""
     """The system identifier tells two clusters of one name apart, as in two namespaces.
 
-    It is asked only of a member without a key. One that renews its key belongs to the cluster even with other data, as
-    during a major upgrade or before `reinit`.
+    It is compared only for a member without a key in the DCS. A member that renews its key belongs to the cluster even with
+    other data, as during a major upgrade or before `reinit`.
     """
 
 

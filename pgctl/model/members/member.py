@@ -21,7 +21,7 @@ _EMPTY: Mapping[str, object] = MappingProxyType({})
 
 
 def empty_mapping() -> Mapping[str, object]:
-    """The empty document, shared."""
+    """Returns an empty mapping that cannot be changed, and so may be the default of a field."""
     return _EMPTY
 
 
@@ -37,7 +37,10 @@ class Role(StrEnum):
 
 
 class State(StrEnum):
-    """Patroni, command lines and monitoring compare these texts. The metric numbers them in this order, from 0."""
+    """The state of a member's server.
+
+    Patroni, command lines and monitoring compare these texts. The metric numbers them in this order, from 0.
+    """
 
     INITIALIZING = "initializing new cluster"
     INITDB_FAILED = "initdb failed"
@@ -83,7 +86,7 @@ def is_failed_start(state: str) -> bool:
 
 
 def _without_cause(state: str) -> str:
-    """Patroni 3.0 adds the cause to a state, as in `restart failed (start failed)`."""
+    """Removes the cause that Patroni 3.0 adds to a state, as in `restart failed (start failed)`."""
     return state.partition(" (")[0]
 
 
@@ -113,7 +116,7 @@ class ProblemKind(StrEnum):
 
 
 class Tags(NamedTuple):
-    """The interpreted tags. Where a flag and its priority disagree, the flag has won."""
+    """A member's tags as they are in effect. If a flag such as `nofailover` contradicts its priority, the flag wins."""
 
     nofailover: bool = False
     failover_priority: int = 1
@@ -129,17 +132,31 @@ class Tags(NamedTuple):
 
     def excluded(self) -> "Tags":
         """Returns tags that keep a member out of elections, replication and load balancing, whatever is configured."""
-        off = {"nofailover": True, "nosync": True, "nostream": True, "noloadbalance": True}
-        kept = {key: value for key, value in self.published.items() if key not in _DROPPED_WHEN_EXCLUDED}
-        return Tags(nofailover=True, failover_priority=0, nosync=True, sync_priority=0, nostream=True, noloadbalance=True,
-                    published={**kept, **off})  # fmt: skip
+        forced_flags = {"nofailover": True, "nosync": True, "nostream": True, "noloadbalance": True}
+        other_tags = {key: value for key, value in self.published.items() if key not in _DROPPED_WHEN_EXCLUDED}
+        return Tags(
+            nofailover=True,
+            failover_priority=0,
+            nosync=True,
+            sync_priority=0,
+            nostream=True,
+            noloadbalance=True,
+            published=other_tags | forced_flags,
+        )
 
     def drained(self) -> "Tags":
         """Returns the tags of a drained member, which only streams."""
-        off = {"nofailover": True, "nosync": True, "noloadbalance": True}
-        kept = {key: value for key, value in self.published.items() if key not in ("failover_priority", "sync_priority")}
+        forced_flags = {"nofailover": True, "nosync": True, "noloadbalance": True}
+        other_tags = {
+            key: value for key, value in self.published.items() if key not in ("failover_priority", "sync_priority")
+        }
         return self._replace(
-            nofailover=True, failover_priority=0, nosync=True, sync_priority=0, noloadbalance=True, published=kept | off
+            nofailover=True,
+            failover_priority=0,
+            nosync=True,
+            sync_priority=0,
+            noloadbalance=True,
+            published=other_tags | forced_flags,
         )
 
 
@@ -153,22 +170,26 @@ class PendingParameter(NamedTuple):
     old: str
     new: str
     waits: bool = False
-    """A lowered limit that a standby cannot have until it has replayed the same change of its primary."""
+    """This lowers a limit such as max_connections, and the standby must first replay the same change of its primary."""
 
     def without_secrets(self) -> "PendingParameter":
-        """Returns it as it may be published."""
+        """Returns the parameter with any secret in its values hidden, so that it may be published."""
         return self._replace(old=quoting.of_setting(self.name, self.old), new=quoting.of_setting(self.name, self.new))
 
 
 class FailedStart(NamedTuple):
-    """A change that a server did not start with, so that it has the former values. An empty value was not configured."""
+    """Changed parameters with which a server failed to start, so that it keeps their former values.
+
+    An empty value means that the parameter is not configured.
+    """
 
     parameters: tuple[PendingParameter, ...]
     reason: str
 
     @property
     def change(self) -> str:
-        return ", ".join(f"{each.name} = {each.new or 'its default'}" for each in self.parameters)
+        """The new values, as a list for a sentence."""
+        return ", ".join(f"{parameter.name} = {parameter.new or 'its default'}" for parameter in self.parameters)
 
     def __str__(self) -> str:
         return f"the server did not start with {self.change} ({self.reason}), and keeps the settings that it last ran with"
@@ -205,7 +226,10 @@ class Stage(StrEnum):
 
 
 class ScheduledRestart(NamedTuple):
-    """A restart that waits for its time; `schedule` is ISO 8601 with a zone."""
+    """A restart that waits for its time; `schedule` is ISO 8601 with a zone.
+
+    `postmaster_start_time`, `role`, `postgres_version` and `restart_pending` are the conditions of Patroni's `/restart`.
+    """
 
     schedule: str
     postmaster_start_time: str | None = None
@@ -217,7 +241,7 @@ class ScheduledRestart(NamedTuple):
     stage: Stage | None = None
     """None if this member restarts at that time whatever the others do."""
     second_turn: bool = False
-    """It has restarted before the leader, and does so again for the leader's lowered limits."""
+    """This standby has restarted before the leader, and restarts again to adopt limits that the leader has lowered."""
 
 
 class SettingsCopy(NamedTuple):
@@ -225,6 +249,7 @@ class SettingsCopy(NamedTuple):
 
     revision: int
     written: float
+    """In seconds since 1970."""
 
 
 _CRASH_SERIES_OVER_AFTER_S = 300.0
@@ -258,6 +283,7 @@ class Member(NamedTuple):
     version: str | None = None
     timeline: int | None = None
     xlog_location: Lsn | None = None
+    """Patroni's name for the position at which the member's WAL ends."""
     receive_lsn: Lsn | None = None
     replay_lsn: Lsn | None = None
     replication_state: str | None = None
@@ -272,7 +298,7 @@ class Member(NamedTuple):
     scheduled_restart: ScheduledRestart | None = None
     pause: bool = False
     checkpoint_pending: bool = False
-    """`checkpoint_after_promote: false` is in the key: rewind must wait."""
+    """This new primary has had no checkpoint yet, so pg_rewind must wait. The key has `checkpoint_after_promote: false`."""
     proxy_url: str | None = None
     recent_events: tuple[Event, ...] = ()
     """This member's last events, oldest first, until the leader has put them into the event history."""
@@ -281,15 +307,15 @@ class Member(NamedTuple):
     problems: tuple[str, ...] = ()
     """What is wrong with its server or its data, a sentence each: `pgctl list` shows them, and `--check` reports them."""
     problem_kinds: tuple[str, ...] = ()
-    """The `ProblemKind` of each of these. An earlier release gives none."""
+    """The `ProblemKind` of each of the `problems`. An earlier release gives none."""
     agent_has_no_session: bool = False
-    """Its server runs, and gives its agent no session."""
+    """Its server runs, but its agent cannot log in or gets no answer."""
     warnings: tuple[str, ...] = ()
     """Weaknesses that break nothing: `pgctl list --check` shows them."""
     unready_slots: tuple[str, ...] = ()
     """Logical slots whose consumers could not continue if this standby were promoted now."""
     hazard: str = ""
-    """The `hazards.Hazard` why this standby would be a bad primary with all WAL."""
+    """The `hazards.Hazard` why this standby would be a bad primary even with all WAL."""
     backend_crashes: BackendCrashes = BackendCrashes()
     """This member's part of the cluster's present series of crashes."""
     archive_problems: tuple[str, ...] = ()
@@ -301,7 +327,7 @@ class Member(NamedTuple):
     substitute_settings: Mapping[str, object] = empty_mapping()
     """On a leader: the values that it uses instead of unusable stored settings. The other members use the same."""
     fast_failover_on: str = ""
-    """While `fast_failover` is set: the kind of its DCS. Only an agent that knows fast failover says so."""
+    """While `fast_failover` is set: the kind of its DCS. Only an agent that supports fast failover publishes this."""
     site: str | None = None
     """The member is in this rack, room or availability zone."""
     cluster: ClusterId = ClusterId()
@@ -322,15 +348,15 @@ class Member(NamedTuple):
         return cls(MemberName(name), conn_url or None, api_url or None, cluster=ClusterId(scope))
 
 
-@lru_cache(maxsize=1024)  # a cycle asks for each member's several times
+@lru_cache(maxsize=1024)  # a cycle asks for each member's slot several times
 def slot_name(member: str) -> str:
-    """The name of a member's replication slot. It matches Patroni's, because Patroni members create the slot too."""
-    out = []
+    """Returns the name of a member's replication slot. It matches Patroni's, because Patroni creates the slot too."""
+    characters = []
     for char in member.lower():
         if char in "-.":
-            out.append("_")
-        elif char == "_" or char.isascii() and char.isalnum():
-            out.append(char)
+            characters.append("_")
+        elif char == "_" or (char.isascii() and char.isalnum()):
+            characters.append(char)
         else:
-            out.append(f"u{ord(char):04d}")
-    return "".join(out)[:63]
+            characters.append(f"u{ord(char):04d}")
+    return "".join(characters)[:63]

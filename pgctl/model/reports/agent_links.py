@@ -11,9 +11,13 @@ _NOTICED_WITHIN = 10.0
 
 
 def unreached_by(observer: str, cluster: Cluster, answers: Mapping[str, PeerStatus]) -> Iterator[UnreachedAgent]:
-    """Yields the agents that are known to have run when the observer did not reach them, so that no restart explains it."""
-    reported = answers[observer].report.unreached_agents if observer in answers else None
-    for agent in reported or ():
+    """Yields the agents that the member `observer` cannot reach although they run.
+
+    An agent that has only just started is left out, because its restart explains that. If an agent does not report its
+    uptime, it counts as running once its key in the DCS would otherwise have expired.
+    """
+    unreached_agents = answers[observer].report.unreached_agents if observer in answers else None
+    for agent in unreached_agents or ():
         answer = answers.get(agent.name)
         if answer is None or not answer.answered:
             continue

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 
 class Health(StrEnum):
-    """An agent passes these values on to the holder of an access file."""
+    """The health of a server of the DCS. The values are published, to clients that have only an access file."""
 
     UP = "up"
     DOWN = "down"
@@ -28,10 +28,11 @@ class DcsServer(NamedTuple):
 
     @property
     def place(self) -> str:
-        """Its host, as the cluster's operators call it."""
+        """The name by which operators know its host: that of a member there, or else the server's own."""
         return self.members[0] if self.members else self.name
 
     def is_lost_with(self, names: Collection[str]) -> bool:
+        """Returns whether this server runs on one of the named hosts."""
         return any(name in names for name in (self.name, *self.members))
 
 
@@ -49,10 +50,11 @@ class DcsServers(NamedTuple):
 
     def with_health(self, *healths: Health, without: Collection[str] = ()) -> tuple[DcsServer, ...]:
         """Returns the servers of these healths, except those on the named hosts."""
-        return tuple(each for each in self.servers if each.health in healths and not each.is_lost_with(without))
+        return tuple(server for server in self.servers if server.health in healths and not server.is_lost_with(without))
 
 
 NOT_REPLICATED = DcsServers()
+"""Stands for a DCS that has no servers of its own, such as a file."""
 
 
 class FailoverDelay(NamedTuple):

@@ -40,20 +40,22 @@ class EtcdHost(NamedTuple):
 
     @property
     def outdated(self) -> bool:
-        """Whether a restart would change it."""
+        """Whether a restart would give this etcd another version or configuration."""
         return self.running != self.installed or self.reconfigured
 
 
 def describe_tolerance(members: Sequence[EtcdStatus]) -> str:
     """Says how many members may fail, and which do not answer."""
     unreachable = [member.name for member in members if member.problem]
-    spare = (len(members) - 1) // 2 - len(unreachable)
-    if spare < 1:
+    tolerated_failures = (len(members) - 1) // 2 - len(unreachable)
+    if tolerated_failures < 1:
         may_fail = "no other may fail" if unreachable else "none may fail"
     else:
-        may_fail = "any one may fail" if spare == 1 else f"any {spare} may fail"
-    without = f"{', '.join(unreachable)} {'is' if len(unreachable) == 1 else 'are'} unreachable, " if unreachable else ""
-    return f"{len(members)} {'member' if len(members) == 1 else 'members'}, {without}{may_fail}"
+        may_fail = "any one may fail" if tolerated_failures == 1 else f"any {tolerated_failures} may fail"
+    verb = "is" if len(unreachable) == 1 else "are"
+    unreachable_note = f"{', '.join(unreachable)} {verb} unreachable, " if unreachable else ""
+    noun = "member" if len(members) == 1 else "members"
+    return f"{len(members)} {noun}, {unreachable_note}{may_fail}"
 
 
 def describe(members: Sequence[EtcdStatus]) -> str:
@@ -73,37 +75,43 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
 
     Members of etcd may differ by one minor version, and etcd cannot be downgraded.
     """
-    own = next((member for member in members if member.name == name), EtcdStatus(name, ""))
+    this_member = next((member for member in members if member.name == name), EtcdStatus(name, ""))
     unreachable = [member.name for member in members if member.problem]
     target = _major_and_minor(installed)
     older = [member for member in members if member.version and _major_and_minor(member.version) < target]
+    previous_minor = (target[0], target[1] - 1)
+    min_release = _MIN_RELEASE_FOR_UPGRADE.get(target, ())
     problem = ""
     if unreachable:
         problem = f"etcd on {', '.join(unreachable)} is unreachable"
-    elif target < _major_and_minor(own.version):
-        problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {own.version}"
-    elif too_old := [member for member in older if _major_and_minor(member.version) < (target[0], target[1] - 1)]:
+    elif target < _major_and_minor(this_member.version):
+        problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {this_member.version}"
+    elif too_old := [member for member in older if _major_and_minor(member.version) < previous_minor]:
         version = too_old[0].version
         major, minor = _major_and_minor(version)
         problem = _CANNOT_FOLLOW.format(version, too_old[0].name, installed, f"{major}.{minor + 1}")
-    elif unpatched := [member for member in older if _numbers(member.version) < _MIN_RELEASE_FOR_UPGRADE.get(target, ())]:
-        min_release = ".".join(map(str, _MIN_RELEASE_FOR_UPGRADE[target]))
-        problem = _CANNOT_FOLLOW.format(
-            unpatched[0].version, unpatched[0].name, installed, f"{min_release} or a later patch release"
-        )
-    elif own in older and target >= _NEEDS_SNAPSHOT and not snapshot:
+    elif unpatched := [member for member in older if _version_numbers(member.version) < min_release]:
+        needed = f"{'.'.join(map(str, min_release))} or a later patch release"
+        problem = _CANNOT_FOLLOW.format(unpatched[0].version, unpatched[0].name, installed, needed)
+    elif this_member in older and target >= _NEEDS_SNAPSHOT and not snapshot:
         problem = (
             f"etcd on {name} has no snapshot yet, which {installed} needs: it writes one after `snapshot-count` changes"
         )
-    return EtcdHost(installed, own.version, own.leads, problem, tuple(member.name for member in older))
+    return EtcdHost(
+        installed=installed,
+        running=this_member.version,
+        leads=this_member.leads,
+        problem=problem,
+        older=tuple(member.name for member in older),
+    )
 
 
 def _major_and_minor(version: str) -> tuple[int, int]:
     """Returns (3, 4) for 3.4.23, and (0, 0) for a text that is not a version."""
-    return _numbers(version)[:2]
+    return _version_numbers(version)[:2]
 
 
-def _numbers(version: str) -> tuple[int, int, int]:
+def _version_numbers(version: str) -> tuple[int, int, int]:
     numbers = [int(part) if part.isdigit() else 0 for part in version.split(".")]
     major, minor, patch = [*numbers, 0, 0][:3]
     return major, minor, patch

@@ -14,6 +14,7 @@ class SkippedRule(NamedTuple):
     failed: str = ""
     """The name of its first condition that did not hold."""
     because: str = ""
+    """That condition's failure, in words."""
 
 
 class DataVerdict(NamedTuple):
@@ -37,7 +38,10 @@ class TaskReport(NamedTuple):
 
 
 class Explanation(NamedTuple):
-    """A field that the member does not report has its default. Patroni reports little more than its role and state."""
+    """The decision of a member's last cycle, and what it rested on. The names of the fields are published.
+
+    A field that the member does not report has its default. Patroni reports little more than its role and state.
+    """
 
     name: str = ""
     scope: str = ""
@@ -46,6 +50,7 @@ class Explanation(NamedTuple):
     rule: str | None = None
     """The id of the rule that applied in the last cycle; None before the first."""
     sentence: str = ""
+    """What that rule does, in words."""
     reason: str = ""
     facts: tuple[str, ...] = ()
     """The conditions that made the rule apply."""
@@ -54,7 +59,9 @@ class Explanation(NamedTuple):
     """For how long that rule has applied."""
     cycle_age_s: float | None = None
     looked_age_s: float | None = None
+    """The seconds since the agent last probed its server."""
     next_look_s: float | None = None
+    """The seconds until its next cycle."""
     job: JobProgress | None = None
     """The job that is running, or one that has just ended."""
     lease_left_s: float | None = None

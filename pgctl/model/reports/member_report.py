@@ -1,4 +1,7 @@
-"""What a member reports of itself over REST. `documents.member_report` writes and reads it. Values only."""
+"""What a member reports of itself over REST. `documents.report_document` writes and reads it. Values only.
+
+In the docstrings of the fields "it" is that member. A trial is a test in advance: see `observations.Trial`.
+"""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -33,8 +36,10 @@ from pgctl.model.wal.lsns import Lsn
 
 
 class MemberReport(NamedTuple):
-    """A field is None if it is unknown: the member runs Patroni or an earlier release, has not observed it, or was not
-    asked for details. A field that says "if" is also None if there is no such thing.
+    """The body of a member's answer to `GET /patroni`.
+
+    A field is None if it is unknown: the member runs Patroni or an earlier release, has not observed it, or was not
+    asked for details. A field whose docstring says "if there is one", or the like, is also None if there is none.
 
     A new field is published under its own name, and the codec needs nothing for it. Its docstring becomes its row in
     docs/reference/status-fields.md.
@@ -116,7 +121,7 @@ class MemberReport(NamedTuple):
     `queries`. A server that was only too busy for a new session has `busy` instead.
     """
 
-    # --- what it tells the election ---
+    # --- what an election needs to know ---
     wal_end: WalEnd | None = None
     """The `timeline` and `location` at which the WAL of a server ends that is down or starting. 0 means not known yet."""
     senders: tuple[Sender, ...] | None = None

@@ -1,4 +1,8 @@
-"""What the two clusters of a pair tell each other, and what an agent knows of the other one. Values only."""
+"""The reports that the two clusters of a pair exchange, and what an agent remembers of them. Pure.
+
+A pair is a primary cluster and a standby cluster at two sites; each is the other's partner. A term is a numbered period in
+which one of them may accept writes (`pair_setting.Term`). The names of the fields of `Report` and `Link` are published.
+"""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -22,7 +26,7 @@ class Lag(NamedTuple):
 
 
 class Report(NamedTuple):
-    """What one member says of its cluster. Server and positions are its own, so those of the leader count."""
+    """What one member reports of its cluster. The state and positions are of its own server, so only the leader's count."""
 
     pair_id: str
     cluster: str
@@ -44,8 +48,9 @@ class Report(NamedTuple):
     obstacle: str = ""
     """Why its cluster could not take part in a planned switch now."""
     requests: int = 0
+    """How many switchovers to the partner were requested in its cluster."""
     withdrawn: str = ""
-    """How many switches were requested there, and why the last request was withdrawn."""
+    """Why the last of those requests was withdrawn."""
     version: int = 0
     timeline: int = 0
     received: Lsn = Lsn(0)
@@ -53,7 +58,7 @@ class Report(NamedTuple):
     last_commit: str = ""
     """When the last commit that it has replayed was made."""
     kept_from: Lsn = Lsn(0)
-    """From where it keeps WAL for the standby cluster."""
+    """The position from which it retains WAL for the standby cluster."""
     lag: Lag | None = None
     repositories: tuple[str, ...] = ()
     """The hashes of the keys of its first and its second backup repository."""
@@ -62,7 +67,7 @@ class Report(NamedTuple):
     settings: Mapping[str, object] | None = None
     """`/config`, from the leader of the primary cluster."""
     findings: Mapping[str, object] | None = None
-    """What its trials have found, as `report_document.write_pgctl_fields` writes it."""
+    """The results of its `observations.Trial`s, as `report_document.write_pgctl_fields` writes them."""
     hazard: str = ""
     """The `hazards.Hazard` that its cluster's DCS shows for a promotion of that cluster."""
     logical_slots: tuple[str, ...] = ()
@@ -72,6 +77,7 @@ class Report(NamedTuple):
 
     @property
     def leads(self) -> bool:
+        """Whether the report is from the present leader of its cluster."""
         return self.reads_dcs and self.leader == self.member
 
 
@@ -97,7 +103,7 @@ class Contact(NamedTuple):
 
 
 class Link(NamedTuple):
-    """A contact as a member's status shows it."""
+    """The part of a `Contact` that a member publishes: its `own` last report, and that of the `partner`."""
 
     own: Report
     partner: Report | None = None
@@ -107,7 +113,7 @@ class Link(NamedTuple):
 
 
 def read_report(value: object) -> Report | None:
-    """Returns None unless the value names a pair and has a term."""
+    """Reads a report. Returns None unless the value names a pair and has a term."""
     document = json_values.fields(value)
     term = pair_setting.read_term(document.get("term"))
     if term is None or not json_values.text(document.get("pair_id")):
@@ -127,7 +133,7 @@ def read_report(value: object) -> Report | None:
 
 
 def write_report(report: Report) -> dict[str, object]:
-    """Leaves out empty fields, except those in which 0 differs from unknown."""
+    """Returns the report for JSON. It leaves out empty fields, except those in which 0 differs from unknown."""
     plain = json_values.fields(pair_setting.to_mapping(report._replace(settings=None)))
     lag = None if report.lag is None else report.lag._asdict()
     kept_if_zero = {"cleared_ago": report.cleared_ago, "lag": lag, "settings": report.settings}
@@ -135,15 +141,16 @@ def write_report(report: Report) -> dict[str, object]:
 
 
 def link_of(contact: Contact, now: Instant) -> Link | None:
-    """Returns None if this member has had no reason to talk to a partner."""
+    """Returns what a member publishes of its contact, or None if it has had no reason to talk to a partner."""
     if contact.own is None:
         return None
     since = contact.asked_since if contact.heard_at is None else contact.heard_at
-    return Link(contact.own, contact.report, 0.0 if since is None else max(0.0, now - since), contact.failure)
+    silent_for = 0.0 if since is None else max(0.0, now - since)
+    return Link(own=contact.own, partner=contact.report, silent_for=silent_for, failure=contact.failure)
 
 
 def write_link(link: Link) -> dict[str, object]:
-    """Leaves out the settings, which may hold secrets."""
+    """Returns the link for JSON, without the settings, which may hold secrets."""
     reports = {"own": link.own, "partner": link.partner}
     shown = {name: write_report(report._replace(settings=None)) for name, report in reports.items() if report is not None}
     return {**shown, "silent_for": round(link.silent_for, 3), "failure": link.failure}
@@ -151,9 +158,7 @@ def write_link(link: Link) -> dict[str, object]:
 
 def read_link(value: object) -> Link | None:
     document = json_values.fields(value)
-    own = read_report(document.get("own"))
-    return (
-        None
-        if own is None
-        else json_codec.read_stored(Link, document, own=own, partner=read_report(document.get("partner")))
-    )
+    own_report = read_report(document.get("own"))
+    if own_report is None:
+        return None
+    return json_codec.read_stored(Link, document, own=own_report, partner=read_report(document.get("partner")))

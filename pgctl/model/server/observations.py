@@ -1,4 +1,4 @@
-"""The values of which a member's report is made. The names of their fields are published."""
+"""The observations that make up a `MemberReport`, such as WAL positions and disk space. Their field names are published."""
 
 from enum import StrEnum
 from typing import NamedTuple
@@ -7,7 +7,7 @@ from pgctl.model.wal.lsns import Lsn
 
 
 class WalPositions(NamedTuple):
-    """A primary has only `location`, and a standby only the others."""
+    """A server's WAL positions under Patroni's names. A primary has only `location`, and a standby only the others."""
 
     location: Lsn | None = None
     received_location: Lsn | None = None
@@ -15,7 +15,7 @@ class WalPositions(NamedTuple):
     replayed_timestamp: str | None = None
     paused: bool | None = None
     hidden: str = ""
-    """The name of a position that was answered with null. That is not zero: it may hide the most advanced member."""
+    """The name of a position that the member reported as null. That does not mean zero: it may have the most WAL."""
 
 
 class Replication(NamedTuple):
@@ -30,7 +30,7 @@ class Replication(NamedTuple):
 
 
 class Sender(NamedTuple):
-    """How far a receiver has flushed, so that others judge a primary's standbys as it does itself."""
+    """A WAL sender of a primary: how far the standby `name` has flushed. Others then judge it as the primary does."""
 
     name: str = ""
     state: str = ""
@@ -38,7 +38,7 @@ class Sender(NamedTuple):
 
 
 class Lag(NamedTuple):
-    """The lag `age` seconds ago: `size` in bytes, and a lower bound in `seconds`. Both are None if unknown."""
+    """A standby's replication lag `age` seconds ago: `size` in bytes, and a lower bound in `seconds`. None is unknown."""
 
     age: float
     size: int | None
@@ -54,22 +54,27 @@ class DiskSpace(NamedTuple):
 
 
 class KeptWal(NamedTuple):
-    """The slot that holds the most WAL, and how many bytes."""
+    """The replication slot that retains the most WAL, and how many bytes."""
 
     size: int = 0
     slot: str = ""
 
 
 class ProbeTrouble(NamedTuple):
-    """Why a running server does not serve, as a `serving.Cause` and in words, or why it is too `busy` for a session."""
+    """Why a running server does not serve clients."""
 
     failure: str = ""
+    """A `serving.Cause`."""
     why: str = ""
+    """The failure in words."""
     for_s: float | None = None
     busy: str = ""
+    """Why the server was only too busy for a new session, which is no failure."""
 
 
 class JobProgress(NamedTuple):
+    """A job that `rule` has started. It has run `for_s` seconds, and has made no progress for `idle_s`."""
+
     name: str = ""
     rule: str = ""
     for_s: float = 0.0
@@ -85,15 +90,15 @@ class Subscription(NamedTuple):
 
 
 class ProxyProbe(NamedTuple):
-    """What this host found twice in a row while `leader` was the primary."""
+    """The failures of proxies and poolers that this host found twice in a row while `leader` was the primary."""
 
     leader: str = ""
     dead: tuple[str, ...] = ()
-    """The clients' addresses whose port for writes leads to no server."""
+    """The addresses for clients at which the write port leads to no server."""
     unreached: tuple[str, ...] = ()
     """The members whose port for the other hosts' proxies accepts no connection."""
     dead_poolers: tuple[str, ...] = ()
-    """The clients' addresses at which no pooler answers, if the cluster has poolers."""
+    """The addresses for clients at which no pooler answers, if the cluster has poolers."""
 
 
 class Page(NamedTuple):
@@ -123,7 +128,7 @@ class Obstacle(NamedTuple):
 
 
 class Limit(NamedTuple):
-    """How much of a parameter's limit is in use. `holder` is the slot, for a limit that each slot has."""
+    """A parameter that is a limit: `used` of its value `most` are in use. `holder` is the slot, for a limit per slot."""
 
     parameter: str = ""
     used: int = 0
@@ -132,7 +137,7 @@ class Limit(NamedTuple):
 
 
 class Volume(NamedTuple):
-    """A file system that the server writes to. `place` says what for, and `path` is a directory on it."""
+    """A file system that the server writes to. `place` is its purpose, such as `pg_wal`, and `path` is a directory on it."""
 
     place: str = ""
     path: str = ""
@@ -151,7 +156,7 @@ class Edit(NamedTuple):
     key: str = ""
     """The key of the section `postgresql` from which the file is written, such as `pg_hba` or `parameters`."""
     values: tuple[str, ...] = ()
-    """What that key needs to keep the change: all lines, or each `name=value`. It is empty if that would show a secret."""
+    """The value that would keep the change if that key had it: all lines, or each `name=value`. Empty if it has a secret."""
     is_local: bool = False
     """The member's own configuration file sets that key."""
 
@@ -166,17 +171,17 @@ class UnreachedAgent(NamedTuple):
 
 
 class Trial(StrEnum):
-    """What a member tries now, because it would have to do it after a change of primary.
+    """A test that a member runs in advance, of something that must work after a change of primary.
 
     The values are published, and are the ids of the checks that report them.
     """
 
     DATABASE = "database"  # a session in a database of its own server
-    SKIPPED = "untried"  # the same, if it fails for a reason that concerns only the agent's own session
+    SKIPPED = "untried"  # like DATABASE, but it failed for a reason that concerns only the agent's own session
     LIBRARY = "library"  # the file of a library that the catalogs name
     REPLICATION = "replication-login"  # a replication connection to another member
     REWIND = "rewind-login"  # a session on another member, with the privileges that pg_rewind needs
-    NO_REWIND = "rewind"  # the same, if the role has no password, so that a clone takes the place of a rewind
+    NO_REWIND = "rewind"  # like REWIND, but the role has no password, so that a clone takes the place of a rewind
 
 
 class FailedTrial(NamedTuple):

@@ -62,7 +62,7 @@ def _overridden_parameters(
     patch: Mapping[str, object],
     definitions: Mapping[str, Definition],
 ) -> Iterator[OverriddenSetting]:
-    cluster_values = _parameters_to_write(instance, conf, nothing(), section)
+    cluster_values = _parameters_to_write(instance, conf, empty_mapping(), section)
     member_values = _parameters_to_write(instance, conf, instance.section.local, section)
     alter_system_values = effective_alter_system(instance, conf)
     for key in ("parameters", f"parameters_{parameters.role_of(conf)}", "recovery_conf"):

@@ -120,7 +120,7 @@ class Configuration:
         local = self.bare.section.local if with_own else empty_mapping()
         options = pg_options.merge(local, document)
         configured_names = {name for section in rejections.sections(options).values() for name in section}
-        includes = rejections.includes(pg_options.merge(nothing(), document))
+        includes = rejections.includes(pg_options.merge(empty_mapping(), document))
         options = rejections.apply(options, dict.fromkeys(rejections.sections(options), includes))
         _, rejected_by_server = parameter_check.check_options(replace(self.bare, options=options))
         rejected = [parameter for parameter in rejected_by_server if parameter.name in configured_names]
@@ -133,7 +133,7 @@ class Configuration:
         Those that the local section overrides do not count.
         """
         section = self.bare.section
-        local_options = pg_options.merge(self.bare.section.local, nothing())
+        local_options = pg_options.merge(self.bare.section.local, empty_mapping())
         cluster_parameters = {name: value for name, value in new.parameters.items() if name not in local_options.parameters}
         parameter_sets = (cluster_parameters, *new.role_parameters.values())
         locked_out = () if local_options.pg_hba else lockout.locked_out(section, self.options(), new)
