@@ -1,4 +1,7 @@
-"""What the partner and the commands can ask an agent of a pair."""
+"""This module declares the REST operations that a pair of clusters adds to the agent.
+
+`REPORT` is sent by other agents, and the rest by the command line. `pgctl.pair.agent.extension` lists their handlers.
+"""
 
 from typing import Annotated, NamedTuple
 
@@ -12,36 +15,54 @@ from pgctl.rest.operation import NO_BODY, A, Level, Operation, Q
 
 
 class Admit(NamedTuple):
-    """`network` is that of the new cluster's site."""
+    """A new standby cluster asks the primary cluster to become its partner.
+
+    `pair` has the pair's id, and the new cluster's name and members. `network` is the network of its site.
+    """
 
     pair: Annotated[Pair, Form(pair_setting.read, pair_setting.to_mapping)]
     network: str | None = None
 
 
 class Switch(NamedTuple):
+    """This requests a planned switch. With `allow_hazard`, even a leader that would be a bad primary is promoted."""
+
     allow_hazard: bool = False
 
 
 class NewTerm(NamedTuple):
-    """The number of the term that a request begins, and for a switch the number of that request."""
+    """This is the answer to a request for a change of roles. `term` is the number of the term that it begins."""
 
     term: int
     requests: int | None = None
+    """For a planned switch, the serial number of this request (see `Pair.requests`)."""
 
 
 class Superuser(NamedTuple):
+    """This answer says whether the agent has changed the superuser's password."""
+
     changed: bool
 
 
 def _action(name: str, request: type[Q] | Form[Q], answer: type[A] | Form[A]) -> Operation[Q, A]:
-    return Operation("POST", schema.PAIR_REQUEST, Level.ADMINISTER, request, answer, 60, {"action": name}, needs_login=True)
+    """Returns an operation on the shared path `PAIR_REQUEST`, where the field `action` tells the operations apart."""
+    return Operation(
+        "POST",
+        schema.PAIR_REQUEST,
+        Level.ADMINISTER,
+        request,
+        answer,
+        within=60,
+        verb={"action": name},
+        needs_login=True,
+    )
 
 
-_REPORT = Form(partner.read_report, partner.write_report, "the body is not the report of a cluster")
+_REPORT_FORM = Form(partner.read_report, partner.write_report, "the body is not the report of a cluster")
 
-REPORT = Operation("POST", schema.PAIR, Level.ADMINISTER, _REPORT, _REPORT, 3, needs_login=True)
-"""A report can stop the primary, and brings settings that run programs."""
-ADMIT = _action("admit", Admit, _REPORT)
+REPORT = Operation("POST", schema.PAIR, Level.ADMINISTER, _REPORT_FORM, _REPORT_FORM, within=3, needs_login=True)
+"""Two agents exchange reports. This needs a login, as a report can stop the primary and bring settings that run programs."""
+ADMIT = _action("admit", Admit, _REPORT_FORM)
 SWITCH = _action("switch", Switch, NewTerm)
 PROMOTE = _action("promote", NO_BODY, NewTerm)
 WITHDRAW = _action("withdraw", NO_BODY, NewTerm)

@@ -1,4 +1,8 @@
-"""Whether a cluster can get a partner, and whether a pair could switch now. Pure."""
+"""This module judges whether a cluster can get a partner, and whether a pair could switch roles now. It does no I/O.
+
+The *partner* is the other cluster of a pair. A `Report` is what one member says about its cluster. A `Link` holds a
+member's own report, the partner's last report, and how long the partner has not answered.
+"""
 
 from collections.abc import Iterable
 from enum import StrEnum
@@ -17,14 +21,14 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_duration
 
-SILENT_AFTER = 6.0
+LINK_BROKEN_AFTER = 6.0
 """Seconds without an answer after which the link counts as broken: two exchanges have failed by then."""
-MOST_LAG = 5.0
+MAX_SWITCH_LAG = 5.0
 """Seconds of replay that a planned switch accepts. Writes would wait for them."""
 
 
-class Remote(StrEnum):
-    """What became of a remote primary that is no partner, as the standby leader finds it."""
+class RemoteState(StrEnum):
+    """This is the state of a remote primary that is not a partner, such as a plain PostgreSQL server."""
 
     WRITABLE = "writable"
     STANDBY = "standby"
@@ -33,32 +37,38 @@ class Remote(StrEnum):
 
 
 class Examination(NamedTuple):
-    """`has_all_wal`: the last record that the standby leader has replayed is the remote primary's shutdown checkpoint."""
+    """This is what a standby leader has found out before its promotion, if its remote primary is not a partner."""
 
-    remote: str = Remote.UNKNOWN
+    remote: str = RemoteState.UNKNOWN
     has_all_wal: bool = False
+    """Whether the last record that the standby leader has replayed is the remote primary's shutdown checkpoint."""
     hazard: str = ""
     """Why the standby leader would be a bad primary, to follow its name in a sentence."""
     losses: tuple[str, ...] = ()
-    """What its promotion loses even with all WAL."""
+    """What the promotion loses even if all WAL has arrived, such as the rows of unlogged tables."""
 
 
-def link_in(answers: Iterable[PeerStatus], pair: Pair, leader: str | None) -> Link | None:
-    """Returns the link as the leader shows it, or without a leader the one that was used last. Others have old ones."""
+def link_from_statuses(statuses: Iterable[PeerStatus], pair: Pair, leader: str | None) -> Link | None:
+    """Returns the link from the leader's status, because the other members' links are outdated.
+
+    If there is no leader, it returns the link of the member that has heard from the partner most recently.
+    """
     links = []
-    for answer in answers:
-        link = partner.read_link(answer.report.pair)
-        if link is not None and link.own.pair_id == pair.id and leader in (None, answer.name):
+    for status in statuses:
+        link = partner.read_link(status.report.pair)
+        if link is not None and link.own.pair_id == pair.id and leader in (None, status.name):
             links.append(link)
     return min(links, key=lambda link: (link.partner is None, link.silent_for), default=None)
 
 
 def is_broken(link: Link) -> bool:
-    return link.silent_for > SILENT_AFTER or (link.partner is None and bool(link.failure))
+    """Returns whether the partner has stopped answering, or has never answered although it was asked."""
+    has_never_answered = link.partner is None and bool(link.failure)
+    return link.silent_for > LINK_BROKEN_AFTER or has_never_answered
 
 
 def partner_was_promoted(cluster: Cluster, link: Link | None) -> bool:
-    """Returns whether only a backup repository shows this cluster that its partner has become the primary one."""
+    """Returns whether a backup repository shows that the partner was promoted, while the two are out of contact."""
     pair = cluster.settings.pair
     in_contact = link is not None and link.partner is not None and not is_broken(link)
     if pair is None or not pair.is_primary or in_contact:
@@ -66,8 +76,8 @@ def partner_was_promoted(cluster: Cluster, link: Link | None) -> bool:
     return any(state.partner_term > pair.term.number for state in cluster.backup)
 
 
-def describe_ways_out(scope: str, pair: Pair) -> str:
-    """Says how either cluster becomes the only primary one, after the partner was promoted out of contact."""
+def describe_split_brain_fix(scope: str, pair: Pair) -> str:
+    """Returns advice on how to end up with one primary cluster, after the partner was promoted out of contact."""
     return (
         f"if {pair.partner} is to continue, run `pgctl stop {scope}` here, and `pgctl start {scope}` once the link is back. "
         f"If {scope} is to continue, as after a drill, run `pgctl demote-cluster {pair.partner}` there, "
@@ -89,13 +99,13 @@ def describe_waiting_restart(scope: str, pair: Pair) -> str:
 
 
 def terms_conflict(link: Link) -> bool:
-    """Returns whether the clusters have different terms of one number, which an earlier release does not resolve."""
-    theirs = link.own.term if link.partner is None else link.partner.term
-    return theirs.number == link.own.term.number and theirs != link.own.term
+    """Returns whether the clusters have different terms with the same number. An earlier release cannot resolve that."""
+    partner_term = link.own.term if link.partner is None else link.partner.term
+    return partner_term.number == link.own.term.number and partner_term != link.own.term
 
 
-def lag_of(link: Link) -> Lag | None:
-    """Returns the lag as the primary cluster has last measured it."""
+def measured_lag(link: Link) -> Lag | None:
+    """Returns the standby cluster's lag, as the primary cluster has last measured it."""
     return link.own.lag if link.own.accepts_writes or link.partner is None else link.partner.lag
 
 
@@ -111,66 +121,74 @@ def switch_obstacle(pair: Pair, link: Link | None, *, allow_hazard: bool = False
         return "the clusters disagree on their last change of roles"
     if link.own.term != link.partner.term:
         return "a change of roles is under way"
-    if same := common_names(link.own.members, link.partner.members):
-        return f"both clusters have a member {same[0]}"
-    lag = lag_of(link)
+    if shared_names := common_names(link.own.members, link.partner.members):
+        return f"both clusters have a member {shared_names[0]}"
+    lag = measured_lag(link)
     if lag is None:
         return "the lag of the standby cluster is not known yet"
-    if lag.seconds > MOST_LAG:
+    if lag.seconds > MAX_SWITCH_LAG:
         return f"the standby cluster is {show_duration(lag.seconds)} behind"
     standby = link.partner if pair.is_primary else link.own
     untried = hazards.why_unknown(_as_status(standby))
-    return None if allow_hazard else hazard(pair, link) or (untried and f"{standby.member} {untried}")
+    if allow_hazard:
+        return None
+    if hazard := promotion_hazard(pair, link):
+        return hazard
+    return f"{standby.member} {untried}" if untried else None
 
 
-def hazard(pair: Pair, link: Link) -> str | None:
+def promotion_hazard(pair: Pair, link: Link) -> str | None:
     """Returns why the standby cluster's leader would be a bad primary, by the checks of a switchover inside a cluster."""
-    primary, standby = (link.own, link.partner) if pair.is_primary else (link.partner, link.own)
+    primary = link.own if pair.is_primary else link.partner
+    standby = link.partner if pair.is_primary else link.own
     if standby is None:
         return None
     if primary is not None and primary.proxy.hosts and not standby.proxy.hosts:
         return f"{standby.member} {hazards.describe(Hazard.PROXY)}"
-    site = Cluster(standby.cluster, settings=Settings(proxy=standby.proxy))
-    text = hazards.of_promotion(site, _as_status(standby), None if primary is None else _as_status(primary))
-    return text and f"{standby.member} {text}"
+    standby_cluster = Cluster(standby.cluster, settings=Settings(proxy=standby.proxy))
+    hazard = hazards.of_promotion(standby_cluster, _as_status(standby), None if primary is None else _as_status(primary))
+    return f"{standby.member} {hazard}" if hazard else None
 
 
-def losses(primary: Report) -> tuple[str, ...]:
+def switch_losses(primary: Report) -> tuple[str, ...]:
     """Returns what a planned switch away from this primary loses."""
     slots = (f"the logical slots ({', '.join(primary.logical_slots)})",) if primary.logical_slots else ()
     return (*slots, *promotion_losses.of_any_switchover(_as_status(primary).report))
 
 
 def _as_status(report: Report) -> PeerStatus:
-    return PeerStatus(report.member, True, hazard=report.hazard, report=report_document.read_pgctl_fields(report.findings))
+    """Converts a report into a member's status, which the checks of an ordinary switchover take."""
+    return PeerStatus(
+        report.member, reachable=True, hazard=report.hazard, report=report_document.read_pgctl_fields(report.findings)
+    )
 
 
-def author(report: Report) -> Member:
-    """Returns the member that has made that report."""
+def reporting_member(report: Report) -> Member:
+    """Returns the member that has made the report, with the address of its REST API."""
     address = report.members.get(report.member)
     return Member.from_addresses(report.cluster, report.member, address.api_url if address else None)
 
 
 def leaders(link: Link) -> list[Member]:
-    """Returns the member that speaks for each cluster."""
+    """Returns the members that have made the link's two reports. Normally these are the leaders of the two clusters."""
     reports = filter(None, (link.own, link.partner))
-    return [author(report) for report in reports if report.member in report.members]
+    return [reporting_member(report) for report in reports if report.member in report.members]
 
 
-def with_trials(link: Link, answers: Iterable[PeerStatus]) -> Link:
-    """Returns the link with the findings in these answers, because those in a report may be a minute old."""
-    findings = {answer.name: report_document.write_pgctl_fields(answer.report) for answer in answers}
+def with_fresh_findings(link: Link, statuses: Iterable[PeerStatus]) -> Link:
+    """Returns the link with the trials' findings from these statuses, because those in a report may be a minute old."""
+    findings = {status.name: report_document.write_pgctl_fields(status.report) for status in statuses}
 
-    def renewed(report: Report) -> Report:
+    def refresh(report: Report) -> Report:
         return report._replace(findings=findings.get(report.member) or report.findings)
 
-    return link._replace(own=renewed(link.own), partner=None if link.partner is None else renewed(link.partner))
+    return link._replace(own=refresh(link.own), partner=None if link.partner is None else refresh(link.partner))
 
 
-def common_names(ours: Iterable[str], theirs: Iterable[str]) -> list[str]:
+def common_names(own_names: Iterable[str], partner_names: Iterable[str]) -> list[str]:
     """Returns the names that both clusters use. PostgreSQL would take the other site's member for a synchronous standby."""
-    known = {name.lower() for name in theirs}
-    return sorted(name for name in ours if name.lower() in known)
+    lowercase_partner_names = {name.lower() for name in partner_names}
+    return sorted(name for name in own_names if name.lower() in lowercase_partner_names)
 
 
 def why_no_new_partner(cluster: Cluster) -> str | None:

@@ -1,4 +1,8 @@
-"""What this feature adds to the verdict on a cluster: its partner, and whether a standby cluster gets WAL. Pure."""
+"""This module adds a pair's checks, status lines and metrics to the verdict on a cluster. It does no I/O.
+
+The *partner* is the other cluster of the pair. The `Link` holds the last reports of both clusters' leaders, and how long
+the partner has not answered. `CHECKS`, at the end, lists the checks.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, datetime
@@ -16,44 +20,48 @@ from pgctl.verdict.checks import Check, Extension, Impact, needing_dcs
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
-_FAR_BEHIND = 60.0
-"""Seconds of lag that need a person."""
+_MAX_LAG = 60.0
+"""Seconds of replication lag above which the standby cluster is reported."""
 _CLOCK_SKEW = 2.0
-_STANDBY_CLUSTER = "Standby cluster"
-_FOLLOWS = "Follows"
-_AT_RISK = "At risk"
+"""Seconds by which the clocks of the two sites may differ."""
+_STANDBY_CLUSTER_LABEL = "Standby cluster"
+_FOLLOWS_LABEL = "Follows"
+_AT_RISK_LABEL = "At risk"
 _PROMOTE = "pgctl promote-cluster"
 
 
-def link_of(reading: Reading, pair: Pair) -> Link | None:
-    return readiness.link_in(reading.answers, pair, reading.cluster.leader_name if reading.cluster else None)
+def _find_link(reading: Reading, pair: Pair) -> Link | None:
+    return readiness.link_from_statuses(reading.answers, pair, reading.cluster.leader_name if reading.cluster else None)
 
 
-def _paired(find: Callable[[Reading, Pair, Link], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
-    """Wraps a check so that it runs only if a member has said how it reaches the partner."""
+def _needing_link(find: Callable[[Reading, Pair, Link], Iterable[Finding]]) -> Callable[[Reading], Iterable[Finding]]:
+    """Wraps a check so that it runs only if the cluster has a partner, and a member has reported its link."""
 
     def run(reading: Reading) -> Iterable[Finding]:
         pair = reading.known_cluster.settings.pair if reading.known_cluster else None
-        link = link_of(reading, pair) if pair else None
+        link = _find_link(reading, pair) if pair else None
         return find(reading, pair, link) if pair and link else ()
 
     return run
 
 
 def _promoted_partner(reading: Reading) -> Iterator[Finding]:
-    """Reports a promotion that only the repository shows. This cluster keeps serving, because it may be a drill."""
+    """Reports a promotion of the partner that only the backup repository shows.
+
+    This cluster keeps accepting writes, because the promotion may be a drill.
+    """
     cluster = reading.known_cluster
     pair = cluster.settings.pair if cluster else None
-    if cluster and pair and readiness.partner_was_promoted(cluster, link_of(reading, pair)):
+    if cluster and pair and readiness.partner_was_promoted(cluster, _find_link(reading, pair)):
         yield Finding(
             f"{pair.partner} was promoted while the sites were out of contact",
             "it has recorded that in the backup repository, which would not show a withdrawal",
-            readiness.describe_ways_out(reading.scope, pair),
+            readiness.describe_split_brain_fix(reading.scope, pair),
         )
 
 
 def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
-    """Reports a cluster that accepts no writes until it hears of its partner, and names the way out."""
+    """Reports a cluster that accepts no writes until its unreachable partner answers."""
     if link.own.accepts_writes or not readiness.is_broken(link):
         return
     evidence = link.failure or "no answer in time"
@@ -67,7 +75,7 @@ def _waiting_for_partner(reading: Reading, pair: Pair, link: Link) -> Iterator[F
         problem = f"the last WAL of {pair.partner} has not reached {link.own.member}"
         yield Finding(problem, evidence, f"start the member that has it, or restore the link. `{_PROMOTE}` accepts its loss")
     elif reading.known_cluster and readiness.partner_was_promoted(reading.known_cluster, link):
-        return
+        return  # `_promoted_partner` reports this
     elif pair.is_primary and link.own.cleared_ago is None:
         problem = f"{reading.scope} was out of service, and cannot ask {pair.partner} whether that was promoted meanwhile"
         yield Finding(problem, evidence, remedy)
@@ -93,41 +101,53 @@ def _no_primary_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Fi
 
 
 def _still_gets_commits(reading: Reading, link: Link) -> bool:
-    """Returns whether the partner's server has sent commits since its agents fell silent, as behind a closed REST port."""
-    at = json_values.timestamp(link.own.last_commit or None)[0]
-    if at is None or not link.own.streams:
+    """Returns whether commits have arrived since the partner's agents stopped answering.
+
+    Its primary still runs then, and perhaps only the REST port is blocked.
+    """
+    committed_at = json_values.timestamp(link.own.last_commit or None)[0]
+    if committed_at is None or not link.own.streams:
         return False
-    return 0 <= (reading.now - at).total_seconds() + _CLOCK_SKEW < link.silent_for - readiness.SILENT_AFTER
+    max_commit_age = (reading.now - committed_at).total_seconds() + _CLOCK_SKEW
+    broken_for = link.silent_for - readiness.LINK_BROKEN_AFTER
+    return 0 <= max_commit_age < broken_for
 
 
 def _broken_link(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
     if not readiness.is_broken(link):
         return
-    check = f"check the hosts of {pair.partner} and the network between the sites"
-    lost = "If it is permanently lost, run `pgctl unpair`" if pair.is_primary else f"If that site is lost, run `{_PROMOTE}`"
+    advice = f"check the hosts of {pair.partner} and the network between the sites"
+    advice_if_lost = (
+        "If it is permanently lost, run `pgctl unpair`" if pair.is_primary else f"If that site is lost, run `{_PROMOTE}`"
+    )
     yield Finding(
         f"no member of {pair.partner} has answered for {show_duration(link.silent_for)}",
         link.failure or "no answer in time",
-        f"{check}. {lost}",
+        f"{advice}. {advice_if_lost}",
         follows=(("pair-waits", ""), ("pair-promoted", "")),
     )
 
 
-def _standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
-    """Reports a standby cluster that answers and does not keep up. It reports a missing stream itself."""
+def _lagging_standby_cluster(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
+    """Reports a standby cluster that answers, but lags or receives no WAL.
+
+    Only the primary cluster reports a missing stream here. In the standby cluster, `_leader_not_streaming` does.
+    """
     if link.partner is None or readiness.is_broken(link):
         return
-    name = pair.partner if pair.is_primary else reading.scope
-    lag = readiness.lag_of(link)
-    where = f"`pgctl status` at {name} says why"
+    standby_scope = pair.partner if pair.is_primary else reading.scope
+    lag = readiness.measured_lag(link)
+    see_status = f"`pgctl status` at {standby_scope} says why"
     if pair.is_primary and link.own.accepts_writes and not link.partner.streams:
         yield Finding(
-            f"the standby cluster {name} receives no WAL", link.partner.obstacle or "its leader reports this", where
+            f"the standby cluster {standby_scope} receives no WAL",
+            link.partner.obstacle or "its leader reports this",
+            see_status,
         )
-    elif lag is not None and lag.seconds > _FAR_BEHIND:
+    elif lag is not None and lag.seconds > _MAX_LAG:
         evidence = f"it has {show_bytes(lag.size)} to replay, of which {show_bytes(lag.missing_size)} have not arrived"
         remedy = "check the bandwidth between the sites, and the disk of its leader"
-        problem = f"the standby cluster {name} is {show_duration(lag.seconds)} behind"
+        problem = f"the standby cluster {standby_scope} is {show_duration(lag.seconds)} behind"
         yield Finding(problem, evidence, remedy, follows=(("remote-primary", ""),))
 
 
@@ -146,14 +166,16 @@ def _common_names(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]
         yield Finding(f"{pair.partner} has a member {name} too", "PostgreSQL knows standbys by their names", remedy, name)
 
 
-def _other_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
-    here = link.own.proxy
-    if pair.leader and (bool(here.hosts), here.pooler) != (bool(pair.proxy.hosts), pair.proxy.pooler):
+def _different_proxies(reading: Reading, pair: Pair, link: Link) -> Iterator[Finding]:
+    own_proxy = link.own.proxy
+    is_same_choice = bool(own_proxy.hosts) == bool(pair.proxy.hosts) and own_proxy.pooler == pair.proxy.pooler
+    has_partner_reported = bool(pair.leader)
+    if has_partner_reported and not is_same_choice:
         remedy = "run `pgctl setup` at both sites with the same choice of --proxy and --pooler"
         yield Finding(f"{pair.partner} does not have the same proxies as {reading.scope}", "their settings differ", remedy)
 
 
-def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def _leader_not_streaming(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a standby cluster whose leader does not stream, with or without a partner."""
     remote = cluster.settings.standby_cluster
     leader = cluster.leader_member
@@ -173,22 +195,27 @@ def _remote_primary(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 # --- the lines of `pgctl status` --------------------------------------------------------------------------------------
 
 
-def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
+def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    """Yields the label and the text of each line that a pair adds to `pgctl status`."""
     cluster = reading.known_cluster
     pair = cluster.settings.pair if cluster else None
     if cluster is None or pair is None:
         return
-    link = link_of(reading, pair)
+    link = _find_link(reading, pair)
     if readiness.partner_was_promoted(cluster, link):
-        yield _STANDBY_CLUSTER, f"none; {pair.partner} was promoted"
-        yield _AT_RISK, f"all commits that {pair.partner} lacks are set aside on contact, unless its promotion is withdrawn"
+        yield _STANDBY_CLUSTER_LABEL, f"none; {pair.partner} was promoted"
+        yield (
+            _AT_RISK_LABEL,
+            f"all commits that {pair.partner} lacks are set aside on contact, unless its promotion is withdrawn",
+        )
         return
-    yield _STANDBY_CLUSTER if pair.is_primary else _FOLLOWS, _partner_line(pair, link)
+    partner_label = _STANDBY_CLUSTER_LABEL if pair.is_primary else _FOLLOWS_LABEL
+    yield partner_label, _partner_line(pair, link)
     if link is not None and (link.own.accepts_writes or not pair.is_primary):
-        yield _AT_RISK, at_risk(reading.scope, pair, link)
+        yield _AT_RISK_LABEL, _describe_commits_at_risk(reading.scope, pair, link)
     if link is not None and link.own.cleared_ago is not None and readiness.restart_would_wait(pair, link):
         yield "Restart", readiness.describe_waiting_restart(reading.scope, pair)
-    if left_behind := _left_behind(cluster, pair):
+    if left_behind := _describe_set_aside_commits(cluster, pair):
         yield "Left behind", left_behind
 
 
@@ -199,18 +226,19 @@ def _partner_line(pair: Pair, link: Link | None) -> str:
         declared = ", and is declared lost" if pair.partner_lost else ""
         return f"{pair.partner}, which has not answered for {show_duration(link.silent_for)}{declared}"
     state = f"{pair.partner}, {link.partner.running} of {len(link.partner.members)} members"
-    if (lag := readiness.lag_of(link)) is not None:
+    if (lag := readiness.measured_lag(link)) is not None:
         state += f", {show_duration(lag.seconds)} behind" if pair.is_primary else f", {show_duration(lag.seconds)} ahead"
     obstacle = readiness.switch_obstacle(pair, link)
-    return f"{state}; {'ready for a switchover' if obstacle is None else f'no switchover now: {obstacle}'}"
+    switch_readiness = "ready for a switchover" if obstacle is None else f"no switchover now: {obstacle}"
+    return f"{state}; {switch_readiness}"
 
 
-def at_risk(scope: str, pair: Pair, link: Link) -> str:
-    """Says what the loss of the primary cluster's site would cost now."""
+def _describe_commits_at_risk(scope: str, pair: Pair, link: Link) -> str:
+    """Returns which commits would be lost if the primary cluster's site were lost now."""
     site = f"the site of {scope if pair.is_primary else pair.partner}"
-    lag = readiness.lag_of(link)
+    lag = readiness.measured_lag(link)
     if not pair.is_primary and (readiness.is_broken(link) or lag is None or not link.own.streams):
-        return f"losing {site} would lose what it has committed since {_last_commit(link.own)}"
+        return f"losing {site} would lose what it has committed since {_describe_last_commit(link.own)}"
     if lag is None:
         return f"unknown, because {pair.partner} has reported no position"
     if readiness.is_broken(link):
@@ -221,43 +249,46 @@ def at_risk(scope: str, pair: Pair, link: Link) -> str:
     return f"losing {site} would lose {amount}"
 
 
-def _last_commit(report: Report) -> str:
-    at = json_values.timestamp(report.last_commit or None)[0]
-    return "the last WAL arrived" if at is None else show_moment(at)
+def _describe_last_commit(report: Report) -> str:
+    committed_at = json_values.timestamp(report.last_commit or None)[0]
+    return "the last WAL arrived" if committed_at is None else show_moment(committed_at)
 
 
-def _left_behind(cluster: Cluster, pair: Pair) -> str | None:
-    """Says what the members have set aside since the partner's emergency promotion. The one with the most is named."""
+def _describe_set_aside_commits(cluster: Cluster, pair: Pair) -> str | None:
+    """Returns which commits were set aside because the partner lacks them after its emergency promotion, or None.
+
+    Each diverged member records its loss when it is reinitialized. The member with the greatest loss is named.
+    """
     if pair.is_primary or not pair.term.forced:
         return None
-    since = datetime.fromtimestamp(pair.term.since, UTC)
-    losses = [
-        (event.lost.commits or 0, event.lost.size, str(event.lost), event.member)
-        for event in cluster.event_history.events
-        if event.what == EventKind.REINITIALIZE
-        and event.lost is not None
-        and (json_values.timestamp(event.at)[0] or since) > since
-    ]
+    promoted_at = datetime.fromtimestamp(pair.term.since, UTC)
+    losses = []
+    for event in cluster.event_history.events:
+        if event.what != EventKind.REINITIALIZE or event.lost is None:
+            continue
+        reinitialized_at = json_values.timestamp(event.at)[0]
+        if reinitialized_at is not None and reinitialized_at > promoted_at:
+            losses.append((event.lost.commits or 0, event.lost.size, str(event.lost), event.member))
     if not losses:
         return None
-    *_, amount, member = max(losses)
-    took_over = f"which {'got its role back' if pair.term.is_withdrawal else 'took over'} at {show_moment(since)}"
+    _commits, _size, amount, member = max(losses)
+    took_over = f"which {'got its role back' if pair.term.is_withdrawal else 'took over'} at {show_moment(promoted_at)}"
     return f"{amount} never reached {pair.partner}, {took_over}: {member} keeps them beside its data, in *.diverged-DATE"
 
 
 def _gauges(reading: Reading) -> Iterator[tuple[str, str, float]]:
-    """Only the leader has figures of the partner, and a figure that is not known is left out."""
+    """Yields the name, help text and value of each metric that is known. Only the leader knows those of the partner."""
     pair = reading.known_cluster.settings.pair if reading.known_cluster else None
     if pair is None:
         return
     yield "pgctl_pair_primary", "1 if this is the primary cluster of its pair", pair.is_primary
-    if (link := link_of(reading, pair)) is None:
+    if (link := _find_link(reading, pair)) is None:
         return
     yield "pgctl_pair_silent_seconds", "Seconds since the other cluster last answered", link.silent_for
     yield "pgctl_pair_switch_ready", "1 if a planned switch would be accepted", not readiness.switch_obstacle(pair, link)
-    lag = readiness.lag_of(link)
+    lag = readiness.measured_lag(link)
     if lag is not None and (pair.is_primary or not readiness.is_broken(link)):
-        if not readiness.is_broken(link):  # otherwise its position is old, and gives only the most that is at risk
+        if not readiness.is_broken(link):  # an outdated position gives no lag, only an upper bound of what is at risk
             yield "pgctl_pair_lag_seconds", "Seconds by which the standby cluster's replay is behind", lag.seconds
         yield "pgctl_pair_at_risk_seconds", "Seconds of WAL that the standby cluster has not received", lag.missing_seconds
         yield "pgctl_pair_at_risk_bytes", "The same in bytes", lag.missing_size
@@ -270,19 +301,19 @@ _WARNING = Severity.WARNING
 CHECKS = (
     Check("pair-promoted", _ERROR, "Both clusters may accept writes, and the commits of one will be set aside.",
           _promoted_partner, Impact.PROBLEM, after="store-alarm", is_outage=True),
-    Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _paired(_waiting_for_partner), Impact.PROBLEM,
-          after="store-alarm", is_outage=True),
-    Check("primary-cluster", _ERROR, "Clients may be unable to write at either site.", _paired(_no_primary_cluster),
+    Check("pair-waits", _ERROR, "No writes are accepted here meanwhile.", _needing_link(_waiting_for_partner),
+          Impact.PROBLEM, after="store-alarm", is_outage=True),
+    Check("primary-cluster", _ERROR, "Clients may be unable to write at either site.", _needing_link(_no_primary_cluster),
           Impact.PROBLEM, after="standby", is_outage=True),
-    Check("pair-link", _ERROR, _LOST_WITH_SITE, _paired(_broken_link), Impact.RISK, after="standby"),
-    Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_remote_primary), Impact.RISK, after="standby"),
-    Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _paired(_standby_cluster), Impact.RISK, after="standby"),
+    Check("pair-link", _ERROR, _LOST_WITH_SITE, _needing_link(_broken_link), Impact.RISK, after="standby"),
+    Check("remote-primary", _ERROR, _LOST_WITH_SITE, needing_dcs(_leader_not_streaming), Impact.RISK, after="standby"),
+    Check("standby-cluster", _ERROR, _LOST_WITH_SITE, _needing_link(_lagging_standby_cluster), Impact.RISK, after="standby"),
     Check("pair-terms", _ERROR, "Settings do not reach the standby cluster, and a switchover to it is refused.",
-          _paired(_conflicting_terms), Impact.RISK, after="standby"),
-    Check("pair-names", _ERROR, "A commit may count as synchronous, and be lost in a failover.", _paired(_common_names),
-          Impact.RISK, after="standby"),
+          _needing_link(_conflicting_terms), Impact.RISK, after="standby"),
+    Check("pair-names", _ERROR, "A commit may count as synchronous, and be lost in a failover.",
+          _needing_link(_common_names), Impact.RISK, after="standby"),
     Check("pair-proxies", _WARNING, "Applications that connect through the proxies cannot follow a switch.",
-          _paired(_other_proxies), after="standby"),
+          _needing_link(_different_proxies), after="standby"),
 )  # fmt: skip
 
-EXTENSION = Extension(CHECKS, _lines, (_STANDBY_CLUSTER, _FOLLOWS, _AT_RISK), _gauges)
+EXTENSION = Extension(CHECKS, _status_lines, (_STANDBY_CLUSTER_LABEL, _FOLLOWS_LABEL, _AT_RISK_LABEL), _gauges)

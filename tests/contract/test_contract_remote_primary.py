@@ -22,7 +22,7 @@ def test_a_standby_cluster_is_promoted_only_after_the_shutdown_checkpoint(tmp_pa
         published = SimpleNamespace(last_view=SimpleNamespace(last_read=cluster, server=beta.look()))
         services = SimpleNamespace(server=beta.server, published_state=published)
         monkeypatch.setattr(remote_primary.remote_primary, "upstream", lambda _: alpha.upstream())
-        monkeypatch.setattr(remote_primary, "_harm_of_promotion", lambda *_: (None, ()))
+        monkeypatch.setattr(remote_primary, "_hazard_and_losses", lambda *_: (None, ()))
         monkeypatch.setattr(remote.roles, "request", lambda *_: remote_primary.examine(services, None))
 
         def outcome():

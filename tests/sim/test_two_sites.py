@@ -94,13 +94,13 @@ def test_a_partner_that_was_declared_lost_is_waited_for_only_after_its_return(na
 
 def test_a_pair_with_two_terms_of_one_number_recovers(monkeypatch):
     """Earlier releases gave an emergency promotion the number of the handover."""
-    forced = protocol.forced
+    forced = protocol.with_emergency_promotion
 
     def without_skipping(view, pair):
         record = forced(view, pair)
         return record._replace(term=record.term._replace(number=2))
 
-    monkeypatch.setattr(protocol, "forced", without_skipping)
+    monkeypatch.setattr(protocol, "with_emergency_promotion", without_skipping)
     check(1, AFTER_HANDOVER)
 
 

@@ -1,1 +1,1 @@
-"""What a pair adds to the agent: `extension` lists it."""
+"""This package is the agent's part of a pair of clusters: the exchange of reports, and the REST handlers."""

@@ -1,7 +1,10 @@
-"""Exchanges reports with the partner. It decides nothing.
+"""This module exchanges reports with the partner, which is the other cluster of a pair. It decides nothing.
 
-A request carries this member's report, and the answer that of the other member. What is heard goes into the next view. The
-leaders talk every few seconds. Any other member asks only while its cluster has no leader, or while it is not cleared.
+A request carries this member's `Report`, and the answer carries the other member's. What this agent has learned is kept as
+its `Contact`, which goes into the next cycle's view.
+
+The two leaders exchange reports every few seconds. Any other member asks only while its cluster has no leader, or while it
+lacks *clearance*: recent evidence that its cluster is still the primary one (see `ha.superseded`).
 """
 
 import logging
@@ -29,48 +32,55 @@ from pgctl.rest.client import ApiCall, CallResult
 log = logging.getLogger(__name__)
 
 _TASK = "partner"
-EVERY = 3.0
+EXCHANGE_INTERVAL = 3.0
 """Seconds between two exchanges."""
-_WHILE_CHANGING = 0.25
-_HURRIES_FOR = 30.0
-"""Seconds after a change for which a step that clients wait for is followed closely."""
+_FAST_INTERVAL = 0.25
+"""Seconds between two exchanges during a change of roles, because clients are waiting."""
+_FAST_EXCHANGES_FOR = 30.0
+"""Seconds for which `_FAST_INTERVAL` is used, counted from the last change of this member's urgent state."""
 _ANSWER_WITHIN = Seconds(3.0)
 _POSITIONS_WITHIN = Seconds(0.5)
-_LOOK = Seconds(0.02)
-_CHANGES = threading.Lock()
-"""Held while a contact is replaced. Nothing waits meanwhile."""
+_POLL_INTERVAL = Seconds(0.02)
+_CONTACT_LOCK = threading.Lock()
+"""This lock is held while the contact is replaced. No I/O is done under it."""
 
 
 def change_contact(services: SharedServices, pair: Pair, change: Callable[[Contact], Contact]) -> None:
-    """Changes what the next view has of the partner. What was heard of an earlier partner is dropped."""
+    """Applies `change` to the contact that the next view gets. A contact with an earlier partner is discarded first."""
     published = services.published_state
-    with _CHANGES:
-        published.contact = change(published.contact if published.contact.pair_id == pair.id else Contact(pair.id))
+    with _CONTACT_LOCK:
+        contact = published.contact if published.contact.pair_id == pair.id else Contact(pair.id)
+        published.contact = change(contact)
 
 
-def report_now(services: SharedServices, view: View, pair: Pair) -> Report:
-    """Returns this member's report with the positions of this moment, if its server gives them."""
+def build_current_report(services: SharedServices, view: View, pair: Pair) -> Report:
+    """Returns this member's complete report. An idle leader queries its server for the current WAL positions."""
     if view.leads and view.server.queried and view.running is None:
         with suppress(ServerError):
             view = replace(view, server=view.server.with_positions(services.server.positions(_POSITIONS_WITHIN)))
     report = reports.own_report(view, pair, services.published_state.read().scope)
     report = report._replace(findings=report_document.write_pgctl_fields(services.published_state.observations))
-    last = services.published_state.contact.own
-    return report._replace(lag=last.lag if last is not None and report.accepts_writes else None)
+    last_report = services.published_state.contact.own
+    return report._replace(lag=last_report.lag if last_report is not None and report.accepts_writes else None)
 
 
-def hear(services: SharedServices, pair: Pair, own: Report, report: Report) -> None:
-    """Notes the report of a member of either cluster, and wakes the loop if a decision may depend on it."""
-    after = reports.after_member if report.cluster == own.cluster else reports.after_partner
-    before = services.published_state.contact
-    change_contact(services, pair, lambda contact: after(contact, pair, report, services.clock.now()))
+def record_report(services: SharedServices, pair: Pair, own_report: Report, report: Report) -> None:
+    """Adds a received report to the contact, and wakes the loop if a decision may depend on it.
+
+    The report may come from the partner, or from another member of this cluster.
+    """
+    update = reports.with_member_report if report.cluster == own_report.cluster else reports.with_partner_report
+    old_contact = services.published_state.contact
+    change_contact(services, pair, lambda contact: update(contact, pair, report, services.clock.now()))
     contact = services.published_state.contact
-    is_news = before.highest != contact.highest or _essence(before.report) != _essence(contact.report)
-    if is_news or (pair.is_primary and own.cleared_ago is None):
+    has_new_term = old_contact.highest != contact.highest
+    has_urgent_change = _urgent_fields(old_contact.report) != _urgent_fields(contact.report)
+    awaits_clearance = pair.is_primary and own_report.cleared_ago is None
+    if has_new_term or has_urgent_change or awaits_clearance:
         services.wakeup.set()
 
 
-def _essence(report: Report | None) -> object:
+def _urgent_fields(report: Report | None) -> object:
     """Returns the fields whose change the other cluster should learn at once."""
     if report is None:
         return None
@@ -79,38 +89,42 @@ def _essence(report: Report | None) -> object:
 
 
 def tasks(services: SharedServices) -> Iterator[Task]:
-    yield Task(_TASK, Link(services).talk, EVERY, _news)
+    yield Task(_TASK, ReportExchanger(services).run_once, EXCHANGE_INTERVAL, _own_urgent_state)
 
 
-def _news(view: View) -> object:
-    """Returns what this member reports at once when it changes, or None if the cluster has no partner."""
+def _own_urgent_state(view: View) -> object:
+    """Returns a value whose change makes this member report at once, or None if the cluster has no partner."""
     pair = view.settings.pair
-    return pair and (_essence(reports.own_report(view, pair, "")), pair.step)
+    if pair is None:
+        return None
+    return _urgent_fields(reports.own_report(view, pair, scope="")), pair.step
 
 
-class Link:
-    """It remembers what the task has last reported, and the samples from which it measures the lag."""
+class ReportExchanger:
+    """This task sends reports. It remembers the last urgent state, and the samples from which it measures the lag."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._reported: object = None
+        self._last_urgent_state: object = None
         self._changed_at = 0.0
         self._samples: tuple[lag.Sample, ...] = ()
 
-    def talk(self) -> float:
+    def run_once(self) -> float:
         """Exchanges reports if this member has to, and returns the seconds until the next time."""
         began = self._services.clock.now()
         view = self._services.published_state.last_view
         pair = view.settings.pair
-        news = _news(view)
-        is_news = news != self._reported
-        if is_news:
-            self._reported = news
+        urgent_state = _own_urgent_state(view)
+        has_changed = urgent_state != self._last_urgent_state
+        if has_changed:
+            self._last_urgent_state = urgent_state
             self._changed_at = began
-        hurries = pair is not None and pair.step is not Step.SETTLED and began - self._changed_at < _HURRIES_FOR
-        if pair is not None and self._has_to_ask(view, pair, at_once=is_news or hurries):
+        roles_are_changing = pair is not None and pair.step is not Step.SETTLED
+        is_urgent = roles_are_changing and began - self._changed_at < _FAST_EXCHANGES_FOR
+        if pair is not None and self._has_to_ask(view, pair, at_once=has_changed or is_urgent):
             self._exchange(view, pair)
-        return began + (_WHILE_CHANGING if hurries else EVERY) - self._services.clock.now()
+        interval = _FAST_INTERVAL if is_urgent else EXCHANGE_INTERVAL
+        return began + interval - self._services.clock.now()
 
     def _has_to_ask(self, view: View, pair: Pair, *, at_once: bool) -> bool:
         if _lacks_clearance(view, pair):
@@ -118,82 +132,99 @@ class Link:
         if view.another_leads or (view.cluster is None and not view.lease.held):
             return False
         heard_at = self._services.published_state.contact.heard_at
-        # The primary cluster asks regularly, and that serves both.
-        return at_once or pair.is_primary or heard_at is None or self._services.clock.now() - heard_at > EVERY + 0.5
+        if at_once or pair.is_primary:
+            return True
+        # The primary cluster's regular request informs both sides, so the standby cluster asks only if that is overdue.
+        return heard_at is None or self._services.clock.now() - heard_at > EXCHANGE_INTERVAL + 0.5
 
     def _exchange(self, view: View, pair: Pair) -> None:
+        """Sends this member's report, records the answers or their absence, and measures the lag."""
         began = self._services.clock.now()
-        own = report_now(self._services, view, pair)
-        targets = self._targets(view, pair)
+        own_report = build_current_report(self._services, view, pair)
+        targets = self._members_to_ask(view, pair)
         change_contact(
-            self._services, pair, lambda contact: contact._replace(own=own, asked_since=contact.asked_since or began)
+            self._services, pair, lambda contact: contact._replace(own=own_report, asked_since=contact.asked_since or began)
         )
-        problems = self._ask(targets, pair, own)
+        problems = self._send_report(targets, pair, own_report)
         contact = self._services.published_state.contact
-        if contact.asked_since is not None and problems:
+        has_partner_answered = contact.asked_since is None
+        if problems and not has_partner_answered:
             if not contact.failure:
                 log.warning("no member of %s answers: %s", pair.partner, problems[0])
             change_contact(self._services, pair, lambda contact: contact._replace(failure=problems[0]))
-        if not own.accepts_writes:
+        # An exchange that was cut short without an answer measures nothing: the partner's position is an old one.
+        if not own_report.accepts_writes:
             self._samples = ()
-        elif problems or contact.asked_since is None:  # an exchange that was cut short has only the position of the last
-            self._measure(pair, own, lag.Sample(began, own.received), contact.report)
+        elif problems or has_partner_answered:
+            self._measure_lag(pair, own_report, lag.Sample(began, own_report.received), contact.report)
         if contact.report is not None:
-            note_repositories(self._services, view, contact.report)
+            store_repositories(self._services, view, contact.report)
 
-    def _targets(self, view: View, pair: Pair) -> Mapping[str, str]:
-        """Returns name → URL of the members to ask: the partner's leader alone while all is well."""
+    def _members_to_ask(self, view: View, pair: Pair) -> Mapping[str, str]:
+        """Returns the URLs of the members to ask, by name.
+
+        Normally that is the partner's leader alone. After an unanswered request, and in an emergency promotion, it is all
+        the partner's members. A member that lacks clearance also asks its own cluster's members, which may have evidence.
+        """
         contact = self._services.published_state.contact
-        last = contact.report
+        last_report = contact.report
         urls = {name: address.api_url for name, address in pair.members.items()}
         if _lacks_clearance(view, pair):
             members = view.last_read.members if view.last_read is not None else ()
             return urls | {member.name: member.api_url or "" for member in members if member.name != view.me}
-        all_is_well = contact.asked_since is None and pair.step is not Step.FENCING
-        if all_is_well and last is not None and last.leads and last.member in urls:
-            return {last.member: urls[last.member]}
+        is_leader_enough = contact.asked_since is None and pair.step is not Step.FENCING
+        if is_leader_enough and last_report is not None and last_report.leads and last_report.member in urls:
+            return {last_report.member: urls[last_report.member]}
         return urls
 
-    def _ask(self, targets: Mapping[str, str], pair: Pair, own: Report) -> list[str]:
-        """Notes each answer as it comes, and returns why members of the partner gave none.
+    def _send_report(self, targets: Mapping[str, str], pair: Pair, own_report: Report) -> list[str]:
+        """Sends the report to all targets at once, and records each answer as it arrives.
 
-        A member that is silent does not delay the news that this one has meanwhile.
+        Returns why members of the partner gave no report, or ["no answer in time"] if no reason is known. It stops early,
+        and returns an empty list, if the next exchange is due or the partner has answered during a change of roles. So an
+        unreachable member does not delay this member's next report.
         """
         # No cluster is named, which saves a round trip between the sites. Both ends check the id of the pair instead.
-        calls = [ApiCall.of(Member.from_addresses("", name, url), operations.REPORT, own) for name, url in targets.items()]
+        calls = [
+            ApiCall.of(Member.from_addresses("", name, url), operations.REPORT, own_report) for name, url in targets.items()
+        ]
         pending = [self._services.client.begin(call, budget=_ANSWER_WITHIN) for call in calls]
         deadline = self._services.clock.now() + _ANSWER_WITHIN
-        hurries = pair.step is not Step.SETTLED
+        roles_are_changing = pair.step is not Step.SETTLED
         problems = []
         while pending and self._services.clock.now() < deadline and not self._services.tasks.stopped():
             was_answered = self._services.published_state.contact.asked_since is None
-            if self._services.tasks.is_due(_TASK) or (was_answered and hurries):
+            if self._services.tasks.is_due(_TASK) or (was_answered and roles_are_changing):
                 return []
-            pending[0].answer(_LOOK)
+            pending[0].answer(_POLL_INTERVAL)
             for call in list(pending):
                 if (result := call.answer(Seconds(0))) is not None:
                     pending.remove(call)
-                    problem = self._take(result, pair, own)
-                    problems += [problem] if problem and result.call.name in pair.members else []
+                    problem = self._record_answer(result, pair, own_report)
+                    if problem and result.call.name in pair.members:
+                        problems.append(problem)
         return problems or ["no answer in time"]
 
-    def _take(self, result: CallResult, pair: Pair, own: Report) -> str | None:
-        """Notes the report in an answer, or returns why there is none."""
+    def _record_answer(self, result: CallResult, pair: Pair, own_report: Report) -> str | None:
+        """Records the report in an answer and returns None, or returns why the answer has no report."""
         report = partner.read_report(result.document)
         if report is not None and report.pair_id == pair.id:
-            hear(self._services, pair, own, report)
+            record_report(self._services, pair, own_report, report)
             return None
-        said = result.problem if result.response is None else result.response.text[:200]
-        return f"{result.call.name}: {said}"
+        problem = result.problem if result.response is None else result.response.text[:200]
+        return f"{result.call.name}: {problem}"
 
-    def _measure(self, pair: Pair, own: Report, sample: lag.Sample, standby: Report | None) -> None:
+    def _measure_lag(self, pair: Pair, own_report: Report, sample: lag.Sample, standby: Report | None) -> None:
         self._samples = lag.with_sample(self._samples, sample, standby.replayed if standby else Lsn(0))
-        measured = own._replace(lag=lag.measure(self._samples, standby) if standby else None)
-        change_contact(self._services, pair, lambda contact: contact._replace(own=measured))
+        report_with_lag = own_report._replace(lag=lag.measure(self._samples, standby) if standby else None)
+        change_contact(self._services, pair, lambda contact: contact._replace(own=report_with_lag))
 
 
-def note_repositories(services: SharedServices, view: View, primary: Report) -> None:
-    """Stores what the primary cluster says of its backup repositories. The members here then ask for their keys."""
+def store_repositories(services: SharedServices, view: View, primary: Report) -> None:
+    """Has the standby cluster's leader store what the primary cluster reports about its backup repositories.
+
+    The report has only hashes of the repositories' keys. Once these are in the DCS, the members ask for the keys.
+    """
     pair = view.settings.pair
     if view.cluster is None or pair is None or pair.is_primary or not view.leads or primary.settings is None:
         return

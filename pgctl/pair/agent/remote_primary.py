@@ -1,4 +1,7 @@
-"""What a standby leader can find out and arrange when its remote primary is no partner, but a plain server, say."""
+"""These handlers help to promote a standby cluster whose remote primary is not a partner, such as a plain server.
+
+Such a primary has no agent that reports on it, so the standby leader connects to the server itself.
+"""
 
 import socket
 from contextlib import suppress
@@ -15,7 +18,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.pair.operations import Superuser
-from pgctl.pair.readiness import Examination, Remote
+from pgctl.pair.readiness import Examination, RemoteState
 from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.sql import connection, roles
 from pgctl.postgresql.wal import waldump
@@ -24,9 +27,11 @@ from pgctl.primitives.units import Seconds
 from pgctl.setup import renewal
 
 _CONNECT_WITHIN = 2.0
-_WITHIN = 10.0
+_WORK_WITHIN = 10.0
 _CHECKPOINT_LENGTHS = (160, 168, 176)
 """Bytes from the beginning of a checkpoint record, or of its segment, to its end. It depends on the version."""
+_STATE_PRECEDENCE = (RemoteState.WRITABLE, RemoteState.STANDBY, RemoteState.UNKNOWN, RemoteState.STOPPED)
+"""If the remote primary has several hosts, the first of these states that any host has counts for all."""
 _RECORDED_COLLATIONS = """
 SELECT coalesce('ICU ' || coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'), datcollate), datcollversion
 FROM pg_database d WHERE datallowconn AND datcollversion <> pg_database_collation_actual_version(oid)"""
@@ -43,86 +48,95 @@ def examine(services: SharedServices, _command: Command[None]) -> Examination:
     if upstream is None or view.last_read is None or view.server.phase is not Phase.STANDBY:
         return Examination()
     instance = services.server.configured()
-    hazard, losses = _harm_of_promotion(services, view.last_read)
-    hosts = [_ask(instance, Upstream(upstream.name, host.strip(), upstream.port)) for host in upstream.host.split(",")]
-    states = {state for state, _ in hosts}
-    remote = next(state for state in (Remote.WRITABLE, Remote.STANDBY, Remote.UNKNOWN, Remote.STOPPED) if state in states)
+    hazard, losses = _hazard_and_losses(services, view.last_read)
+    servers = [Upstream(upstream.name, host.strip(), upstream.port) for host in upstream.host.split(",")]
+    probes = [_probe_server(instance, server) for server in servers]
+    remote_state = min((state for state, _ in probes), key=_STATE_PRECEDENCE.index)
+    remote_lsn = max(lsn for _, lsn in probes)
+
     positions = services.server.positions(Seconds(_CONNECT_WITHIN))
-    replayed = positions.replay_lsn or Lsn(0)
-    has_most = replayed >= max(positions.lsn or 0, *(position for _, position in hosts))
+    replay_lsn = positions.replay_lsn or Lsn(0)
+    is_caught_up = replay_lsn >= max(positions.lsn or 0, remote_lsn)
     timeline = positions.timeline or view.server.timeline or 1
-    has_all_wal = remote is not Remote.WRITABLE and has_most and _ends_with_shutdown(instance, timeline, replayed)
-    return Examination(remote, has_all_wal, hazard or "", losses)
+    has_all_wal = (
+        remote_state is not RemoteState.WRITABLE and is_caught_up and _ends_with_shutdown(instance, timeline, replay_lsn)
+    )
+    return Examination(remote=remote_state, has_all_wal=has_all_wal, hazard=hazard or "", losses=losses)
 
 
-def _harm_of_promotion(services: SharedServices, cluster: Cluster) -> tuple[str | None, tuple[str, ...]]:
-    """Returns this member's hazard, and what its promotion loses.
+def _hazard_and_losses(services: SharedServices, cluster: Cluster) -> tuple[str | None, tuple[str, ...]]:
+    """Returns why this member would be a bad primary, if it would, and what its promotion loses.
 
-    The remote primary has no agent to ask, so it is taken to have all that its catalogs name, in the recorded versions.
+    The checks compare this member with the primary, which has no agent to ask. So they assume that the primary passes every
+    trial, and has the versions of the collations that are recorded in the catalogs.
     """
     published = services.published_state
     published.repeat_trials(False)  # in all databases
-    own = PeerStatus(services.name, True, hazard=hazards.of_standby_cluster(cluster) or "", report=published.observations)
+    cluster_hazard = hazards.of_standby_cluster(cluster) or ""
+    own_status = PeerStatus(services.name, reachable=True, hazard=cluster_hazard, report=published.observations)
     try:
-        recorded = MemberReport(collations=_recorded_collations(services.server.configured()), failed_trials=())
+        assumed_report = MemberReport(collations=_recorded_collations(services.server.configured()), failed_trials=())
     except ServerError as error:
-        return f"could not read its catalogs ({error.message})", promotion_losses.of_any_switchover(own.report)
-    remote = PeerStatus(remote_primary.NAME, True, report=recorded)
-    return hazards.of_promotion(cluster, own, remote) or hazards.why_unknown(own), promotion_losses.of_any_switchover(
-        own.report
-    )
+        return f"could not read its catalogs ({error.message})", promotion_losses.of_any_switchover(own_status.report)
+    remote_status = PeerStatus(remote_primary.NAME, reachable=True, report=assumed_report)
+    hazard = hazards.of_promotion(cluster, own_status, remote_status) or hazards.why_unknown(own_status)
+    return hazard, promotion_losses.of_any_switchover(own_status.report)
 
 
 def _recorded_collations(instance: Instance) -> dict[str, str]:
-    """Returns locale → the version with which a database was made, where this host has another. Raises ServerError."""
-    deadline = instance.after(_WITHIN)
+    """Returns the recorded collation version of each locale for which this host has another one. Raises ServerError."""
+    deadline = instance.after(_WORK_WITHIN)
     with connection.local(instance, "inspection", deadline) as conn:
         query = _RECORDED_COLLATIONS if conn.server_version >= 150000 else _RECORDED_COLLATIONS_BEFORE_15
         return {str(locale): str(version) for locale, version in conn.rows(query, None, deadline)}
 
 
-def _ask(instance: Instance, server: Upstream) -> tuple[Remote, Lsn]:
-    """Returns the state of one server and its position, by the replication login."""
+def _probe_server(instance: Instance, server: Upstream) -> tuple[RemoteState, Lsn]:
+    """Returns a server's state and WAL position, which it asks for over a replication connection."""
     try:
         socket.create_connection((server.host, server.port), _CONNECT_WITHIN).close()
         deadline = instance.after(_CONNECT_WITHIN)
         with connection.remote_replication(instance, server, deadline) as conn:
             position = lsns.parse(str(conn.row("IDENTIFY_SYSTEM", None, deadline)[2]))
             # A primary whose sessions begin read-only is still a primary.
-            read_only, by_default = (
-                conn.row(f"SHOW {name}", None, deadline)[0] == "on"
-                for name in ("transaction_read_only", "default_transaction_read_only")
-            )
+            is_read_only = conn.row("SHOW transaction_read_only", None, deadline)[0] == "on"
+            is_read_only_by_default = conn.row("SHOW default_transaction_read_only", None, deadline)[0] == "on"
     except ConnectionRefusedError:
-        return Remote.STOPPED, Lsn(0)
+        return RemoteState.STOPPED, Lsn(0)
     except (OSError, UnicodeError, ServerError):
-        return Remote.UNKNOWN, Lsn(0)
-    return Remote.STANDBY if read_only and not by_default else Remote.WRITABLE, position
+        return RemoteState.UNKNOWN, Lsn(0)
+    state = RemoteState.STANDBY if is_read_only and not is_read_only_by_default else RemoteState.WRITABLE
+    return state, position
 
 
 def _ends_with_shutdown(instance: Instance, timeline: int, end: Lsn) -> bool:
-    """Returns whether the last record before that position is a shutdown checkpoint."""
+    """Returns whether the last WAL record before `end` is a shutdown checkpoint.
+
+    WAL cannot be read backwards, so pg_waldump is started at each position where such a record could begin.
+    """
     for length in _CHECKPOINT_LENGTHS:
         with suppress(ServerError):
-            lines = waldump.dump(instance, timeline, Lsn(end - length), instance.after(_WITHIN), until=end).lines
+            lines = waldump.dump(instance, timeline, Lsn(end - length), instance.after(_WORK_WITHIN), until=end).lines
             if records := [line for line in lines if line.startswith("rmgr:")]:
                 return "desc: CHECKPOINT_SHUTDOWN" in records[-1]
     return False
 
 
-def own_superuser(services: SharedServices, _command: Command[None]) -> Superuser:
-    """Gives the superuser the password of this member's file, in a cluster that `pgctl setup` made from another server.
+def set_superuser_password(services: SharedServices, _command: Command[None]) -> Superuser:
+    """Gives the superuser the password from this member's configuration file, unless that password works already.
 
-    Until its promotion such a cluster has that server's roles, and its agents log in over the socket without a password.
+    This is for a cluster that `pgctl setup` cloned from a plain server. Until its promotion such a cluster has that
+    server's roles, and its agents log in over the Unix socket without a password.
     """
     instance = services.server.configured()
     if not renewal.has_ca(services.own.read()) or not instance.options.use_unix_socket:
         return Superuser(changed=False)
     if services.published_state.last_view.server.phase is not Phase.PRIMARY:
         raise RequestRefused(f"{services.name} is not the primary")
-    deadline = instance.after(_WITHIN)
+    deadline = instance.after(_WORK_WITHIN)
     with suppress(ServerError), connection.local(instance, "promotion", deadline, host="localhost"):
-        return Superuser(changed=False)
+        return Superuser(changed=False)  # the login over TCP has worked
+
     with connection.local(instance, "promotion", deadline) as conn:
         roles.create_superuser(conn, instance.section.superuser, deadline)
     return Superuser(changed=True)

@@ -1,4 +1,8 @@
-"""`switchover --to-cluster`, `promote-cluster` and `demote-cluster` in a pair. The agents continue after Ctrl-C."""
+"""This module carries out `switchover --to-cluster`, `promote-cluster` and `demote-cluster` in a pair of clusters.
+
+Each command sends a request to a leader's agent, and then only watches, so the change of roles continues after Ctrl-C. It
+watches the `Link`, which holds the last reports of both clusters' leaders.
+"""
 
 from collections.abc import Callable
 
@@ -30,48 +34,64 @@ def switch(
     context: CommandContext, cluster: Cluster, target: str, *, allow_hazard: bool, dry_run: bool, wait: bool, force: bool
 ) -> ExitCode:
     """Makes `target`, which is this cluster or its partner, the primary cluster. Raises PgctlError."""
-    pair = _pair_with(cluster, target)
+    pair = _require_pair(cluster, target)
     source = pair.partner if target == cluster.scope else cluster.scope
     if dry_run:
         permission.check_leader(context, cluster, schema.PAIR_REQUEST)
     link = read_link(context, cluster, pair)
-    if pair.is_primary == (target == cluster.scope) and link is not None and _report_of(link, target).accepts_writes:
-        return _result(context, "switchover", target, "already so", f"{_report_of(link, target).member} is the primary")
-    if (why := readiness.switch_obstacle(pair, link, allow_hazard=True)) is not None or link is None:
-        raise RequestRefused(f"the switchover to {target} is refused", detail=why or "", hint="`pgctl status` says more.")
-    link = readiness.with_trials(link, member_operations.try_members(context, readiness.leaders(link)))
-    if (hazard := readiness.hazard(pair, link)) is not None:
-        if not allow_hazard:
-            hint = "Fix that, or add --allow-hazard."
-            raise RequestRefused(f"the switchover to {target} is refused", detail=hazard, hint=hint)
-        context.warn(hazard)
-    old = _report_of(link, source)
-    new = _report_of(link, target)
+    primary_scope = cluster.scope if pair.is_primary else pair.partner
+    if target == primary_scope and link is not None and _cluster_report(link, target).accepts_writes:
+        return _print_result(
+            context, "switchover", target, "already so", f"{_cluster_report(link, target).member} is the primary"
+        )
+    link = _check_switch(context, pair, link, target, allow_hazard=allow_hazard)
+    old_primary = _cluster_report(link, source)
+    new_primary = _cluster_report(link, target)
     if dry_run or not force:
-        context.print_message(*_switch_steps(cluster, link, old, new))
+        context.print_message(*_describe_switch(cluster, link, old_primary, new_primary))
     if dry_run:
-        return _result(context, "switchover", target, "would be done", "nothing was changed")
+        return _print_result(context, "switchover", target, "would be done", "nothing was changed")
     if not force:
         prompt.confirm(f"Switch from {source} to {target}?")
     context.sent_requests.append(f"switchover to {target}")
     context.withdrawal_hint = (
         f"Until its primary begins to stop, `pgctl flush switchover` on a member of {source} withdraws it."
     )
-    leader = readiness.author(old)
-    accepted = request(context, leader, operations.SWITCH, Switch(allow_hazard))
+    leader = readiness.reporting_member(old_primary)
+    new_term = request(context, leader, operations.SWITCH, Switch(allow_hazard))
     if not wait:
-        return _result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
-    new = _await_primary(context, cluster, target, accepted, _SWITCH_WITHIN)
-    follows = _await(context, cluster, _FOLLOWS_WITHIN, lambda _, now: _report_of(now, source).streams) is not None
-    after = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
+        return _print_result(context, "switchover", target, "started", "`pgctl status` shows how far it is")
+    new_primary = _await_primary(context, cluster, target, new_term, _SWITCH_WITHIN)
+    follows = _await_streaming(context, cluster, source)
+    source_state = f"{source} follows it" if follows else f"{source} does not follow it yet: see `pgctl status`"
     code = outcome.confirm(context, cluster) if follows else ExitCode.UNKNOWN
-    losses = readiness.losses(old)
+    losses = readiness.switch_losses(old_primary)
     loss = f"{' and '.join(losses)} were lost" if losses else "nothing was lost"
-    detail = f"{new.member} is the primary on timeline {new.timeline}, {loss}, and {after}"
-    return _result(context, "switchover", target, "done", detail, code)
+    detail = f"{new_primary.member} is the primary on timeline {new_primary.timeline}, {loss}, and {source_state}"
+    return _print_result(context, "switchover", target, "done", detail, code)
 
 
-def _pair_with(cluster: Cluster, target: str) -> Pair:
+def _check_switch(context: CommandContext, pair: Pair, link: Link | None, target: str, *, allow_hazard: bool) -> Link:
+    """Has both leaders repeat their trials, and returns the link with the findings. Raises RequestRefused if not ready."""
+    refusal = f"the switchover to {target} is refused"
+    obstacle = readiness.switch_obstacle(pair, link, allow_hazard=True)  # hazards are judged after the trials
+    if obstacle is not None or link is None:
+        raise RequestRefused(refusal, detail=obstacle or "", hint="`pgctl status` says more.")
+    link = readiness.with_fresh_findings(link, member_operations.try_members(context, readiness.leaders(link)))
+    if (hazard := readiness.promotion_hazard(pair, link)) is not None:
+        if not allow_hazard:
+            raise RequestRefused(refusal, detail=hazard, hint="Fix that, or add --allow-hazard.")
+        context.warn(hazard)
+    return link
+
+
+def _await_streaming(context: CommandContext, cluster: Cluster, scope: str) -> bool:
+    """Waits until the leader of the cluster named `scope` streams, and returns whether it does."""
+    link = _poll_link(context, cluster, _FOLLOWS_WITHIN, lambda _pair, link: _cluster_report(link, scope).streams)
+    return link is not None
+
+
+def _require_pair(cluster: Cluster, target: str) -> Pair:
     pair = cluster.settings.pair
     if pair is None:
         hint = "`pgctl token new --standby-cluster` makes one. For other standby clusters see `pgctl demote-cluster`."
@@ -81,15 +101,16 @@ def _pair_with(cluster: Cluster, target: str) -> Pair:
     return pair
 
 
-def _switch_steps(cluster: Cluster, link: Link, old: Report, new: Report) -> list[str]:
-    lag = readiness.lag_of(link)
+def _describe_switch(cluster: Cluster, link: Link, old_primary: Report, new_primary: Report) -> list[str]:
+    lag = readiness.measured_lag(link)
+    lag_seconds = lag.seconds if lag else 0
     steps = [
-        f"{old.member} will be stopped. {new.member} will be promoted once it has replayed all WAL, and {old.cluster} "
-        f"will follow {new.cluster}.",
-        f"Writes will pause for a few seconds at most. {new.cluster} is {show_duration(lag.seconds if lag else 0)} behind.",
-        forecast.loss_with_all_wal(readiness.losses(old)),
+        f"{old_primary.member} will be stopped. {new_primary.member} will be promoted once it has replayed all WAL, "
+        f"and {old_primary.cluster} will follow {new_primary.cluster}.",
+        f"Writes will pause for a few seconds at most. {new_primary.cluster} is {show_duration(lag_seconds)} behind.",
+        forecast.loss_with_all_wal(readiness.switch_losses(old_primary)),
     ]
-    if cluster.settings.slots and cluster.scope == old.cluster:
+    if cluster.settings.slots and cluster.scope == old_primary.cluster:
         steps.append(f"The replication slots of the setting `slots` stay behind: {', '.join(cluster.settings.slots)}.")
     return steps
 
@@ -103,15 +124,15 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     if pair.is_primary and link is not None and link.own.accepts_writes:
         if readiness.restart_would_wait(pair, link) and not dry_run:
             _declare_lost(context, pair, link.own, force=force)
-        return _result(context, "promotion", cluster.scope, "already so", f"{link.own.member} is the primary")
+        return _print_result(context, "promotion", cluster.scope, "already so", f"{link.own.member} is the primary")
     if link is None or (cluster.leader is None and not cluster.settings.pause):
         raise RequestRefused(f"{cluster.scope} has no leader that answers", hint="`pgctl explain` says why.")
     context.print_message(*_promotion_warnings(cluster, pair, link))
-    if not pair.is_primary and (hazard := readiness.hazard(pair, link)) is not None:
+    if not pair.is_primary and (hazard := readiness.promotion_hazard(pair, link)) is not None:
         context.warn(hazard)  # as in a failover, writes matter more
     if dry_run:
         permission.check_leader(context, cluster, schema.PAIR_REQUEST)
-        return _result(context, "promotion", cluster.scope, "would be done", "nothing was changed")
+        return _print_result(context, "promotion", cluster.scope, "would be done", "nothing was changed")
     if not force:
         prompt.confirm(f"Promote {cluster.scope}?")
     context.sent_requests.append(f"promotion of {cluster.scope}")
@@ -120,25 +141,27 @@ def promote(context: CommandContext, cluster: Cluster, *, dry_run: bool, force: 
     if cluster.settings.pause:  # any member may be the one that `pgctl start` starts
         for member in cluster.members:
             request(context, member, operations.PROMOTE, None)
-        return _result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
-    leader = readiness.author(link.own)
-    accepted = request(context, leader, operations.PROMOTE, None)
-    new = _await_primary(context, cluster, cluster.scope, accepted, 2 * cluster.settings.ttl + 60)
-    detail = f"{new.member} is the primary on timeline {new.timeline} after {context.clock.now() - began:.1f} s"
-    if new.from_repository:
-        context.print_message(new.from_repository)
-    return _result(context, "promotion", cluster.scope, "done", detail, outcome.confirm(context, cluster))
+        return _print_result(context, "promotion", cluster.scope, "done", "it may accept writes; run `pgctl start`")
+    leader = readiness.reporting_member(link.own)
+    new_term = request(context, leader, operations.PROMOTE, None)
+    new_primary = _await_primary(context, cluster, cluster.scope, new_term, 2 * cluster.settings.ttl + 60)
+    detail = (
+        f"{new_primary.member} is the primary on timeline {new_primary.timeline} after {context.clock.now() - began:.1f} s"
+    )
+    if new_primary.from_repository:
+        context.print_message(new_primary.from_repository)
+    return _print_result(context, "promotion", cluster.scope, "done", detail, outcome.confirm(context, cluster))
 
 
-def _declare_lost(context: CommandContext, pair: Pair, own: Report, *, force: bool) -> None:
-    """Lets the running primary cluster restart without its silent partner."""
+def _declare_lost(context: CommandContext, pair: Pair, own_report: Report, *, force: bool) -> None:
+    """Asks the user, and then lets the running primary cluster restart without asking its unreachable partner."""
     context.print_message(
-        f"{pair.partner} does not answer. Until it does, {own.cluster} will restart without asking it.",
+        f"{pair.partner} does not answer. Until it does, {own_report.cluster} will restart without asking it.",
         f"If {pair.partner} is promoted meanwhile, both clusters will accept writes.",
     )
     if not force:
         prompt.confirm(f"Declare {pair.partner} lost?")
-    request(context, readiness.author(own), operations.PROMOTE, None)
+    request(context, readiness.reporting_member(own_report), operations.PROMOTE, None)
 
 
 def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
@@ -147,7 +170,7 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitC
     assert pair is not None
     scope = cluster.scope
     if not pair.is_primary:
-        return _result(context, "demotion", scope, "already so", f"{pair.partner} is the primary cluster")
+        return _print_result(context, "demotion", scope, "already so", f"{pair.partner} is the primary cluster")
     if not pair.revocable:
         detail = f"only an emergency promotion that {pair.partner} has not learned of can be withdrawn"
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
@@ -162,10 +185,13 @@ def withdraw(context: CommandContext, cluster: Cluster, *, force: bool) -> ExitC
     if not force:
         prompt.confirm(f"Withdraw the promotion of {scope}?")
     context.sent_requests.append(f"demotion of {scope}")
-    request(context, readiness.author(link.own), operations.WITHDRAW, None)
-    if _has_primary(context.read_until(scope, context.deadline(_FOLLOWS_WITHIN), lambda now: not _has_primary(now))):
+    request(context, readiness.reporting_member(link.own), operations.WITHDRAW, None)
+    last_read = context.read_until(scope, context.deadline(_FOLLOWS_WITHIN), lambda latest: not _has_primary(latest))
+    if _has_primary(last_read):
         raise OutcomeUnknown(f"the primary of {scope} is not known to have stopped", hint="`pgctl status` says more.")
-    return _result(context, "demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers")
+    return _print_result(
+        context, "demotion", scope, "done", f"it accepts no writes, and follows {pair.partner} once that answers"
+    )
 
 
 def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
@@ -178,16 +204,16 @@ def warn_of_waiting_restart(context: CommandContext, cluster: Cluster) -> None:
 
 def warn_of_promoted_partner(context: CommandContext, cluster: Cluster, pair: Pair, link: Link | None) -> None:
     if readiness.partner_was_promoted(cluster, link):
-        ways_out = readiness.describe_ways_out(cluster.scope, pair)
+        ways_out = readiness.describe_split_brain_fix(cluster.scope, pair)
         context.warn(f"the backup repository shows that {pair.partner} was promoted: {ways_out}")
 
 
 def _has_primary(cluster: Cluster) -> bool:
-    return any(each.role in (Role.PRIMARY, Role.PROMOTED) and each.state != State.STOPPED for each in cluster.members)
+    return any(member.role in (Role.PRIMARY, Role.PROMOTED) and member.state != State.STOPPED for member in cluster.members)
 
 
 def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
-    """Says what will be lost, and what two sites cannot rule out."""
+    """Returns sentences on which commits an emergency promotion loses, and on the risk of a split brain."""
     scope = cluster.scope
     if link.partner is not None and not readiness.is_broken(link):
         return [
@@ -205,12 +231,12 @@ def _promotion_warnings(cluster: Cluster, pair: Pair, link: Link) -> list[str]:
             f"{silence} {scope} has handed over to it, so it may be accepting writes.",
             f"Once they are in contact {pair.partner} then stops, and sets aside what it has committed.",
         ]
-    at = json_values.timestamp(link.own.last_commit or None)[0]
-    last = "is not known" if at is None else f"was made at {show_moment(at)}"
+    committed_at = json_values.timestamp(link.own.last_commit or None)[0]
+    commit_time = "is not known" if committed_at is None else f"was made at {show_moment(committed_at)}"
     has_backups = bool(cluster.settings.postgresql.get("backup_repository"))
-    later = f"Later ones will be missing here{', unless the backup repository has them' if has_backups else ''}."
+    later_commits = f"Later ones will be missing here{', unless the backup repository has them' if has_backups else ''}."
     return [
-        f"{silence} The last commit that reached {scope} {last}. {later}",
+        f"{silence} The last commit that reached {scope} {commit_time}. {later_commits}",
         f"If {pair.partner} is only cut off, it still accepts writes. It stops as soon as it reaches {scope}.",
         "Until then `pgctl demote-cluster` withdraws this promotion.",
     ]
@@ -227,48 +253,58 @@ def request(context: CommandContext, member: Member, operation: Operation[Q, A],
 
 
 def read_link(context: CommandContext, cluster: Cluster, pair: Pair) -> Link | None:
-    """Asks the leader, or without one all members, what it knows of both clusters."""
-    members = [each for each in membership.with_silent(cluster) if cluster.leader_name in (None, each.name)]
-    answers = member_operations.ask_status(context, members, schema.DETAILED_FOR_POLLS)
-    return readiness.link_in(answers, pair, cluster.leader_name)
+    """Returns the link to the partner as the leader reports it. Without a leader, all members are asked."""
+    members = [member for member in membership.with_silent(cluster) if cluster.leader_name in (None, member.name)]
+    statuses = member_operations.ask_status(context, members, schema.DETAILED_FOR_POLLS)
+    return readiness.link_from_statuses(statuses, pair, cluster.leader_name)
 
 
-def _report_of(link: Link, name: str) -> Report:
-    """Returns the report of that cluster, which is empty if it has not been heard."""
-    return link.own if link.own.cluster == name else link.partner or Report(link.own.pair_id, name, "")
+def _cluster_report(link: Link, scope: str) -> Report:
+    """Returns the report of the cluster named `scope`. It is an empty one if that cluster has not answered yet."""
+    if link.own.cluster == scope:
+        return link.own
+    return link.partner or Report(link.own.pair_id, cluster=scope, member="")
 
 
-def _await_primary(context: CommandContext, cluster: Cluster, target: str, accepted: NewTerm, within: float) -> Report:
-    """Returns the report of the target's primary. Raises PgctlError if the `accepted` request was withdrawn or declined."""
-    term = accepted.term
+def _await_primary(context: CommandContext, cluster: Cluster, target: str, new_term: NewTerm, within: float) -> Report:
+    """Waits until `target` accepts writes in the new term, and returns its primary's report.
+
+    Raises PgctlError if the request was withdrawn or declined, and OutcomeUnknown if the time is up.
+    """
+    term = new_term.term
 
     def is_promoted(pair: Pair, link: Link) -> bool:
         if pair.term.number > term:
             why = pair.term.declined or "another promotion came in between"
             raise PgctlError(f"{target} has not taken over", detail=why, hint="`pgctl status` shows both clusters.")
         for report in filter(None, (link.own, link.partner)):
-            if report.withdrawn and report.cluster != target and report.requests == accepted.requests:
+            if report.withdrawn and report.cluster != target and report.requests == new_term.requests:
                 raise PgctlError("the switchover was given up, and nothing was handed over", detail=report.withdrawn)
-        replay = link.own.from_repository if pair.step is Step.FENCING else ""
-        context.print_status(f"{cluster.scope}: {replay or pair.step}")
-        report = _report_of(link, target)
+        replay_progress = link.own.from_repository if pair.step is Step.FENCING else ""
+        context.print_status(f"{cluster.scope}: {replay_progress or pair.step}")
+        report = _cluster_report(link, target)
         return report.term.number == term and report.accepts_writes
 
-    link = _await(context, cluster, within, is_promoted)
+    link = _poll_link(context, cluster, within, is_promoted)
     if link is None:
         raise OutcomeUnknown(f"{target} is not known to accept writes", hint="`pgctl status` names the next step.")
-    return _report_of(link, target)
+    return _cluster_report(link, target)
 
 
-def _await(context: CommandContext, cluster: Cluster, within: float, reached: Callable[[Pair, Link], bool]) -> Link | None:
-    """Polls until `reached` holds. Returns None if time is up, or if this cluster waits for a partner that is silent."""
+def _poll_link(
+    context: CommandContext, cluster: Cluster, within: float, is_done: Callable[[Pair, Link], bool]
+) -> Link | None:
+    """Polls until `is_done` holds, and returns that link.
+
+    Returns None if the time is up, or if this is the standby cluster and its partner has stopped answering.
+    """
     deadline = context.deadline(within)
     while context.clock.now() < deadline:
-        now = context.read_cluster(cluster.scope, event_history=False)
-        pair = now.settings.pair
-        link = None if pair is None else read_link(context, now, pair)
+        latest = context.read_cluster(cluster.scope, event_history=False)
+        pair = latest.settings.pair
+        link = None if pair is None else read_link(context, latest, pair)
         if pair is not None and link is not None:
-            if reached(pair, link):
+            if is_done(pair, link):
                 return link
             if pair.step is Step.FENCING and link.own.from_repository:  # the agent ends a replay that makes no progress
                 deadline = context.deadline(within)
@@ -278,7 +314,7 @@ def _await(context: CommandContext, cluster: Cluster, within: float, reached: Ca
     return None
 
 
-def _result(
+def _print_result(
     context: CommandContext, action: str, target: str, result: str, detail: str, code: ExitCode = ExitCode.DONE
 ) -> ExitCode:
     line = formats.describe_change(f"{action} {'to' if action == 'switchover' else 'of'} {target}", result, detail)

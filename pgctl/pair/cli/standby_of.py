@@ -1,4 +1,8 @@
-"""What `--standby-of` adds to `pgctl setup`: the new cluster follows another cluster, or a plain PostgreSQL server."""
+"""This module adds `--standby-of` to `pgctl setup`, which then creates a standby cluster.
+
+The *source* is the host that the option names: a member of another pgctl cluster, or a plain PostgreSQL server. Each kind
+has a subclass of `Origin`, whose methods `pgctl setup` calls as it proceeds.
+"""
 
 import getpass
 import sys
@@ -37,7 +41,7 @@ from pgctl.setup.steps import File
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_DCS = ("bootstrap", "dcs")
+_BOOTSTRAP_DCS = ("bootstrap", "dcs")
 _ANSWER_WITHIN = 30.0
 _NOT_BELOW_PRIMARY = (
     "max_connections",
@@ -46,7 +50,8 @@ _NOT_BELOW_PRIMARY = (
     "max_locks_per_transaction",
     "max_wal_senders",
 )
-_OF_THE_DATA = ("TimeZone", "DateStyle", "default_text_search_config")
+"""A standby does not start if one of these parameters is lower than on its primary."""
+_COPIED_PARAMETERS = ("TimeZone", "DateStyle", "default_text_search_config")
 """Parameters that change what applications read, and that a replication login may see."""
 
 
@@ -62,12 +67,15 @@ def options(command: F) -> F:
     return command
 
 
-def take(context: CommandContext, wanted: dict[str, Any]) -> Origin | None:
-    """Removes its options from those of the command. Returns None if they are not given. Raises UsageError."""
-    source = wanted.pop("standby_of")
-    token = wanted.pop("token")
-    user = wanted.pop("replication_user")
-    password_file = wanted.pop("replication_password_file")
+def take(context: CommandContext, setup_options: dict[str, Any]) -> Origin | None:
+    """Removes the options of a standby cluster from `setup_options`, and returns the origin that they describe.
+
+    Returns None without --standby-of. Raises UsageError.
+    """
+    source = setup_options.pop("standby_of")
+    token = setup_options.pop("token")
+    user = setup_options.pop("replication_user")
+    password_file = setup_options.pop("replication_password_file")
     if source is None:
         if token or user or password_file:
             raise UsageError("options of a standby cluster were given without --standby-of", hint="Name the host to follow.")
@@ -75,16 +83,16 @@ def take(context: CommandContext, wanted: dict[str, Any]) -> Origin | None:
     if bool(token) == bool(user):
         hint = "Use --token for a cluster of pgctl, and --replication-user for a plain PostgreSQL server."
         raise UsageError("--standby-of needs either --token or --replication-user", hint=hint)
-    given = click.get_current_context().params
-    unfit = {"adopt": "--adopt", "database": "--database", "version": "--version", "from_backup": "--from-backup"}
+    all_options = click.get_current_context().params
+    excluded_options = {"adopt": "--adopt", "database": "--database", "version": "--version", "from_backup": "--from-backup"}
     if token:
-        unfit |= {"networks": "--network", "asynchronous": "--async", "fast_failover": "--fast-failover"}
-    for name, option in unfit.items():
-        if given.get(name):
+        excluded_options |= {"networks": "--network", "asynchronous": "--async", "fast_failover": "--fast-failover"}
+    for name, option in excluded_options.items():
+        if all_options.get(name):
             raise UsageError(f"{option} and --standby-of exclude each other", hint="The source decides that.")
     if token:
-        return OfCluster(context, source, next_host.read_token(token), dry_run=given["dry_run"])
-    return OfServer(context, source, user, _read_password(user, password_file), dry_run=given["dry_run"])
+        return ClusterOrigin(context, source, next_host.read_token(token), dry_run=all_options["dry_run"])
+    return PlainServerOrigin(context, source, user, _read_password(user, password_file), dry_run=all_options["dry_run"])
 
 
 def _read_password(user: str, path: str | None) -> str:
@@ -105,8 +113,12 @@ def _bin_dir(version: int) -> str:
     raise ConfigError(f"the source runs PostgreSQL {major}, which is not on this host", hint=install)
 
 
-class _Standby(Origin):
-    """Both kinds ask their source in `member`, which only a first run calls, and note the answers for `configure`."""
+class _StandbyOrigin(Origin):
+    """This is what both kinds of source share.
+
+    A subclass asks its source in `member`, which only a first run calls, and keeps the answers in `_config_entries`.
+    `configure` then writes them into the agent's configuration file.
+    """
 
     brings_data = True
 
@@ -114,18 +126,18 @@ class _Standby(Origin):
         self._context = context
         self._source = source
         self._dry_run = dry_run
-        self._entries: dict[tuple[str, ...], object] = {}
-        """What goes into the agent's file, by its place."""
-        self._earlier_file: str | None = None
+        self._config_entries: dict[tuple[str, ...], object] = {}
+        """The values for the agent's configuration file, by their paths of YAML keys."""
+        self._earlier_config: str | None = None
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
-        self._earlier_file = text
+        self._earlier_config = text
         if text and not self._is_standby_cluster(text):
             raise ConfigError("this host has a cluster already", hint="`pgctl leave` takes it out of that.")
         if self._dry_run:
             self._context.print_message(f"{self._source} is not asked, so what comes from there is missing below.")
         elif not text and (major := self._source_major()):
-            _bin_dir(major * 10000)
+            _bin_dir(major * 10000)  # only to raise ConfigError if the binaries are missing
             wanted["version"] = major
 
     def _source_major(self) -> int:
@@ -133,20 +145,24 @@ class _Standby(Origin):
         raise NotImplementedError
 
     def _is_standby_cluster(self, text: str) -> bool:
-        """Returns what this host's cluster is now, or else what an interrupted run was to make. Raises PgctlError."""
+        """Returns whether this host's existing cluster is a standby cluster. Raises PgctlError.
+
+        An interrupted setup may not have reached the DCS. Then the section `bootstrap` of the configuration `text` decides.
+        """
         hosts.use_file_of_agent(self._context)
-        began_as_one = "standby_cluster" in json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
+        bootstrap_settings = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
+        is_bootstrapped_as_standby = "standby_cluster" in bootstrap_settings
         try:
             cluster = self._context.read_cluster(event_history=False)
         except PgctlError:
-            if began_as_one:
+            if is_bootstrapped_as_standby:
                 return True
             raise
-        return began_as_one if cluster.config is None else cluster.settings.standby_cluster is not None
+        return is_bootstrapped_as_standby if cluster.config is None else cluster.settings.standby_cluster is not None
 
     def configure(self, member: Member, text: str) -> str:
-        for place, value in self._entries.items():
-            text = yaml_edit.put(text, place, value)
+        for key_path, value in self._config_entries.items():
+            text = yaml_edit.put(text, key_path, value)
         return text
 
     def finish(self) -> None:
@@ -154,8 +170,8 @@ class _Standby(Origin):
         hosts.wait_until_up(self._context, name, must_stream=True)
 
 
-class OfCluster(_Standby):
-    """The standby cluster of a pair. It gets the primary cluster's CA, passwords and settings."""
+class ClusterOrigin(_StandbyOrigin):
+    """The source is another pgctl cluster. The new cluster becomes its partner, and gets its CA, passwords and settings."""
 
     def __init__(self, context: CommandContext, source: str, token: tuple[str, str], *, dry_run: bool) -> None:
         super().__init__(context, source, dry_run=dry_run)
@@ -169,39 +185,40 @@ class OfCluster(_Standby):
     def member(self, member: Member) -> Member:
         if self._dry_run:
             return member
-        theirs = self._take_files(member)
-        accounts = tuple(passwords.accounts(theirs))
-        login = next((each for each in accounts if each.path == ("restapi", "authentication")), None)
-        if login is None or any(each.previous for each in accounts):
+        source_config = self._fetch_certificates(member)
+        accounts = tuple(passwords.accounts(source_config))
+        login = next((account for account in accounts if account.path == ("restapi", "authentication")), None)
+        if login is None or any(account.previous for account in accounts):
             why = "has no restapi.authentication" if login is None else "is in the middle of `pgctl rotate passwords`"
             raise RequestRefused(f"{self._source} {why}", hint=f"Complete that there. {hosts.CONTINUE}")
         primary = self._ask_for_pair(member, login)
         pair = Pair(primary.pair_id, primary.cluster, leader=primary.leader, members=primary.members, proxy=primary.proxy)
-        own = {"pair": pair_setting.to_mapping(pair), "standby_cluster": following.leader_section(pair)}
-        self._entries[_DCS] = following.with_shared_settings(own, primary.settings or {})
+        site_settings = {"pair": pair_setting.to_mapping(pair), "standby_cluster": following.leader_section(pair)}
+        self._config_entries[_BOOTSTRAP_DCS] = following.with_shared_settings(site_settings, primary.settings or {})
         for account in accounts:
-            self._entries[(*account.path, "username")] = account.username
-            self._entries[(*account.path, "password")] = account.password
+            self._config_entries[(*account.path, "username")] = account.username
+            self._config_entries[(*account.path, "password")] = account.password
         self._context.print_message(f"{member.scope} is paired with {primary.cluster}, and has its settings and passwords.")
         return member._replace(bin_dir=_bin_dir(primary.version))
 
     def finish(self) -> None:
-        if self._earlier_file:
-            hosts.wait_until_up(self._context, configuration.scope_and_name(self._earlier_file)[1])
+        if self._earlier_config:
+            _, name = configuration.scope_and_name(self._earlier_config)
+            hosts.wait_until_up(self._context, name)
             pair_again.run(self._context, self._source, self._token)
         else:
             super().finish()
 
-    def _take_files(self, member: Member) -> str:
+    def _fetch_certificates(self, member: Member) -> str:
         """Presents the token, and stores the CA and this host's certificate. Returns the other host's configuration."""
         layout = hosts.LAYOUT
         clock = self._context.clock
         fingerprint, secret = self._token
         worker = host.Worker(layout)
-        anchor = contact.find_ca(self._source, fingerprint)
-        worker.run([ca.request_certificate(layout, member.name), File(layout.ca_certificate, anchor, 0o644)])
-        asked = host.required_text(layout.request)
-        request = Request(secret, member.name, member.address, asked, clock.wall(), also=host.own_addresses())
+        ca_certificate = contact.find_ca(self._source, fingerprint)
+        worker.run([ca.request_certificate(layout, member.name), File(layout.ca_certificate, ca_certificate, 0o644)])
+        signing_request = host.required_text(layout.request)
+        request = Request(secret, member.name, member.address, signing_request, clock.wall(), also=host.own_addresses())
         request = request._replace(other_cluster=True)
         answer = contact.request_admission(self._source, request, layout.ca_certificate, clock)
         worker.run(
@@ -214,11 +231,11 @@ class OfCluster(_Standby):
         return answer.configuration
 
     def _ask_for_pair(self, member: Member, login: passwords.Account) -> Report:
-        """Has the primary cluster store its half of the pair. The token names the pair, so a second run finds it again."""
+        """Has the primary cluster store its record of the pair, and returns its report. A second run may repeat this."""
         api_url = f"https://{addresses.join(member.address, configuration.REST_PORT)}{schema.STATUS}"
         address = Address(api_url, addresses.postgres_url(member.address, member.port, "postgres"))
         pair = Pair(pair_again.pair_id(self._token), member.scope, members={member.name: address})
-        request = Admit(pair, networks.of_address(member.address))
+        request = Admit(pair, networks.local_network(member.address))
         ctl = CtlSection(username=login.username, password=login.password, cacert=hosts.LAYOUT.ca_certificate, verify="ca")
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
             call = ApiCall.of(pair_again.member_at(self._source), operations.ADMIT, request)
@@ -230,22 +247,23 @@ class OfCluster(_Standby):
         return report
 
 
-class OfServer(_Standby):
-    """A cluster that follows a plain server. Until its promotion it has that server's roles, and only their passwords."""
+class PlainServerOrigin(_StandbyOrigin):
+    """The source is a plain server. Until its promotion, the new cluster has only that server's roles and passwords."""
 
     def __init__(self, context: CommandContext, source: str, user: str, password: str, *, dry_run: bool) -> None:
         super().__init__(context, source, dry_run=dry_run)
-        place = addresses.split(source, 5432)
-        if place is None:
+        host_and_port = addresses.split(source, 5432)
+        if host_and_port is None:
             raise UsageError(f'"{source}" is not a host', hint="Name the server, such as 192.0.2.9 or old.example:5433.")
         if not user.replace("_", "").isalnum() or user == "postgres":
             hint = "Make one there: create role replicator login replication password '...'"
             raise UsageError(f'"{user}" cannot be the replication role of a cluster', hint=hint)
-        self._place = place
+        self._host_and_port = host_and_port
         self._login = session.Login(user, password, options={"replication": "true"})
 
     def _source_major(self) -> int:
-        with suppress(session.SqlError), session.Session(*self._place, self._login) as source:  # `member` explains an error
+        # An error is ignored here, because `member` meets it again and explains it.
+        with suppress(session.SqlError), session.Session(*self._host_and_port, self._login) as source:
             return int(str(source.run("SHOW server_version_num", _ANSWER_WITHIN).rows[0][0])) // 10000
         return 0
 
@@ -254,43 +272,47 @@ class OfServer(_Standby):
             return member
         slot = pair_setting.SLOT
         try:
-            with session.Session(*self._place, self._login) as source:
-                names = ("server_version_num", *_NOT_BELOW_PRIMARY, *_OF_THE_DATA)
-                shown = {name: str(source.run(f"SHOW {name}", _ANSWER_WITHIN).rows[0][0]) for name in names}
-                bin_dir = _bin_dir(int(shown.pop("server_version_num")))
+            with session.Session(*self._host_and_port, self._login) as source:
+                names = ("server_version_num", *_NOT_BELOW_PRIMARY, *_COPIED_PARAMETERS)
+                source_parameters = {name: str(source.run(f"SHOW {name}", _ANSWER_WITHIN).rows[0][0]) for name in names}
+                bin_dir = _bin_dir(int(source_parameters.pop("server_version_num")))
                 _create_slot(source, slot)
         except session.SqlError as error:
             hba_line = f"host replication {self._login.username} ADDRESS/32 md5"
             hint = f"Check the role's password, and that pg_hba.conf there has a line for each new host: {hba_line}"
             raise PgctlError(f"cannot replicate from {self._source}", detail=error.message, hint=hint) from error
-        role = ("postgresql", "authentication", "replication")
-        self._entries = {
-            (*role, "username"): self._login.username,
-            (*role, "password"): self._login.password,
-            (*_DCS, "standby_cluster"): {
-                "host": self._place[0],
-                "port": self._place[1],
+        role_path = ("postgresql", "authentication", "replication")
+        self._config_entries = {
+            (*role_path, "username"): self._login.username,
+            (*role_path, "password"): self._login.password,
+            (*_BOOTSTRAP_DCS, "standby_cluster"): {
+                "host": self._host_and_port[0],
+                "port": self._host_and_port[1],
                 "primary_slot_name": slot,
                 "own_configuration": True,
             },
-            (*_DCS, "postgresql", "use_unix_socket"): True,
+            (*_BOOTSTRAP_DCS, "postgresql", "use_unix_socket"): True,
         }
         self._context.print_message(f"{self._source} keeps WAL for this cluster in the slot {slot}. Drop it if you give up.")
-        parameters = _parameters(dict(member.parameters), shown)
-        return member._replace(bin_dir=bin_dir, parameters=parameters, pg_hba=self._pg_hba(member.pg_hba))
+        parameters = _merge_parameters(dict(member.parameters), source_parameters)
+        return member._replace(bin_dir=bin_dir, parameters=parameters, pg_hba=self._adapt_pg_hba(member.pg_hba))
 
     def finish(self) -> None:
-        """A later run keeps the source of the first one, so it must not report success for another."""
+        """Also checks that the cluster follows this source, because a later run keeps the source of the first run."""
         super().finish()
-        followed = self._context.read_cluster(event_history=False).settings.standby_cluster
-        if followed is None or (followed.host, followed.port or 5432) != self._place:
+        remote_primary = self._context.read_cluster(event_history=False).settings.standby_cluster
+        if remote_primary is None or (remote_primary.host, remote_primary.port or 5432) != self._host_and_port:
             hint = "`pgctl show-config` has its source in standby_cluster. To start over, run `pgctl leave` first."
             raise RequestRefused(f"this host has a cluster already, which does not follow {self._source}", hint=hint)
 
-    def _pg_hba(self, lines: tuple[str, ...]) -> tuple[str, ...]:
-        """Admits each role to each database, as names need not match here. With md5, SCRAM is used where a role has it."""
-        own = defaults.agent_rules("postgres")
-        renamed = (line.replace("replicator", str(self._login.username)) if line in own else line for line in lines)
+    def _adapt_pg_hba(self, lines: tuple[str, ...]) -> tuple[str, ...]:
+        """Returns the default pg_hba.conf lines, adapted to the roles of a plain server.
+
+        The agents' lines name the given replication role. Every role is admitted to every database, because their names
+        need not match there. The method is md5, which uses SCRAM if the role has a SCRAM password.
+        """
+        agent_lines = defaults.agent_rules("postgres")
+        renamed = (line.replace("replicator", str(self._login.username)) if line in agent_lines else line for line in lines)
         return tuple(line.replace("sameuser", "all").replace("scram-sha-256", "md5") for line in renamed)
 
 
@@ -298,11 +320,13 @@ def _create_slot(source: session.Session, slot: str) -> None:
     try:
         source.run(f"CREATE_REPLICATION_SLOT {slot} PHYSICAL RESERVE_WAL", _ANSWER_WITHIN)
     except session.SqlError as error:
-        if error.detail != "SQLSTATE 42710":  # an earlier run has created it
+        if error.detail != "SQLSTATE 42710":  # duplicate_object: an earlier run has created it
             raise
 
 
-def _parameters(own: Mapping[str, str], source: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+def _merge_parameters(
+    own_parameters: Mapping[str, str], source_parameters: Mapping[str, str]
+) -> tuple[tuple[str, str], ...]:
     """Returns the new cluster's parameters. A standby does not start with lower limits than its primary's."""
-    limits = {name: str(max(int(source[name]), int(own.get(name, 0)))) for name in _NOT_BELOW_PRIMARY}
-    return tuple({**own, **source, **limits}.items())
+    limits = {name: str(max(int(source_parameters[name]), int(own_parameters.get(name, 0)))) for name in _NOT_BELOW_PRIMARY}
+    return tuple({**own_parameters, **source_parameters, **limits}.items())

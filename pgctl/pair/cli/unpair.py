@@ -23,44 +23,52 @@ def unpair(context: CommandContext, cluster: str | None, force: bool) -> None:
     the standby cluster, if that answers. A standby cluster stays one, without a partner. The command ends when the DCS
     has the change. The agents apply it in their next cycle.
     """
-    found = context.read_cluster(cluster)
-    pair = found.settings.pair
+    own_cluster = context.read_cluster(cluster)
+    pair = own_cluster.settings.pair
     if pair is None:
-        context.print_message(f"{found.scope} has no partner.")
+        context.print_message(f"{own_cluster.scope} has no partner.")
         return
     if pair.step is not Step.SETTLED:
         raise RequestRefused("a change of roles is under way", hint="`pgctl status` names its next step.")
-    roles.warn_of_promoted_partner(context, found, pair, None)
-    context.print_message(f"Nothing will keep {found.scope} and {pair.partner} from both accepting writes.")
+    roles.warn_of_promoted_partner(context, own_cluster, pair, None)
+    context.print_message(f"Nothing will keep {own_cluster.scope} and {pair.partner} from both accepting writes.")
     if pair.proxy.hosts:
-        standby = pair.partner if pair.is_primary else found.scope
+        standby = pair.partner if pair.is_primary else own_cluster.scope
         context.print_message(f"The proxies of {standby} will no longer lead to the primary.")
     if not force:
         prompt.confirm(f"Forget {pair.partner}?")
     action = f"the end of the pair with {pair.partner}"
     if not pair.is_primary:
-        settings_operations.change(context, found, _patch_for_standby(found), action)
-        context.print_message(f"{found.scope} has no partner. Run `pgctl unpair` at {pair.partner} too, unless you have.")
+        settings_operations.change(context, own_cluster, _patch_for_standby(own_cluster), action)
+        context.print_message(
+            f"{own_cluster.scope} has no partner. Run `pgctl unpair` at {pair.partner} too, unless you have."
+        )
         return
-    link = roles.read_link(context, found, pair)
-    settings_operations.change(context, found, {"pair": None}, action)
-    if not _tell_standby(context, found, link):
+    link = roles.read_link(context, own_cluster, pair)
+    settings_operations.change(context, own_cluster, {"pair": None}, action)
+    if not _unpair_standby_cluster(context, own_cluster, link):
         context.warn(f"{pair.partner} was not told, and reports this site as lost until you run `pgctl unpair` there")
-    context.print_message(f"{found.scope} has no partner. To remove {pair.partner}, run `pgctl leave` on each of its hosts.")
+    context.print_message(
+        f"{own_cluster.scope} has no partner. To remove {pair.partner}, run `pgctl leave` on each of its hosts."
+    )
 
 
 def _patch_for_standby(cluster: Cluster) -> dict[str, object]:
-    """Also removes the primary cluster's heartbeat, which a standby cluster without a partner would begin to send."""
+    """Returns the patch of `/config` that ends the pair in the standby cluster.
+
+    It also removes the heartbeat that was copied from the primary cluster. A standby cluster without a partner would begin
+    to send it.
+    """
     notify = cluster.settings.notify
     if notify is None or not notify.heartbeat:
         return {"pair": None}
     return {"pair": None, "notify": {"heartbeat": None} if notify.url or notify.command else None}
 
 
-def _tell_standby(context: CommandContext, cluster: Cluster, link: Link | None) -> bool:
-    """Returns whether the standby cluster has ended the pair too."""
+def _unpair_standby_cluster(context: CommandContext, cluster: Cluster, link: Link | None) -> bool:
+    """Asks the standby cluster to end the pair too, if it answers and has the same term. Returns whether it has done so."""
     if link is None or link.partner is None or readiness.is_broken(link) or link.partner.term != link.own.term:
         return False
-    member = readiness.author(link.partner)
+    member = readiness.reporting_member(link.partner)
     result = member_operations.call(context, member, PATCH_SETTINGS, _patch_for_standby(cluster))
     return result.outcome in member_operations.SUCCESSFUL

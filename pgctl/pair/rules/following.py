@@ -1,4 +1,8 @@
-"""The settings that a paired cluster should have: its record, whom it follows, and the primary cluster's settings. Pure."""
+"""This module computes the `/config` that a cluster of a pair should have. It does no I/O.
+
+Three parts change: the pair's *record* (the setting `pair`), the section `standby_cluster` that says which server the
+cluster follows, and the settings that a standby cluster copies from the primary cluster.
+"""
 
 from collections.abc import Mapping
 
@@ -13,73 +17,82 @@ from pgctl.pair.rules import protocol
 
 Document = Mapping[str, object]
 
-FROM_REPOSITORY = (
+RESTORE_COMMAND = (
     'pgbackrest --config="$(pwd -P).pgbackrest/pgbackrest.conf" --stanza=pgctl --pg1-path="$PWD" archive-get %f %p'
 )
 """The restore_command for the cluster's backup repository."""
 
 
-def wanted(view: ReadView) -> Document | None:
+def config_to_write(view: ReadView) -> Document | None:
     """Returns `/config` as this member would write it now, or None if it is as it should be."""
     pair = view.settings.pair
-    stored = view.cluster.config
-    if pair is None or stored is None:
+    stored_config = view.cluster.config
+    if pair is None or stored_config is None:
         return None
-    record = protocol.next_record(view, pair)
-    if record == pair and not view.leads:
+    next_pair = protocol.next_record(view, pair)
+    if next_pair == pair and not view.leads:
         return None
-    document = dict(stored)
+    document = dict(stored_config)
     report = protocol.fresh_report(view)
-    if report is not None and report.settings is not None and report.term == record.term and not record.is_primary:
-        document = with_shared_settings(stored, report.settings)
+    if report is not None and report.settings is not None and report.term == next_pair.term and not next_pair.is_primary:
+        document = with_shared_settings(stored_config, report.settings)
     document.pop("standby_cluster", None)
-    if remote := _remote(view, record, json_values.fields(stored.get("standby_cluster"))):
-        document["standby_cluster"] = remote
-    if record != pair:
-        document["pair"] = pair_setting.to_mapping(record)
-    return None if document == stored else document
+    stored_section = json_values.fields(stored_config.get("standby_cluster"))
+    if standby_section := _standby_cluster_section(view, next_pair, stored_section):
+        document["standby_cluster"] = standby_section
+    if next_pair != pair:
+        document["pair"] = pair_setting.to_mapping(next_pair)
+    return None if document == stored_config else document
 
 
-def with_shared_settings(own: Document, primary: Document) -> dict[str, object]:
-    """Returns the primary cluster's settings, with those that this site has for itself."""
-    document = config_owners.shared_settings(settings_document.plain_numbers(primary))
-    document |= {key: value for key, value in own.items() if key in OWN_SETTINGS}
+def with_shared_settings(own_config: Document, primary_config: Document) -> dict[str, object]:
+    """Returns the primary cluster's settings, but takes those that each site has for itself from `own_config`."""
+    document = config_owners.shared_settings(settings_document.plain_numbers(primary_config))
+    document |= {key: value for key, value in own_config.items() if key in OWN_SETTINGS}
     section = dict(json_values.fields(document.get("postgresql")))
-    section |= {key: value for key, value in json_values.fields(own.get("postgresql")).items() if key == "poolers"}
-    return document | ({"postgresql": section} if section else {})
+    section |= {key: value for key, value in json_values.fields(own_config.get("postgresql")).items() if key == "poolers"}
+    if section:
+        document["postgresql"] = section
+    return document
 
 
-def _remote(view: ReadView, pair: Pair, stored: Document) -> Document:
+def _standby_cluster_section(view: ReadView, pair: Pair, stored_section: Document) -> Document:
     """Returns the section `standby_cluster`, which is empty for a cluster that follows nobody."""
     if not pair.is_primary:
-        section = {key: value for key, value in stored.items() if value not in (FROM_REPOSITORY, pair_setting.SLOT)}
+        section = {key: value for key, value in stored_section.items() if value not in (RESTORE_COMMAND, pair_setting.SLOT)}
         section |= leader_section(pair, slot=wanted_slots.use_slots(view))
-        return section | ({"restore_command": FROM_REPOSITORY} if _needs_repository(view) else {})
+        if _needs_repository(view):
+            section["restore_command"] = RESTORE_COMMAND
+        return section
     if pair.step is Step.FENCING:  # a change would end the stream that brings the partner's last WAL
-        return stored
+        return stored_section
     if pair.step is not Step.TAKING_OVER:
         return {}
     if not (view.leads and server_facts.up(view)):
-        return stored
-    # The partner is a standby cluster by now, and keeps no slot.
+        return stored_section
+    # Follow the partner until its last WAL is here. It is a standby cluster by now, and keeps no slot.
     return {} if superseded.has_handed_over_wal(view, pair.term) else leader_section(pair, slot=False)
 
 
 def leader_section(pair: Pair, *, slot: bool = True) -> dict[str, object]:
-    """Returns the keys of `standby_cluster` that lead to the partner's leader.
+    """Returns the keys of `standby_cluster` that make this cluster stream from the partner's leader.
 
-    One host is named, because of several libpq would take only one that accepts writes, and wait for those that are lost.
+    If the leader's address is not known, another member's is used. Only one host is named: given several, libpq would
+    accept only one that accepts writes, and would wait for those that are lost.
     """
     names = (pair.leader, *pair.members)
-    places = (addresses.host_port(pair.members[name].conn_url) for name in names if name in pair.members)
-    host, port = next(filter(None, places), (pair.partner, 5432))
-    return {"host": host, "port": port, **({"primary_slot_name": pair_setting.SLOT} if slot else {})}
+    endpoints = (addresses.host_port(pair.members[name].conn_url) for name in names if name in pair.members)
+    host, port = next(filter(None, endpoints), (pair.partner, 5432))
+    section: dict[str, object] = {"host": host, "port": port}
+    if slot:
+        section["primary_slot_name"] = pair_setting.SLOT
+    return section
 
 
 def _needs_repository(view: ReadView) -> bool:
-    """Returns whether the primary has given up WAL that the leader here lacks, and there are backups.
+    """Returns whether the primary no longer keeps WAL that this cluster's leader lacks, and there is a backup repository.
 
-    The repository is not asked otherwise: PostgreSQL waits for it, so one that hangs would hold up a promotion.
+    The repository is not used otherwise: PostgreSQL waits for restore_command, so one that hangs would delay a promotion.
     """
     report = protocol.fresh_report(view)
     if report is None or view.server.lsn is None or not view.leads:

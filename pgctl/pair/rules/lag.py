@@ -1,4 +1,4 @@
-"""How many seconds the standby cluster is behind, from the positions that the primary has had. Pure.
+"""This module measures how many seconds the standby cluster lags, from samples of the primary's LSN. It does no I/O.
 
 All times are by the primary's monotonic clock, so the clocks of the two sites need not agree.
 """
@@ -10,7 +10,7 @@ from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 from pgctl.primitives.units import Instant
 
-_MOST_SAMPLES = 500
+_MAX_SAMPLES = 500
 
 
 class Sample(NamedTuple):
@@ -21,33 +21,39 @@ class Sample(NamedTuple):
 
 
 def with_sample(samples: tuple[Sample, ...], sample: Sample, replayed: Lsn) -> tuple[Sample, ...]:
-    """Adds a sample, and drops those before the last that the standby cluster has replayed. Too many are thinned out."""
-    passed = sum(each.lsn <= replayed for each in samples)
-    kept = samples[max(0, passed - 1) :]
-    return (*(kept[::2] if len(kept) > _MOST_SAMPLES else kept), sample)
+    """Returns the samples with a new one at the end.
+
+    Of the samples that the standby cluster has replayed, only the last is kept, for the interpolation. If too many samples
+    remain, every second one is dropped.
+    """
+    replayed_count = sum(old_sample.lsn <= replayed for old_sample in samples)
+    remaining = samples[max(0, replayed_count - 1) :]
+    if len(remaining) > _MAX_SAMPLES:
+        remaining = remaining[::2]
+    return (*remaining, sample)
 
 
 def measure(samples: tuple[Sample, ...], standby: Report) -> Lag | None:
     """Returns the lag at the time of the last sample, or None if the standby cluster has reported no position."""
     if not samples or not standby.received:
         return None
-    end = samples[-1].lsn
+    primary_lsn = samples[-1].lsn
     return Lag(
-        _seconds_behind(samples, standby.replayed),
-        lsns.lag(end, standby.replayed),
-        _seconds_behind(samples, standby.received),
-        lsns.lag(end, standby.received),
+        seconds=_seconds_behind(samples, standby.replayed),
+        size=lsns.lag(primary_lsn, standby.replayed),
+        missing_seconds=_seconds_behind(samples, standby.received),
+        missing_size=lsns.lag(primary_lsn, standby.received),
     )
 
 
 def _seconds_behind(samples: tuple[Sample, ...], position: Lsn) -> float:
     """Returns how long ago the primary passed that position. Between two samples it is taken to have written evenly."""
-    before = None
+    previous = None
     for sample in samples:
         if sample.lsn > position:
             passed_at: float = sample.at
-            if before is not None:
-                passed_at = before.at + (sample.at - before.at) * (position - before.lsn) / (sample.lsn - before.lsn)
+            if previous is not None:
+                passed_at = previous.at + (sample.at - previous.at) * (position - previous.lsn) / (sample.lsn - previous.lsn)
             return round(samples[-1].at - passed_at, 1)
-        before = sample
+        previous = sample
     return 0.0

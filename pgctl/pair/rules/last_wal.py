@@ -1,6 +1,7 @@
-"""An emergency promotion first replays what the partner has archived and could not send. Pure.
+"""This module tracks the replay of the partner's archived WAL, which precedes an emergency promotion. It does no I/O.
 
-The step `fencing` lasts until the leader has tried that, so a new leader or a restarted agent tries it again.
+The backup repositories may have WAL that the partner archived and could not stream. The pair stays in the step `fencing`
+until the leader has tried to replay it, so a new leader or a restarted agent tries again.
 """
 
 from typing import NamedTuple
@@ -11,26 +12,29 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.settings.pair_setting import Step
 
 
-class Attempt(NamedTuple):
-    """Remembers this member's replay in the pair's `term`. `outcome` says which WAL it gained, and which is left."""
+class ReplayAttempt(NamedTuple):
+    """This member has tried a replay in the pair's `term`. `outcome` says which WAL it gained, and which is missing."""
 
     term: int = 0
     outcome: str = ""
 
 
-def observe(view: View) -> Attempt:
+def observe(view: View) -> ReplayAttempt:
     """Returns the attempt to remember, which is a new one if a replay job has just ended.
 
-    A failed replay counts too, so that it does not delay the promotion. But if the server has crashed, it is repeated.
+    A failed replay counts too, so that it does not delay the promotion. But if the server has crashed, the replay is
+    repeated.
     """
     pair = view.settings.pair
     if pair is None or not pair.is_primary or view.another_leads:
-        return Attempt()
-    ended = view.ended
-    if ended is None or not isinstance(ended.job, ReplayRepositories) or view.server.phase is not Phase.STANDBY:
-        return view.recall(Attempt)
-    outcome = ended.message if ended.ok else f"The WAL in the backup repository was not all replayed: {ended.message}"
-    return Attempt(ended.job.pair.term.number, outcome)
+        return ReplayAttempt()
+    ended_job = view.ended
+    if ended_job is None or not isinstance(ended_job.job, ReplayRepositories) or view.server.phase is not Phase.STANDBY:
+        return view.recall(ReplayAttempt)
+    outcome = (
+        ended_job.message if ended_job.ok else f"The WAL in the backup repository was not all replayed: {ended_job.message}"
+    )
+    return ReplayAttempt(ended_job.job.pair.term.number, outcome)
 
 
 def is_pending(view: View) -> bool:
@@ -42,7 +46,7 @@ def is_pending(view: View) -> bool:
 
 
 def describe(view: View) -> str:
-    """Returns how far the replay is, or its outcome. That is empty unless the present term has begun with one."""
+    """Returns the progress of the running replay, or the outcome of this term's replay, or else an empty string."""
     if view.running is not None and isinstance(view.running.job, ReplayRepositories):
         return view.running.message
     attempt = observe(view)

@@ -1,9 +1,13 @@
-"""How the record of a pair changes: by a planned switch, by an emergency promotion, and by what the partner reports. Pure.
+"""This module decides how the two clusters of a pair change roles. It does no I/O.
 
-Each cluster stores a *term* in its own DCS, and every write of it is compared. Odd terms name the first cluster and even
-terms the second. A term never changes, and of two different terms one is the higher (`Term.rank`). A member opens its server
-for writes only while the stored term names its cluster, and stops it once it hears of a higher term (`ha.superseded`). A
-cluster adopts any higher term that it hears of. So once two clusters have been in contact, one term remains.
+Each cluster stores a *record* of the pair in its own DCS (`Pair`), and writes it only by compare-and-set. The record changes
+by a planned switch, by an emergency promotion, and by what the partner reports. It has a *step*, which says how far a change
+of roles has come, and a *term*, which is a numbered period in which one cluster may accept writes. The term *names* that
+cluster: odd terms name the first cluster and even terms the second.
+
+A term never changes, and of two different terms one is the higher (`Term.rank`). A member opens its server for writes only
+while the stored term names its cluster, and stops it once it hears of a higher term (`ha.superseded`). A cluster adopts any
+higher term that it hears of. So once two clusters have been in contact, one term remains.
 
 Invariant: without an emergency promotion, at most one cluster accepts writes, and a switch loses no commit.
 
@@ -56,8 +60,8 @@ ANSWER_WITHIN = 2.0
 """Seconds for which an emergency promotion waits for any agent of the partner to answer."""
 
 
-class Progress(NamedTuple):
-    """What this agent has seen of the present step."""
+class StepProgress(NamedTuple):
+    """This is what the agent remembers about the record's current step, which it has seen `since` that time."""
 
     step: tuple[int, Step] = (0, Step.SETTLED)
     """The number of the term, and the step in it."""
@@ -66,19 +70,20 @@ class Progress(NamedTuple):
     """The server here has run as the primary during this step, and this member has held the leader lock ever since."""
 
 
-def observe(view: View) -> Progress:
+def observe(view: View) -> StepProgress:
+    """Returns the memory of the current step, which starts afresh whenever the term or the step changes."""
     pair = view.settings.pair
     if pair is None:
-        return Progress()
-    last = view.recall(Progress)
-    if last.step != (pair.term.number, pair.step):
-        last = Progress((pair.term.number, pair.step), view.now)
+        return StepProgress()
+    progress = view.recall(StepProgress)
+    if progress.step != (pair.term.number, pair.step):
+        progress = StepProgress((pair.term.number, pair.step), view.now)
     keeps_lock = server_facts.may_lead(view) and view.lease.left(view.now) > 0
-    return last._replace(ran_as_primary=keeps_lock and (last.ran_as_primary or view.server.phase is Phase.PRIMARY))
+    return progress._replace(ran_as_primary=keeps_lock and (progress.ran_as_primary or view.server.phase is Phase.PRIMARY))
 
 
 def fresh_report(view: View) -> Report | None:
-    """Returns the partner's report if it has just been heard."""
+    """Returns the partner's last report, or None if that is older than `IN_CONTACT_FOR`."""
     contact = superseded.contact(view)
     return contact.report if view.since(contact.heard_at) <= IN_CONTACT_FOR else None
 
@@ -87,45 +92,61 @@ def next_record(view: ReadView, pair: Pair) -> Pair:
     """Returns the record as this member would store it now."""
     term = superseded.latest_term(view, pair)
     if term != pair.term:
-        changed = _after_higher_term(view, pair, term)
+        next_pair = _after_higher_term(view, pair, term)
     elif pair.step is Step.STOPPING:
-        changed = _while_stopping(view, pair)
+        next_pair = _while_stopping(view, pair)
     elif view.leads:
-        changed = pair._replace(step=_next_step(view, pair))
+        next_pair = pair._replace(step=_next_step(view, pair))
     else:
-        changed = pair
+        next_pair = pair
     report = fresh_report(view)
-    if report is not None and report.term == changed.term:
-        changed = changed._replace(partner_lost=False, revocable=False)
-    return _with_addresses(changed, report) if report is not None and (view.leads or changed != pair) else changed
+    if report is not None and report.term == next_pair.term:  # the partner has confirmed the term
+        next_pair = next_pair._replace(partner_lost=False, revocable=False)
+    # Only the leader writes the record merely to update addresses.
+    if report is not None and (view.leads or next_pair != pair):
+        return _with_partner_addresses(next_pair, report)
+    return next_pair
 
 
-def _entering(pair: Pair, term: Term, step: Step) -> Pair:
+def _enter_term(pair: Pair, term: Term, step: Step) -> Pair:
+    """Returns the record with the given term and step, and without the fields that belong to the previous term."""
     return pair._replace(term=term, step=step, stopping="", failure="", partner_lost=False, revocable=False)
 
 
-def _stepping_down(cluster: Cluster, pair: Pair, term: Term) -> Pair:
-    """Enters a term that names the partner. What it leaves behind is noted, for members that return in a later term."""
-    opened = (cluster.history.timeline, cluster.timeline_claim.timeline, term.timeline) if term.forced else ()
-    return _entering(pair, term, Step.SETTLED)._replace(abandoned_timeline=max((pair.abandoned_timeline, *opened)))
+def _step_down(cluster: Cluster, pair: Pair, term: Term) -> Pair:
+    """Returns the record with a term that names the partner.
+
+    After an emergency promotion, this cluster's timelines may have commits that the partner lacks. The highest of them is
+    recorded, so that a member that returns only in a later term still sets its data aside.
+    """
+    abandoned_timeline = pair.abandoned_timeline
+    if term.forced:
+        abandoned_timeline = max(
+            abandoned_timeline, cluster.history.timeline, cluster.timeline_claim.timeline, term.timeline
+        )
+    return _enter_term(pair, term, Step.SETTLED)._replace(abandoned_timeline=abandoned_timeline)
 
 
 def _after_higher_term(view: ReadView, pair: Pair, term: Term) -> Pair:
-    """Adopts the term. One that names this cluster is accepted by a leader that has all WAL, or declined in the end."""
+    """Returns the record after the partner has reported a higher term.
+
+    Most terms are adopted at once. A handover to this cluster is adopted only by a leader that has replayed all WAL. If
+    that has not happened within `ACCEPT_WITHIN`, the cluster declines, by a further term that names the partner again.
+    """
     if not pair.is_named_by(term):
-        return _stepping_down(view.cluster, pair, term)
+        return _step_down(view.cluster, pair, term)
     if superseded.stays_primary(pair, term):
-        return _entering(pair, term, Step.SETTLED if pair.step is Step.STOPPING else pair.step)
+        return _enter_term(pair, term, Step.SETTLED if pair.step is Step.STOPPING else pair.step)
     if term.is_withdrawal:
-        return _entering(pair, term, Step.FENCING)
+        return _enter_term(pair, term, Step.FENCING)
     if term.declined or term.forced:
-        return _entering(pair, term, Step.TAKING_OVER)
+        return _enter_term(pair, term, Step.TAKING_OVER)
     if view.leads and not view.settings.pause and superseded.has_handed_over_wal(view, term):
-        return _entering(pair, term, Step.TAKING_OVER)
+        return _enter_term(pair, term, Step.TAKING_OVER)
     if view.another_leads or view.since(superseded.contact(view).highest_at) < ACCEPT_WITHIN:
         return pair
-    given_back = Term(term.number + 1, term.timeline, term.lsn, declined=_why_declined(view, term), since=view.wall)
-    return _entering(pair, given_back, Step.HANDED_OVER)
+    declining_term = Term(term.number + 1, term.timeline, term.lsn, declined=_why_declined(view, term), since=view.wall)
+    return _enter_term(pair, declining_term, Step.HANDED_OVER)
 
 
 def _why_declined(view: ReadView, term: Term) -> str:
@@ -138,13 +159,13 @@ def _why_declined(view: ReadView, term: Term) -> str:
 
 
 def _while_stopping(view: ReadView, pair: Pair) -> Pair:
-    """Hands over once the server is shut down, or withdraws the request."""
+    """Returns the record during a planned switch: handed over once the server is shut down, or withdrawn, or unchanged."""
     if (why := why_withdraw(view, pair)) is not None:
         return pair._replace(step=Step.SETTLED, stopping="", failure=why)
     control = view.server.control
     if view.leads and control is not None and server_facts.nearly_stopped(view):
         term = Term(pair.term.number + 1, control.checkpoint_timeline, control.checkpoint_lsn, since=view.wall)
-        return _entering(pair, term, Step.HANDED_OVER)
+        return _enter_term(pair, term, Step.HANDED_OVER)
     return pair
 
 
@@ -161,15 +182,15 @@ def why_withdraw(view: ReadView, pair: Pair) -> str | None:
     if view.running is not None and not isinstance(view.running.job, Stop):  # a restart would open the server again
         return f"{view.me} is busy with another operation"
     crashed = view.running is None and view.server.phase is not Phase.PRIMARY and not server_facts.nearly_stopped(view)
-    if crashed or not view.recall(Progress).ran_as_primary:
+    if crashed or not view.recall(StepProgress).ran_as_primary:
         return f"the server of {view.me} was not shut down cleanly for it"
     return None if fresh_report(view) is not None else f"{pair.partner} has stopped answering"
 
 
 def _next_step(view: ReadView, pair: Pair) -> Step:
     """Returns the step that follows within the stored term, as the leader sees it."""
-    heard = superseded.contact(view).highest
-    if pair.step is Step.HANDED_OVER and heard == pair.term:
+    partner_term = superseded.contact(view).highest
+    if pair.step is Step.HANDED_OVER and partner_term == pair.term:
         return Step.SETTLED
     if pair.step is Step.FENCING and not awaits_fencing(view) and not last_wal.is_pending(view):
         return Step.TAKING_OVER
@@ -179,19 +200,23 @@ def _next_step(view: ReadView, pair: Pair) -> Step:
 
 
 def awaits_fencing(view: View) -> bool:
-    """Returns whether an emergency promotion still waits for the partner to stop.
+    """Returns whether an emergency promotion still waits for the partner's primary to stop.
 
-    If its primary's agent is dead, the fence there stops the server within a lease.
+    It waits `ANSWER_WITHIN` for any agent of the partner to answer. If one does, it waits until that reports the primary as
+    stopped, but for at most twice the ttl: if the primary's agent is dead, the fence there stops the server within a lease.
     """
     contact = superseded.contact(view)
-    began = view.began(view.recall(Progress).since)
-    if contact.report is None or contact.heard_at is None or contact.heard_at < began:
-        return view.now - began < ANSWER_WITHIN
-    return not contact.report.is_fenced and view.now - began < 2 * view.settings.ttl
+    step_began_at = view.began(view.recall(StepProgress).since)
+    if contact.report is None or contact.heard_at is None or contact.heard_at < step_began_at:
+        return view.now - step_began_at < ANSWER_WITHIN
+    return not contact.report.is_fenced and view.now - step_began_at < 2 * view.settings.ttl
 
 
-def _with_addresses(pair: Pair, report: Report) -> Pair:
-    """Notes the partner's members. One that is down keeps its last addresses, and the last leader stays until the next."""
+def _with_partner_addresses(pair: Pair, report: Report) -> Pair:
+    """Returns the record with the leader, members and proxies from a report of the partner's leader.
+
+    A member that is down keeps its last addresses. Reports of other members are ignored, so the last leader stays recorded.
+    """
     if not report.leads:
         return pair
     members = {
@@ -200,28 +225,31 @@ def _with_addresses(pair: Pair, report: Report) -> Pair:
     return pair._replace(leader=report.leader, members=members, proxy=report.proxy)
 
 
-def requested_switch(pair: Pair, leader: str) -> Pair:
+def with_switch_request(pair: Pair, leader: str) -> Pair:
     """Returns the record with the request that this leader stops and hands over."""
     return pair._replace(step=Step.STOPPING, stopping=leader, requests=pair.requests + 1, failure="")
 
 
-def forced(view: View, pair: Pair) -> Pair:
+def with_emergency_promotion(view: View, pair: Pair) -> Pair:
     """Returns the record after an operator has promoted this cluster, with whatever WAL its leader has.
 
-    A cluster that only lacks the partner's confirmation keeps its term. If the partner was promoted, that promotion wins.
+    A primary cluster that only waits for the partner to answer keeps its term, and declares the partner lost. If the
+    partner was promoted meanwhile, that promotion wins.
     """
-    latest = superseded.latest_term(view, pair)
-    if superseded.stays_primary(pair, latest) and (pair.step is not Step.TAKING_OVER or pair.term.forced):
+    latest_term = superseded.latest_term(view, pair)
+    is_in_planned_takeover = pair.step is Step.TAKING_OVER and not pair.term.forced
+    if superseded.stays_primary(pair, latest_term) and not is_in_planned_takeover:
         return pair._replace(partner_lost=True)
-    number = latest.number + (2 if pair.is_named_by(latest) else 3)
+    # This is the first number that names this cluster after N + 1, which an unknown handover may have taken.
+    number = latest_term.number + (2 if pair.is_named_by(latest_term) else 3)
     term = Term(number, view.server.timeline or 0, view.server.lsn or lsns.Lsn(0), forced=True, since=view.wall)
-    return _entering(pair, term, Step.FENCING)._replace(partner_lost=True, revocable=True)
+    return _enter_term(pair, term, Step.FENCING)._replace(partner_lost=True, revocable=True)
 
 
-def withdrawn(view: View, cluster: Cluster, pair: Pair) -> Pair | None:
+def with_promotion_withdrawn(view: View, cluster: Cluster, pair: Pair) -> Pair | None:
     """Returns the record after an operator has withdrawn this cluster's emergency promotion, or None if it is too late."""
-    heard = superseded.contact(view).highest
-    if not pair.revocable or (heard is not None and heard.rank >= pair.term.rank):
+    partner_term = superseded.contact(view).highest
+    if not pair.revocable or (partner_term is not None and partner_term.rank >= pair.term.rank):
         return None
     term = pair.term._replace(number=pair.term.number + 1, declined="its promotion was withdrawn", since=view.wall)
-    return _stepping_down(cluster, pair, term)
+    return _step_down(cluster, pair, term)

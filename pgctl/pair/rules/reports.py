@@ -1,4 +1,8 @@
-"""What this member reports to the partner, and what it makes of the reports that it gets. Pure."""
+"""This module builds a member's `Report` for the partner, and adds received reports to its `Contact`. It does no I/O.
+
+A received report may *vouch* for this cluster: it is evidence that this is still the primary cluster. A member needs such
+evidence before it opens its server for writes after an outage (see `ha.superseded`).
+"""
 
 from pgctl.ha import superseded
 from pgctl.ha.replication import divergence, replay_progress
@@ -18,7 +22,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.pair.rules import last_wal
 from pgctl.primitives.units import Instant
 
-_LEADER_COUNTS_FOR = 2.0
+_LEADER_REPORT_PREFERRED_FOR = 2.0
 """Seconds for which the report of the partner's leader is not replaced by that of another member."""
 
 
@@ -36,14 +40,14 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
         pair.term,
         reads_dcs=view.cluster is not None and view.cluster.config is not None,
         leader=cluster.leader_name or "",
-        members={each.name: Address(each.api_url or "", each.conn_url or "") for each in membership.with_silent(cluster)},
+        members=member_addresses(cluster),
         running=sum(member.state == State.RUNNING for member in cluster.members),
         proxy=view.settings.proxy or Proxy(),
         accepts_writes=server.phase is Phase.PRIMARY,
         streams=server.replication_state == "streaming",
         is_fenced=_is_fenced(view),
         cleared_ago=view.since(cleared_at) if is_cleared else None,
-        obstacle=obstacle(view, pair) or "",
+        obstacle=_switch_obstacle(view, pair) or "",
         requests=pair.requests,
         withdrawn=pair.failure,
         version=server.version,
@@ -61,11 +65,21 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
     )
 
 
+def member_addresses(cluster: Cluster) -> dict[str, Address]:
+    """Returns the addresses of all members by name, including the unreachable ones."""
+    return {member.name: Address(member.api_url or "", member.conn_url or "") for member in membership.with_silent(cluster)}
+
+
 def _is_fenced(view: View) -> bool:
+    """Returns whether this member knows that the partner has taken over, and that its own cluster accepts no writes.
+
+    Its own server must be down or a standby, and no running job may make it writable. The leader's key must not show a
+    primary either. Without the DCS that key is unknown, so only the last known leader can then say yes.
+    """
     server = view.server
     is_standby = server.phase is Phase.STANDBY or (server.standby_signal and not divergence.was_primary(server.control))
-    may_open = view.running is not None and view.running.job.makes_writable
-    if not superseded.is_superseded(view) or may_open or (server.running and not is_standby):
+    may_become_writable = view.running is not None and view.running.job.makes_writable
+    if not superseded.is_superseded(view) or may_become_writable or (server.running and not is_standby):
         return False
     if view.cluster is None:
         return view.last_read is not None and view.last_read.leader_name == view.me
@@ -73,7 +87,7 @@ def _is_fenced(view: View) -> bool:
     return not view.another_leads or (leader is not None and leader.role not in (Role.PRIMARY, Role.PROMOTED))
 
 
-def obstacle(view: View, pair: Pair) -> str | None:
+def _switch_obstacle(view: View, pair: Pair) -> str | None:
     """Returns why this cluster could not take part in a planned switch now. Only its leader can say that it could."""
     cluster = view.cluster
     if cluster is None:
@@ -100,35 +114,42 @@ def obstacle(view: View, pair: Pair) -> str | None:
     return f"backups would fail on {view.me}: {error}" if error else None
 
 
-def after_partner(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
-    """Returns the contact after a member of the partner was heard.
+def with_partner_report(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
+    """Returns the contact after a report from a member of the partner.
 
-    It vouches for this cluster if the term that its DCS has now is no higher than the one here.
+    The report vouches for this cluster if its term is fresh from the partner's DCS and the highest heard so far, and the
+    higher of both clusters' terms names this cluster.
     """
     if contact.highest is None or report.term.rank > contact.highest.rank:
         contact = contact._replace(highest=report.term, highest_at=now)
     if report.reads_dcs and report.term == contact.highest and pair.is_named_by(max(report.term, pair.term)):
         contact = contact._replace(vouched_at=now)
-    last = contact.report
-    has_leader = last is not None and last.leads and now - (contact.heard_at or 0) < _LEADER_COUNTS_FOR
-    if has_leader and last is not None and not report.leads and report.member != last.member:
-        return contact
+    last_report = contact.report
+    if last_report is not None and last_report.leads:
+        is_recent = now - (contact.heard_at or 0) < _LEADER_REPORT_PREFERRED_FOR
+        if is_recent and not report.leads and report.member != last_report.member:
+            return contact
     return contact._replace(report=report, heard_at=now, asked_since=None, failure="")
 
 
-def after_member(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
-    """Returns the contact after a member of this cluster was heard. Its evidence counts here too, with its age."""
+def with_member_report(contact: Contact, pair: Pair, report: Report, now: Instant) -> Contact:
+    """Returns the contact after a report from another member of this cluster.
+
+    That member's evidence that this is the primary cluster vouches here too, as of the time at which it had the evidence.
+    """
     if report.cleared_ago is None or report.term != pair.term:
         return contact
     return contact._replace(vouched_at=Instant(max(contact.vouched_at or 0, now - report.cleared_ago)))
 
 
-def with_repositories(own: BackupState, primary: Report) -> BackupState:
-    """Returns the standby cluster's state with the primary cluster's keys, and the timelines that a promotion must skip."""
+def with_repositories(backup: BackupState, primary: Report) -> BackupState:
+    """Returns the standby cluster's backup state, updated from the primary cluster's report.
+
+    Each repository gets the hash of its keys. The first also gets the highest known timeline, which a promotion must skip.
+    """
     if not primary.repositories:
-        return own
-    keyed = BackupState(
-        *(state._replace(configuration=keys) for state, keys in zip(own, primary.repositories, strict=False))
-    )
-    highest = max(own.first.highest_timeline, primary.highest_timeline)
-    return keyed._replace(first=keyed.first._replace(highest_timeline=highest))
+        return backup
+    states_and_hashes = zip(backup, primary.repositories, strict=False)
+    updated = BackupState(*(state._replace(configuration=keys_hash) for state, keys_hash in states_and_hashes))
+    highest_timeline = max(backup.first.highest_timeline, primary.highest_timeline)
+    return updated._replace(first=updated.first._replace(highest_timeline=highest_timeline))

@@ -1,4 +1,7 @@
-"""The rules that a pair adds. `protocol` says why they are safe."""
+"""This module has the rules that a pair of clusters adds to the agent's tables. `protocol` proves that they are safe.
+
+`EXTENSION`, at the end, lists each rule with its conditions and its action.
+"""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -20,43 +23,51 @@ from pgctl.model.settings.pair_setting import Step
 from pgctl.pair.rules import following, last_wal, protocol
 from pgctl.primitives.units import Instant
 
-_AGAIN_AFTER = 1.0
+_RETRY_WRITE_AFTER = 1.0
 """Seconds in which other rules have their turn after a write that did not change `/config`."""
-_WHILE_CHANGING = 0.1
+_TAKEOVER_CYCLE_INTERVAL = 0.1
 """Seconds between two cycles while clients wait for the next primary."""
 
 
-class Write(NamedTuple):
-    """The settings that this cycle is to write, and the last attempt. A DCS that refuses them must not delay a failover."""
+class ConfigWrite(NamedTuple):
+    """This is the memory of the last attempt to write `/config`, made `at` that time over that `revision`.
+
+    `document` is what the current cycle is to write, if anything. Attempts are spaced out, because a DCS that refuses them
+    must not delay a failover.
+    """
 
     document: Mapping[str, object] | None = None
     revision: int = 0
     at: Instant | None = None
 
 
-def observe_write(view: View) -> Write:
+def observe_write(view: View) -> ConfigWrite:
+    """Returns the memory with the `/config` that this cycle is to write, if there is a change and an attempt is due."""
     if view.settings.pair is None or not was_read(view):
-        return Write()
-    last = view.recall(Write)
+        return ConfigWrite()
+    last_write = view.recall(ConfigWrite)
     revision = view.cluster.revision("config")
-    was_tried = last.at is not None and last.revision == revision
-    just_tried = was_tried and (last.document is not None or view.since(last.at) < _AGAIN_AFTER)
+    was_tried = last_write.at is not None and last_write.revision == revision
+    just_tried = was_tried and (last_write.document is not None or view.since(last_write.at) < _RETRY_WRITE_AFTER)
     must_stop_first = superseded.is_superseded(view) and view.server.phase is Phase.PRIMARY and view.running is None
     if just_tried or must_stop_first:
-        return last._replace(document=None)
-    document = following.wanted(replace(view, memory=view.memory.put(protocol.observe(view))))
-    return Write() if document is None else Write(document, revision, view.now)
+        return last_write._replace(document=None)
+    # The view's memory is that of the previous cycle, and the record depends on the progress as it is now.
+    updated_view = replace(view, memory=view.memory.put(protocol.observe(view)))
+    document = following.config_to_write(updated_view)
+    return ConfigWrite() if document is None else ConfigWrite(document, revision, view.now)
 
 
 @fact("the record of the pair, or a setting that follows it, has to change", "there is nothing to store about a partner")
 def pair_outdated(view: ReadView) -> bool:
-    return view.recall(Write).document is not None
+    return view.recall(ConfigWrite).document is not None
 
 
 def store_pair(view: ReadView) -> Plan:
-    document = view.recall(Write).document or {}
+    document = view.recall(ConfigWrite).document or {}
     pair = settings_document.read(document)[0].pair
-    reason = "" if pair is None else ", ".join(filter(None, (f"term {pair.term.number}", pair.step, pair.failure)))
+    details = () if pair is None else (f"term {pair.term.number}", pair.step, pair.failure)
+    reason = ", ".join(detail for detail in details if detail)
     return Plan((WriteConfig(document, view.cluster.revision("config")),), wake_in=0.0, reason=reason)
 
 
@@ -92,7 +103,10 @@ def repositories_due(view: ReadView) -> bool:
 
 
 def replay_repositories(view: ReadView) -> Plan:
-    """Ends the stream, because PostgreSQL would wait for wal_receiver_timeout on one that is dead."""
+    """Starts the replay from the backup repositories.
+
+    The standby stops streaming for it, because PostgreSQL would wait for wal_receiver_timeout on a dead connection.
+    """
     assert view.settings.pair is not None
     conf = replace(upstreams.standby_conf(view), upstream=None)
     return Plan((StartJob(ReplayRepositories(pair=view.settings.pair, conf=conf)),))
@@ -103,11 +117,13 @@ def about_to_take_over(view: ReadView) -> bool:
     pair = view.settings.pair
     if pair is None or not pair.is_named_by(superseded.latest_term(view, pair)):
         return False
-    return not pair.is_primary or view.since(view.recall(protocol.Progress).since) < 2 * view.settings.ttl
+    # Either the term is only heard of and not stored yet, or the step began so recently that short cycles are worthwhile.
+    return not pair.is_primary or view.since(view.recall(protocol.StepProgress).since) < 2 * view.settings.ttl
 
 
 def await_partner(view: ReadView) -> Plan:
-    return replace(standby_cluster.keep(view), wake_in=_WHILE_CHANGING)
+    """Keeps following the partner, with short cycles, so that the promotion comes as early as possible."""
+    return replace(standby_cluster.keep(view), wake_in=_TAKEOVER_CYCLE_INTERVAL)
 
 
 @fact("the data here may have commits that the promoted partner lacks", "no emergency promotion has left the data behind")

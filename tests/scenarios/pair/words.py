@@ -17,8 +17,8 @@ from pgctl.model.settings import pair_setting, settings_document
 from pgctl.model.settings.pair_setting import Address, Pair, Step, Term
 from pgctl.model.settings.proxy_setting import Proxy
 from pgctl.pair.rules import following
-from pgctl.pair.rules.protocol import Progress
-from pgctl.pair.rules.table import Write
+from pgctl.pair.rules.protocol import StepProgress
+from pgctl.pair.rules.table import ConfigWrite
 
 NOW = 1000.0
 MEMBERS = {"dr1": Address("http://10.0.1.1:8008/patroni", "postgres://10.0.1.1:5432/postgres")}
@@ -35,10 +35,10 @@ def pair(draft, words):
     record = Pair("p", "dr", True, _term(words), step, words.value("by"), leader="dr1", members=MEMBERS)
     record = record._replace(partner_lost=words.flag("lost"), abandoned_timeline=int(words.number("abandoned") or 0))
     cleared = words.number("cleared")
-    progress = Progress((record.term.number, step), NOW - (words.number("for") or 0), words.flag("ran"))
+    progress = StepProgress((record.term.number, step), NOW - (words.number("for") or 0), words.flag("ran"))
     draft.memory = draft.memory.put(Clearance(None if cleared is None else NOW - cleared), progress)
     if words.flag("tried"):
-        draft.memory = draft.memory.put(Write({}, draft.cluster.revision("config"), NOW - 3))
+        draft.memory = draft.memory.put(ConfigWrite({}, draft.cluster.revision("config"), NOW - 3))
     if draft.cluster is None:
         draft.memory = draft.memory._replace(settings=draft.memory.settings._replace(pair=record))
         return

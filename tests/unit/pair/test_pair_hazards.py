@@ -54,20 +54,20 @@ def test_both_sites_name_a_hazard_unless_it_is_allowed(primary, standby, expecte
 
 
 def test_what_the_primary_lacks_too_is_no_hazard():
-    assert readiness.hazard(PAIR, Link(having(OWN, LIBRARY), having(PARTNER, LIBRARY))) is None
+    assert readiness.promotion_hazard(PAIR, Link(having(OWN, LIBRARY), having(PARTNER, LIBRARY))) is None
 
 
 def test_new_trials_replace_a_report_and_silence_does_not():
     link = Link(having(OWN), having(PARTNER, LIBRARY))
     fixed = PeerStatus("dr1", True, report=report_document.read({"pgctl": {"failed_trials": []}}))
-    assert readiness.hazard(PAIR, readiness.with_trials(link, [fixed])) is None
-    assert readiness.hazard(PAIR, readiness.with_trials(link, [PeerStatus("dr1", False)])) is not None
+    assert readiness.promotion_hazard(PAIR, readiness.with_fresh_findings(link, [fixed])) is None
+    assert readiness.promotion_hazard(PAIR, readiness.with_fresh_findings(link, [PeerStatus("dr1", False)])) is not None
 
 
 def test_logical_slots_and_unlogged_rows_are_losses():
     primary = having(OWN._replace(logical_slots=("feed",)), unlogged_tables=("carts",))
-    assert readiness.losses(primary) == ("the logical slots (feed)", "the rows of unlogged tables (carts)")
-    assert readiness.losses(having(OWN)) == ()
+    assert readiness.switch_losses(primary) == ("the logical slots (feed)", "the rows of unlogged tables (carts)")
+    assert readiness.switch_losses(having(OWN)) == ()
 
 
 @pytest.mark.parametrize(("strict", "expected"), [(True, Hazard.NO_SYNCHRONOUS_STANDBY), (False, None)])

@@ -52,10 +52,10 @@ def test_each_site_keeps_its_own_settings():
 
 def test_lines_for_samenet_are_repeated_once_for_each_site():
     config = {"postgresql": {"pg_hba": ["hostssl shop shop samenet md5", "host all all 0.0.0.0/0 reject"]}}
-    both = networks.admitting(config, ["192.0.2.0/24", "198.51.100.0/24"])
+    both = networks.with_hba_lines_for(config, ["192.0.2.0/24", "198.51.100.0/24"])
     addresses = [line.split()[3] for line in both["postgresql"]["pg_hba"]]
     assert addresses == ["samenet", "192.0.2.0/24", "198.51.100.0/24", "0.0.0.0/0"]
-    assert networks.admitting(both, ["192.0.2.0/24"]) == both
+    assert networks.with_hba_lines_for(both, ["192.0.2.0/24"]) == both
 
 
 def test_the_proxy_finds_a_primary_at_the_other_site_and_keeps_readers_at_its_own():
