@@ -196,7 +196,7 @@ def ask_members(services: Services, request: AskMembers, budget: Seconds) -> Fai
     """Asks all members in parallel to promise not to take over. Only status 200 with the body `Accepted` is a promise."""
     sent_at = services.clock.now()
     members = (Member.from_addresses(services.store.scope, name, url) for name, url in request.members)
-    calls = [ApiCall.of(member, operations.PROMISE, failsafe.write(request.ping)) for member in members]
+    calls = [ApiCall.for_operation(member, operations.PROMISE, failsafe.write(request.ping)) for member in members]
     accepted = []
     refused = []
     offers = []

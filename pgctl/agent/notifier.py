@@ -174,7 +174,7 @@ class Notifier:
         result = instance.run_script(command, instance.after(_DELIVER_WITHIN))
         outcome = f"{command[0]} exited with status {result.status}"
         if not result.ok:
-            raise PgctlError(outcome, detail=quoting.of_program(map(quoting.without_urls, result.lines)))
+            raise PgctlError(outcome, detail=quoting.failure_summary(map(quoting.without_urls, result.lines)))
         return outcome
 
     def _send_http(self, receiver: str, url: str, body: bytes | None = None) -> str:

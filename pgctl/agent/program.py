@@ -82,7 +82,7 @@ def parse_arguments(words: Sequence[str]) -> Arguments:
 def main(words: list[str] | None = None) -> int:
     """Runs the program, and returns its exit code."""
     if words is None:  # the program itself, not a call from another one
-        privileges.guard()
+        privileges.enable_protection()
         offload.enable()
     arguments = parse_arguments(sys.argv[1:] if words is None else words)
     environment = load.take_environment()
@@ -98,7 +98,7 @@ def main(words: list[str] | None = None) -> int:
             if arguments.validate_config:  # a person runs this, so it has neither the unit's user nor its variables
                 units.check_readable(unit)
                 environment = {**units.variables(unit), **environment}
-            arguments.file = units.patronis_file(unit, environment)
+            arguments.file = units.patroni_config_file(unit, environment)
         if arguments.validate_config:
             return validate(arguments.file, environment, listen_ports=not arguments.ignore_listen_port)
         if init.is_process_one():
@@ -122,7 +122,7 @@ def write_private(path: str, text: str) -> None:
     """Writes a file that only its owner can read. Raises ConfigError, also if the file is not empty."""
     with explained(f"cannot write {path}", kind=ConfigError):
         create_flags = 0 if os.path.lexists(path) else os.O_CREAT | os.O_EXCL
-        privileges.act_for(privileges.existing(path) if create_flags else path)
+        privileges.act_for(privileges.nearest_existing(path) if create_flags else path)
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC | create_flags, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:
             if os.fstat(descriptor).st_size:
@@ -152,7 +152,7 @@ def validate(path: str | None, environment: Mapping[str, str], *, listen_ports: 
     for problem in problems:
         severity = "error" if problem.error else "warning"
         hint = f". {problem.hint}" if problem.hint else ""
-        print(f"{severity}: {problem.place}: {problem.message}{hint}", file=sys.stderr)
+        print(f"{severity}: {problem.key_path}: {problem.message}{hint}", file=sys.stderr)
     return ExitCode.FAILED if any(problem.error for problem in problems) else ExitCode.DONE
 
 
@@ -163,9 +163,9 @@ def _read_configuration(path: str | None, environment: Mapping[str, str]) -> Con
     """
     configuration = local.read(path, environment)
     postgres = configuration.postgres
-    if program := machine.ThisMachine().program(postgres.bin_names.get("postgres", "postgres"), postgres.bin_dir):
+    if program := machine.ThisMachine().find_binary(postgres.bin_names.get("postgres", "postgres"), postgres.bin_dir):
         privileges.act_for(program)
-    if privileges.dropped():
+    if privileges.are_dropped():
         linux.allow_own_user()  # PostgreSQL's binaries read files from this process's memory
     return configuration
 
@@ -215,10 +215,10 @@ def _check_access_and_name(configuration: Configuration) -> None:
     """Checks the passwords and the member's name. Raises ConfigError for an error, and logs a mere warning."""
     this_machine = machine.ThisMachine()
     has_data = bool(this_machine.entries(configuration.postgres.data_dir))
-    access_problems = list(check.access_problems(configuration, works=has_data))
+    access_problems = list(check.access_problems(configuration, has_data=has_data))
     load.raise_errors(access_problems, configuration.source)
     for problem in access_problems:
-        log.warning("%s %s", problem.place, problem.message)
+        log.warning("%s %s", problem.key_path, problem.message)
     name_problem = check.name_problem(configuration.agent.name, configuration.postgres.data_dir, this_machine)
     if name_problem is not None:
         load.raise_errors([name_problem], configuration.source)

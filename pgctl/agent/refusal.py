@@ -53,7 +53,7 @@ def _has_agent(cluster: Cluster, name: str, data_dir: str) -> bool:
         return True
     member = cluster.member(name)
     api = addresses.host_port(member.api_url or "") if member is not None else None
-    return api is not None and net.accepts(*api, _CALL_WITHIN)
+    return api is not None and net.accepts_connection(*api, _CALL_WITHIN)
 
 
 def task(services: SharedServices) -> Task:

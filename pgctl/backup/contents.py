@@ -62,7 +62,7 @@ def error_from_output(lines: Sequence[str]) -> ServerError:
     """Returns the error in pgBackRest's output. Of a wrong passphrase nothing is quoted: that has undecrypted bytes."""
     first = next((at for at, line in enumerate(lines) if "ERROR: [" in line), max(0, len(lines) - 1))
     text = "\n".join(lines[first:])
-    said = re.sub(r"ERROR: \[\d+\]: |\[\w+Error\] ", "", quoting.of_program(lines))
+    said = re.sub(r"ERROR: \[\d+\]: |\[\w+Error\] ", "", quoting.failure_summary(lines))
     for pattern, message, hint in _CAUSES:
         if re.search(pattern, text, re.DOTALL):
             return ServerError(message, detail=said, hint=hint) if hint else WrongPassphrase(message)

@@ -14,7 +14,7 @@ from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.model.values import json_values
 from pgctl.model.values.json_codec import Form
 from pgctl.rest import bodies
-from pgctl.rest.operation import GIVEN, NO_BODY, Document, Level, Operation
+from pgctl.rest.operation import ANY_VALUE, NO_BODY, Document, Level, Operation
 
 
 def _read_time(value: object) -> datetime:
@@ -97,11 +97,13 @@ _CONTENTS = Form(lambda body: bodies.read(RepositoryListing, {**body, "state": b
 _CHECKED: Form[ArchiveCheck] = Form(partial(bodies.read, ArchiveCheck), bodies.write_without_defaults)
 _LIST = Form(read_backups, write_backups)
 
-CHECK_HANDOVER = Operation("POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": GIVEN, "dry_run": True})
-HAND_OVER = Operation("POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": GIVEN})
+CHECK_HANDOVER = Operation(
+    "POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": ANY_VALUE, "dry_run": True}
+)
+HAND_OVER = Operation("POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": ANY_VALUE})
 RECOVER = Operation("POST", "/recover", Level.ADMINISTER, Target, str, 150)  # the archive is asked for backups and WAL
-CHECK_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, Target, _CHECKED, 65, {"to": GIVEN, "check": GIVEN})
-LIST_FOR_TARGET = Operation("POST", "/backups", Level.OPERATE, Target, _LIST, 65, {"to": GIVEN})
+CHECK_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, Target, _CHECKED, 65, {"to": ANY_VALUE, "check": ANY_VALUE})
+LIST_FOR_TARGET = Operation("POST", "/backups", Level.OPERATE, Target, _LIST, 65, {"to": ANY_VALUE})
 LIST_LINKS = Operation(
     "POST", "/backups", Level.OPERATE, NO_BODY, bodies.form_requiring("active", Links), 65, {"links": True}
 )

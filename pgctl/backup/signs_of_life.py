@@ -21,7 +21,7 @@ from pgctl.model.settings.pair_setting import Address
 from pgctl.model.values import addresses, json_values
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import PgctlError
-from pgctl.primitives.net import Http, Tls, basic
+from pgctl.primitives.net import Http, Tls, basic_auth_header
 from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Seconds
 from pgctl.rest import schema
@@ -96,7 +96,7 @@ def _read_status(candidate: _Candidate, stored: Service) -> PeerStatus:
     url = candidate.address.api_url
     is_verified = bool(stored.ca_certificate) and url.startswith("https://")
     reader = json_values.fields(stored.accounts.get("restapi.reader"))
-    login = basic(str(reader.get("username")), str(reader.get("password"))) if reader and is_verified else {}
+    login = basic_auth_header(str(reader.get("username")), str(reader.get("password"))) if reader and is_verified else {}
     with closing(Http(Tls(cacert_text=stored.ca_certificate, verify=is_verified, check_host=False))) as http:
         response = http.request("GET", schema.endpoint(url, schema.STATUS), timeout=_ANSWER_WITHIN, headers=login)
     return schema.read_status(candidate.name, response.text)

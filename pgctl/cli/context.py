@@ -139,7 +139,7 @@ class CommandContext:
         if self._configuration is None:
             options = self.options
             if options.is_for_this_host and options.config_file:
-                self._configuration = load.load_own(options.config_file, insecure=bool(options.insecure))
+                self._configuration = load.load_agent_file(options.config_file, insecure=bool(options.insecure))
             else:
                 self._configuration = load.load_ctl(options.config_file, options.dcs_url, insecure=bool(options.insecure))
         return self._configuration
@@ -365,9 +365,9 @@ class CommandContext:
 def local_user() -> str:
     """Returns the user and host for the cluster's event history, such as `alice@db1`."""
     try:
-        user = pwd.getpwuid(privileges.invoker()).pw_name
+        user = pwd.getpwuid(privileges.invoking_uid()).pw_name
     except KeyError:
-        user = str(privileges.invoker())
+        user = str(privileges.invoking_uid())
     return f"{user}@{socket.gethostname()}"
 
 

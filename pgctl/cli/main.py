@@ -14,7 +14,7 @@ def main() -> str:
     try:
         from pgctl.config import privileges
 
-        privileges.guard()
+        privileges.enable_protection()
         from pgctl.cli.program import cli
 
         cli()

@@ -234,7 +234,7 @@ def watch(command: F) -> F:
     )
 
 
-def read_file(path: str, *, limit: int = text_files.LONGEST) -> str:
+def read_file(path: str, *, limit: int = text_files.MAX_BYTES) -> str:
     """Returns the text of a file, or of stdin for `-`. Raises PgctlError, also if it has more than `limit` bytes."""
     source = "stdin" if path == "-" else path
     try:

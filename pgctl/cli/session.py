@@ -87,7 +87,7 @@ class Session:
         self._clock = SystemClock()
         self._host = host
         try:  # libpq's own lookup ends neither at a deadline nor by Ctrl-C
-            self._resolved = resolver.for_libpq(host, _CONNECT_TIMEOUT)
+            self._resolved = resolver.addresses_for_libpq(host, _CONNECT_TIMEOUT)
         except ServerError as error:
             raise SqlError(error.detail) from None
         try:
@@ -175,7 +175,7 @@ class Session:
 def _explain(error: psycopg2.Error, host: str, resolved: tuple[str, ...]) -> SqlError:
     diag = getattr(error, "diag", None)
     primary = getattr(diag, "message_primary", None)
-    message = _without_repeated_attempts(resolver.with_name(str(primary or error), host, resolved))
+    message = _without_repeated_attempts(resolver.restore_host_name(str(primary or error), host, resolved))
     return SqlError(" ".join(message.split()), detail=f"SQLSTATE {error.pgcode}" if error.pgcode else "")
 
 

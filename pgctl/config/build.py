@@ -52,9 +52,9 @@ def _written(reader: Reader, section: str, kind: type[T]) -> Callable[..., T]:
     def make(**given: object) -> T:
         missing = kind.__annotations__.keys() - given
         for key in table.TABLE:
-            place, _, name = key.place.rpartition(".")
-            if place == section and name in missing and reader.raw(key.place) not in (None, ""):
-                given[name] = reader.shaped(key.place, key.shape)
+            key_path, _, name = key.key_path.rpartition(".")
+            if key_path == section and name in missing and reader.raw(key.key_path) not in (None, ""):
+                given[name] = reader.by_shape(key.key_path, key.shape)
         return kind(**given)
 
     return make
@@ -79,18 +79,18 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
         watchdog=_watchdog(reader),
         log=_log(reader),
         source=source,
-        warnings=tuple(f"{problem.place} {problem.message}" for problem in reader.problems if not problem.error),
+        warnings=tuple(f"{problem.key_path} {problem.message}" for problem in reader.problems if not problem.error),
         secrets={
-            key.place: reader.text(key.place)
+            key.key_path: reader.text(key.key_path)
             for key in table.TABLE
-            if key.shape == "secret" and not key.place.startswith("postgresql.")
+            if key.shape == "secret" and not key.key_path.startswith("postgresql.")
         },
     )
 
 
 def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
     """Builds what the command line needs. A missing DCS is None; an unusable one is a problem."""
-    named = any(isinstance(reader.raw(kind), Mapping) for kind in table.STORES)
+    named = any(isinstance(reader.raw(kind), Mapping) for kind in table.DCS_SECTIONS)
     superuser = "postgresql.authentication.superuser"
     return CtlConfiguration(
         reader.text("scope"),
@@ -105,7 +105,7 @@ def ctl_configuration(reader: Reader, *, source: str) -> CtlConfiguration:
 
 def store(reader: Reader) -> StoreSection:
     """Returns the first configured DCS. It is a problem if there is none."""
-    kinds = [kind for kind in table.STORES if isinstance(reader.raw(kind), Mapping)]
+    kinds = [kind for kind in table.DCS_SECTIONS if isinstance(reader.raw(kind), Mapping)]
     if len(kinds) > 1 and "raft" in kinds:
         kinds.remove("raft")
     options: Mapping[str, Any] = reader.raw(kinds[0]) if kinds else {}
@@ -114,7 +114,7 @@ def store(reader: Reader) -> StoreSection:
         reader.report(
             "etcd3",
             "is missing: no DCS is configured",
-            f"Add one section of {', '.join(each for each in table.STORES if each not in _UNSUPPORTED)}.",
+            f"Add one section of {', '.join(each for each in table.DCS_SECTIONS if each not in _UNSUPPORTED)}.",
         )
     if isinstance(reader.raw("zookeeper.exhibitor"), Mapping) and kind == "zookeeper":
         kind = "exhibitor"
@@ -123,7 +123,7 @@ def store(reader: Reader) -> StoreSection:
     if len(kinds) > 1:
         reader.report(kinds[1], f"has no effect, because {kind} is configured too", error=False)
     if kind == "sqlite":
-        reader.needed("sqlite.path")
+        reader.required_text("sqlite.path")
     if kind == "kubernetes" and not isinstance(options.get("labels"), Mapping):
         reader.report("kubernetes.labels", "is missing")
     namespace = reader.text("namespace", "service")
@@ -132,15 +132,15 @@ def store(reader: Reader) -> StoreSection:
 
 def ctl(reader: Reader) -> CtlSection:
     """Builds the section `ctl`. Missing values come from `restapi`."""
-    place = "ctl.authentication" if any(reader.pair("ctl.authentication")) else "restapi.authentication"
+    key_path = "ctl.authentication" if any(reader.username_and_password("ctl.authentication")) else "restapi.authentication"
     verify = reader.text("ctl.verify").lower()
     if verify not in ("", "ca", "full"):
         reader.report("ctl.verify", f'must be ca or full, not "{verify}"')
-    username, password = reader.pair(place)
+    username, password = reader.username_and_password(key_path)
     return _written(reader, "ctl", CtlSection)(
         username=username,
         password=password,
-        previous_password=reader.text(f"{place}.previous_password"),
+        previous_password=reader.text(f"{key_path}.previous_password"),
         cacert=reader.text("ctl.cacert") or reader.text("restapi.cafile"),
         cacert_of_clients=not reader.text("ctl.cacert"),
         verify=verify,
@@ -161,7 +161,7 @@ def _agent(reader: Reader, run_dir_of: Callable[[str, str], str], data_dir: str)
         reader.report("name", "is missing")
     if "/" in name or name == PLACEHOLDER:
         reader.report("name", f'must not be "{name}"', "Choose a name without slashes that is not reserved.")
-    scope = reader.needed("scope")
+    scope = reader.required_text("scope")
     written = reader.section("tags")
     for sentence in tags.contradictions(written):
         reader.report("tags", sentence, error=False)
@@ -178,7 +178,7 @@ def _agent(reader: Reader, run_dir_of: Callable[[str, str], str], data_dir: str)
 def _rest(reader: Reader) -> RestSection:
     listen = reader.address("restapi.listen", 8008)
     if listen is None:
-        reader.needed("restapi.listen")
+        reader.required_text("restapi.listen")
     host, port = listen or ("", 8008)
     administrator = _account(reader, "restapi.authentication")
     others = {level: _account(reader, f"restapi.{level}") for level in ("operator", "reader")}
@@ -204,41 +204,45 @@ def _rest(reader: Reader) -> RestSection:
     )
 
 
-def _headers(reader: Reader, place: str) -> dict[str, str]:
+def _headers(reader: Reader, key_path: str) -> dict[str, str]:
     """The extra headers, without names that are not valid in HTTP: clients could not read the reply."""
-    found = reader.mapped(place)
+    found = reader.text_mapping(key_path)
     for name in [name for name in found if not _HEADER.fullmatch(name)]:
         del found[name]
-        reader.report(place, f'"{name}" cannot be the name of an extra header, and is left out', error=False)
+        reader.report(key_path, f'"{name}" cannot be the name of an extra header, and is left out', error=False)
     return found
 
 
-def _account(reader: Reader, place: str) -> Credentials:
-    return Credentials(*reader.pair(place), previous_password=reader.text(f"{place}.previous_password"))
+def _account(reader: Reader, key_path: str) -> Credentials:
+    return Credentials(
+        *reader.username_and_password(key_path), previous_password=reader.text(f"{key_path}.previous_password")
+    )
 
 
 def _connect_address(reader: Reader, section: str, default: int, hosts: tuple[str, ...], port: int) -> str:
     """The configured address, or else the listen address. Adds a problem if other hosts cannot use that."""
-    place = f"{section}.connect_address"
-    if (pair := _one_of_several(reader, place, default) or reader.address(place, default)) is not None:
+    key_path = f"{section}.connect_address"
+    if (pair := _one_of_several(reader, key_path, default) or reader.address(key_path, default)) is not None:
         return addresses.join(*pair)
     host = next(iter(hosts), "")
-    listens = reader.text(f"{section}.listen") and not reader.faulty(f"{section}.listen")
-    if listens and not reader.text(place):
+    listens = reader.text(f"{section}.listen") and not reader.has_problem_at(f"{section}.listen")
+    if listens and not reader.text(key_path):
         if host in ("", "*", "0.0.0.0", "::"):
-            reader.report(place, "is missing, and listen names no single address")
+            reader.report(key_path, "is missing, and listen names no single address")
         return addresses.join(host, port)
     return ""
 
 
-def _one_of_several(reader: Reader, place: str, default: int) -> tuple[str, int] | None:
+def _one_of_several(reader: Reader, key_path: str, default: int) -> tuple[str, int] | None:
     """Returns the first host of `host,host:port` and adds a warning; None unless there are several."""
-    first, *others = [each.strip() for each in reader.text(place).split(",")]
+    first, *others = [each.strip() for each in reader.text(key_path).split(",")]
     pairs = [addresses.split(each, default) for each in (first, *others)]
     if not others or (found := pairs[0]) is None or (last := pairs[-1]) is None:
         return None
     port = found[1] if found[1] != default else last[1]
-    reader.report(place, f"names {len(pairs)} hosts: {found[0]} is used", "Name the one where others reach it.", error=False)
+    reader.report(
+        key_path, f"names {len(pairs)} hosts: {found[0]} is used", "Name the one where others reach it.", error=False
+    )
     return found[0], port
 
 
@@ -246,7 +250,7 @@ def postgres(reader: Reader, home: str) -> PostgresSection:
     """Builds the section `postgresql`. `home` is the default place of pgpass. Problems are added to the reader."""
     hosts, port = _listen(reader)
     proxy = reader.address("postgresql.proxy_address", 5432)
-    data_dir = _absolute(reader.needed("postgresql.data_dir"))
+    data_dir = _absolute(reader.required_text("postgresql.data_dir"))
     return _written(reader, "postgresql", PostgresSection)(
         data_dir=data_dir,
         listen_hosts=hosts,
@@ -254,7 +258,7 @@ def postgres(reader: Reader, home: str) -> PostgresSection:
         connect_address=_connect_address(reader, "postgresql", port, hosts, port),
         proxy_address=addresses.join(*proxy) if proxy else "",
         config_dir=_absolute(reader.text("postgresql.config_dir", data_dir)),
-        bin_names=reader.mapped("postgresql.bin_name"),
+        bin_names=reader.text_mapping("postgresql.bin_name"),
         pgpass=reader.text("postgresql.pgpass", f"{home}/pgpass"),
         superuser=_credentials(reader, "superuser", "superuser"),
         replication=_credentials(reader, "replication", "replication"),
@@ -271,21 +275,21 @@ def _absolute(path: str) -> str:
 
 def _listen(reader: Reader) -> tuple[tuple[str, ...], int]:
     """`addr[,addr...]:port`; an empty address means all, as `*` does."""
-    place = "postgresql.listen"
-    *others, last = [item.strip() for item in reader.needed(place).split(",")]
+    key_path = "postgresql.listen"
+    *others, last = [item.strip() for item in reader.required_text(key_path).split(",")]
     pair = addresses.split(f"*{last}" if last.startswith(":") and last.count(":") == 1 else last, 5432)
     if last and pair is None:
-        reader.report(place, f'must be addr[,addr...]:port, not "{reader.text(place)}"')
+        reader.report(key_path, f'must be addr[,addr...]:port, not "{reader.text(key_path)}"')
     host, port = pair or ("localhost", 5432)
     return (*(other.strip("[]") for other in others), host), port
 
 
 def _credentials(reader: Reader, role: str, older: str = "") -> Credentials:
     """Reads `authentication.<role>`, or else the older key. Unknown keys are dropped."""
-    place = f"postgresql.authentication.{role}"
-    if older and not reader.section(place):
-        place = f"postgresql.{older}"
-    keywords = reader.mapped(place)
+    key_path = f"postgresql.authentication.{role}"
+    if older and not reader.section(key_path):
+        key_path = f"postgresql.{older}"
+    keywords = reader.text_mapping(key_path)
     options = {key: keywords[key] for key in table.ROLE_OPTIONS if keywords.get(key)}
     username, *passwords = (keywords.get(key, "") for key in ("username", "password", "previous_password"))
     return Credentials(username, passwords[0], options, passwords[1])
@@ -325,8 +329,8 @@ def _watchdog(reader: Reader) -> WatchdogSection:
     word = reader.text("watchdog.mode").lower()
     if word not in _WATCHDOG:
         reader.report("watchdog.mode", f'must be automatic, off or required, not "{word}": off is used', error=False)
-    place = "watchdog.safety_margin"
-    margin = None if reader.raw(place) in (None, "") else reader.number(place, 5, -1, parse_duration)
+    key_path = "watchdog.safety_margin"
+    margin = None if reader.raw(key_path) in (None, "") else reader.number(key_path, 5, -1, parse_duration)
     return _written(reader, "watchdog", WatchdogSection)(mode=_WATCHDOG.get(word, "off"), safety_margin=margin)
 
 
@@ -364,9 +368,9 @@ def _warn_of_unused(reader: Reader) -> None:
     """Warns of keys that are accepted and have no effect."""
     shape = reader.raw("log.format")
     unused = {
-        key.place: f"has no effect: {key.ignored}"
+        key.key_path: f"has no effect: {key.ignored}"
         for key in table.TABLE
-        if key.ignored and reader.raw(key.place) is not None
+        if key.ignored and reader.raw(key.key_path) is not None
     }
     unused |= {
         row.name: _NOT_HERE for row in settings_table.TABLE if row.name != "postgresql" and reader.raw(row.name) is not None
@@ -378,8 +382,8 @@ def _warn_of_unused(reader: Reader) -> None:
         fields = [name for name in reader.section("log.static_fields") if f"%({name})" not in str(shape)]
         unused |= {f"log.static_fields.{name}": "has no effect: log.format does not name it" for name in fields}
         unused |= {"log.format": "has no effect: a list is for the type json"} if isinstance(shape, list) else {}
-    for place, why in unused.items():
-        reader.report(place, why, error=False)
+    for key_path, why in unused.items():
+        reader.report(key_path, why, error=False)
     if reader.raw("citus") is not None:
         active = reader.raw("citus.group") is not None and bool(reader.raw("citus.database"))
         reader.report(

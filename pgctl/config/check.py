@@ -76,20 +76,20 @@ def name_problem(name: str, data_dir: str, machine: ThisMachine) -> Problem | No
     return Problem("name", why, "To rename it, stop this agent, change `name`, and start it again.", error=False)
 
 
-def access_problems(configuration: Configuration, *, works: bool = False) -> Iterator[Problem]:
-    """Checks passwords and access control. A bad password is an error unless the member already `works`."""
+def access_problems(configuration: Configuration, *, has_data: bool = False) -> Iterator[Problem]:
+    """Checks passwords and access control. A bad password is an error unless the member already `has_data`."""
     rest = configuration.rest
     ctl = configuration.ctl
     postgres = configuration.postgres
     passwords = dict(configuration.secrets)
     for name in table.ROLES:
         role: Credentials = getattr(postgres, name)
-        place = f"postgresql.authentication.{name}"
-        passwords |= {f"{place}.password": role.password, f"{place}.previous_password": role.previous_password}
-        passwords[f"{place}.sslpassword"] = role.options.get("sslpassword", "")
-    for place, password in passwords.items():
+        key_path = f"postgresql.authentication.{name}"
+        passwords |= {f"{key_path}.password": role.password, f"{key_path}.previous_password": role.previous_password}
+        passwords[f"{key_path}.sslpassword"] = role.options.get("sslpassword", "")
+    for key_path, password in passwords.items():
         if (why := password_problem(password)) is not None:
-            yield Problem(place, why, error=not works)
+            yield Problem(key_path, why, error=not has_data)
     if postgres.replication.options.get("sslpassword"):
         yield Problem("postgresql.authentication.replication.sslpassword", _IN_CONNINFO, error=False)
     if rest.certfile and not ctl.members_verify:
@@ -109,16 +109,16 @@ def password_problem(password: str) -> str | None:
 
 def _needed(reader: Reader, configuration: Configuration) -> None:
     """Checks the keys that other members and tools need. Local addresses are allowed only with the embedded DCS."""
-    for place in _NEEDED:
-        reader.needed(place)
+    for key_path in _NEEDED:
+        reader.required_text(key_path)
     for role in ("replication", "superuser"):
         if not getattr(configuration.postgres, role).username:
             reader.report(f"postgresql.authentication.{role}.username", "is missing")
     connect = (configuration.rest.connect_address, configuration.postgres.connect_address)
-    for place, address in zip(("restapi.connect_address", "postgresql.connect_address"), connect, strict=True):
-        pair = addresses.split(address, 0) if reader.text(place) else None
+    for key_path, address in zip(("restapi.connect_address", "postgresql.connect_address"), connect, strict=True):
+        pair = addresses.split(address, 0) if reader.text(key_path) else None
         if pair and pair[0] in _LOCAL_HOSTS and configuration.store.kind != "sqlite":
-            reader.report(place, f'must not be "{pair[0]}"', "Name an address where other members reach this host.")
+            reader.report(key_path, f'must not be "{pair[0]}"', "Name an address where other members reach this host.")
 
 
 def _store_addresses(reader: Reader, store: StoreSection) -> None:
@@ -126,18 +126,18 @@ def _store_addresses(reader: Reader, store: StoreSection) -> None:
         value = store.options.get(key)
         written = value if isinstance(value, list) else str(value or "").split(",")
         for address in written:
-            place = str(address).rpartition("://")[2].partition("/")[0].rpartition("@")[2]
-            if place and addresses.split(place, 1) is None:
-                reader.report(f"{store.kind}.{key}", f'must be host:port, not "{place}"')
-            elif place.strip() == sample.STORE_ADDRESS:
-                reader.report(f"{store.kind}.{key}", f"is still the sample's {place}", "Name the address of your DCS.")
+            key_path = str(address).rpartition("://")[2].partition("/")[0].rpartition("@")[2]
+            if key_path and addresses.split(key_path, 1) is None:
+                reader.report(f"{store.kind}.{key}", f'must be host:port, not "{key_path}"')
+            elif key_path.strip() == sample.STORE_ADDRESS:
+                reader.report(f"{store.kind}.{key}", f"is still the sample's {key_path}", "Name the address of your DCS.")
 
 
 def _shapes(reader: Reader) -> None:
     """Reads every key to find values of a wrong type. `postgresql_section` checks the keys of `postgresql`."""
     for key in table.TABLE:
-        if key.place.rpartition(".")[0] != "postgresql":
-            reader.shaped(key.place, key.shape)
+        if key.key_path.rpartition(".")[0] != "postgresql":
+            reader.by_shape(key.key_path, key.shape)
 
 
 _SYNONYMS = (
@@ -150,23 +150,25 @@ _SYNONYMS = (
 
 def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
     """Warns of unknown keys at any depth, except below keys whose content is free."""
-    known = {key.place[len(prefix) :].split(".")[0] for key in table.TABLE if key.place.startswith(prefix)}
+    known = {key.key_path[len(prefix) :].split(".")[0] for key in table.TABLE if key.key_path.startswith(prefix)}
     dynamic = set(settings_table.BY_NAME) | {name for row in settings_table.TABLE for name in row.older}
     for key, value in section.items():
-        place = f"{prefix}{key}"
+        key_path = f"{prefix}{key}"
         if key not in known and not (prefix == "" and (key in dynamic or key == "raft")):
             synonym = next((name for names in _SYNONYMS if key in names for name in names if name in known), None)
             home = None if synonym else _home(str(key), prefix)
-            hint = f": it belongs to {home}" if home is not None else spelling.in_brackets(synonym or str(key), known)
-            reader.report(place, f"is no known key{hint}", error=False)
-        elif isinstance(value, Mapping) and place not in _FREE:
-            _unknown(reader, value, f"{place}.")
+            hint = f": it belongs to {home}" if home is not None else spelling.hint_in_brackets(synonym or str(key), known)
+            reader.report(key_path, f"is no known key{hint}", error=False)
+        elif isinstance(value, Mapping) and key_path not in _FREE:
+            _unknown(reader, value, f"{key_path}.")
 
 
 def _home(key: str, prefix: str) -> str | None:
     """The section that a misplaced key belongs to; None if it is not known."""
-    places = [each.place.rpartition(".")[0] for each in table.TABLE if each.place.endswith(f".{key}")]
-    homes = [place for place in places if place.startswith(prefix) and place.split(".")[0] not in table.STORES]
+    places = [each.key_path.rpartition(".")[0] for each in table.TABLE if each.key_path.endswith(f".{key}")]
+    homes = [
+        key_path for key_path in places if key_path.startswith(prefix) and key_path.split(".")[0] not in table.DCS_SECTIONS
+    ]
     return homes[0] if homes and prefix else " or ".join(homes[:_MANY]) or None
 
 
@@ -188,24 +190,24 @@ def _on_machine(reader: Reader, configuration: Configuration, machine: ThisMachi
     if listen_ports:
         listened = [("restapi.listen", rest.listen_host, rest.listen_port)]
         listened += [("postgresql.listen", host, postgres.port) for host in postgres.listen_hosts]
-        for place, host, port in listened:
-            if not machine.port_free("" if host == "*" else host, port):
-                reader.report(place, f"cannot be used: port {port} is in use, or this host does not have the address")
+        for key_path, host, port in listened:
+            if not machine.is_port_free("" if host == "*" else host, port):
+                reader.report(key_path, f"cannot be used: port {port} is in use, or this host does not have the address")
     for directory in _socket_directories(reader, machine):
         if other := machine.other_server(directory, postgres.port, postgres.data_dir):
             reader.report("postgresql.listen", f"has the port {postgres.port} of another server's socket: that of {other}")
-    for place in _FILES:
-        if (path := reader.text(place)) and not machine.readable(path):
-            reader.report(place, f"cannot be read: {path}")
+    for key_path in _FILES:
+        if (path := reader.text(key_path)) and not machine.is_readable(path):
+            reader.report(key_path, f"cannot be read: {path}")
     if (path := reader.text("log.dir")) and machine.entries(path) is None:
         reader.report("log.dir", f"must be an existing directory, not {path}")
     if (problem := name_problem(configuration.agent.name, postgres.data_dir, machine)) is not None:
         reader.problems.append(problem)
     _data_directory(reader, postgres.data_dir, machine)
-    for name in table.PROGRAMS:
+    for name in table.BINARIES:
         called = postgres.bin_names.get(name, name)
         wanted = name != "pg_rewind" or name in postgres.bin_names
-        if wanted and machine.program(called, postgres.bin_dir) is None:
+        if wanted and machine.find_binary(called, postgres.bin_dir) is None:
             where = postgres.bin_dir or "the search path"
             reader.report("postgresql.bin_dir", f"has no binary {called} in {where}")
 
@@ -213,7 +215,7 @@ def _on_machine(reader: Reader, configuration: Configuration, machine: ThisMachi
 def _socket_directories(reader: Reader, machine: ThisMachine) -> list[str]:
     """The configured directories, else the one of distributions, else PostgreSQL's default."""
     places = ("postgresql.parameters", "bootstrap.dcs.postgresql.parameters")
-    written = next(filter(None, (reader.text(f"{place}.unix_socket_directories") for place in places)), "")
+    written = next(filter(None, (reader.text(f"{key_path}.unix_socket_directories") for key_path in places)), "")
     usual = "/tmp" if machine.entries("/var/run/postgresql") is None else "/var/run/postgresql"
     return [each.strip() for each in (written or usual).split(",")]
 
@@ -230,6 +232,6 @@ def _data_directory(reader: Reader, path: str, machine: ThisMachine) -> None:
 
 
 _FREE = frozenset({"tags", "bootstrap", "raft", "postgresql"}) | {
-    key.place for key in table.TABLE if key.shape in ("mapping", "any", "options", "list")
+    key.key_path for key in table.TABLE if key.shape in ("mapping", "any", "options", "list")
 }
 """Places whose keys may have any name, or are checked elsewhere."""

@@ -15,7 +15,7 @@ from pgctl.primitives.errors import ConfigError
 
 PORTS = {"etcd3": 2379, "etcd": 2379, "consul": 8500, "zookeeper": 2181}
 _GUESSES = {2181: "zookeeper", 8500: "consul", 2379: "etcd3"}
-_PLACES = table.ADDRESSES | {"port", "use_proxies", "srv_suffix"}
+_PLACES = table.ADDRESS_OPTIONS | {"port", "use_proxies", "srv_suffix"}
 _FAMILY = {"etcd": ("etcd", "etcd3"), "etcd3": ("etcd3", "etcd")}
 
 

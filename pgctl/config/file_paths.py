@@ -14,16 +14,16 @@ def resolve(section: Mapping[str, Any], directory: str, prefix: str = "") -> dic
     """Returns the document of a file in that directory, with its paths resolved. A path that exists as written stays."""
     resolved = dict(section)
     for name, value in section.items():
-        place = f"{prefix}{name}"
-        if isinstance(value, Mapping) and any(path.startswith(f"{place}.") for path in table.PATHS):
-            resolved[name] = resolve(value, directory, f"{place}.")
-        elif place in table.PATHS and isinstance(value, str) and value:
-            resolved[name] = _resolve_path(place, value, directory)
+        key_path = f"{prefix}{name}"
+        if isinstance(value, Mapping) and any(path.startswith(f"{key_path}.") for path in table.PATH_KEYS):
+            resolved[name] = resolve(value, directory, f"{key_path}.")
+        elif key_path in table.PATH_KEYS and isinstance(value, str) and value:
+            resolved[name] = _resolve_path(key_path, value, directory)
     return resolved
 
 
-def _resolve_path(place: str, path: str, directory: str) -> str:
+def _resolve_path(key_path: str, path: str, directory: str) -> str:
     if os.path.lexists(path) or "\0" in path:
         return path
     beside = os.path.join(directory, path)
-    return os.path.abspath(beside) if place not in _CREATED and os.path.exists(beside) else os.path.expanduser(path)
+    return os.path.abspath(beside) if key_path not in _CREATED and os.path.exists(beside) else os.path.expanduser(path)

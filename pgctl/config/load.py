@@ -57,7 +57,7 @@ def load_ctl(
     url = dcs_url_text or next((environment[name] for name in DCS_VARIABLES if environment.get(name)), None)
     if url:
         store = dcs_url.section(url, text)
-        text = {key: value for key, value in text.items() if key not in table.STORES}
+        text = {key: value for key, value in text.items() if key not in table.DCS_SECTIONS}
         text |= {store.kind: dict(store.options), "namespace": store.namespace}
     text = with_platform_settings(text, environment, agent=False)
     if insecure:
@@ -69,7 +69,7 @@ def load_ctl(
     return configuration
 
 
-def load_own(path: str, *, insecure: bool = False) -> CtlConfiguration:
+def load_agent_file(path: str, *, insecure: bool = False) -> CtlConfiguration:
     """Reads the file of this host's agent for a command. Like the agent, it ignores a variable with the URL of a DCS."""
     environment = {name: value for name, value in os.environ.items() if name not in DCS_VARIABLES}
     return load_ctl(path, insecure=insecure, environment=environment)
@@ -78,8 +78,8 @@ def load_own(path: str, *, insecure: bool = False) -> CtlConfiguration:
 def _refuse_dcs_of_variables(access_file: str, environment: Mapping[str, str]) -> None:
     """Raises ConfigError if a variable names a DCS, which would be read in place of the named file's agents."""
     for name, value in environment.items():
-        sections = variables.document({name: value})[0] if variables.recognised(name) else {}
-        if value and (name in DCS_VARIABLES or any(kind in sections for kind in table.STORES)):
+        sections = variables.document({name: value})[0] if variables.is_recognised(name) else {}
+        if value and (name in DCS_VARIABLES or any(kind in sections for kind in table.DCS_SECTIONS)):
             raise ConfigError(
                 f"the access file {access_file} and the variable {name} may lead to different clusters",
                 hint=f"Unset {name} to use the file's cluster.",
@@ -109,12 +109,12 @@ def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
     """
     if not privileges.is_root():
         return
-    sections = (*table.STORES, "ctl", "restapi", *(("postgresql", "log", "pgctl") if agent else ()))
-    paths = [privileges.existing(path) for name in sections for path in table.named_files(text.get(name))]
+    sections = (*table.DCS_SECTIONS, "ctl", "restapi", *(("postgresql", "log", "pgctl") if agent else ()))
+    paths = [privileges.nearest_existing(path) for name in sections for path in table.named_files(text.get(name))]
     data_dir = Reader(text).text("postgresql.data_dir")
     if data_dir and any(map(privileges.controllers, paths)):
         with suppress(ConfigError):
-            privileges.act_for(privileges.existing(data_dir))
+            privileges.act_for(privileges.nearest_existing(data_dir))
     privileges.act_for(*paths)
 
 
@@ -125,12 +125,12 @@ def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str
     """
     problems: list[Problem] = []
     if path is None or not os.path.exists(path):  # an agent's unit or image may name a file that the variable replaces
-        name = next((name for name in variables.WHOLE if environment.get(name)), None)
+        name = next((name for name in variables.WHOLE_DOCUMENT if environment.get(name)), None)
         if name is not None:
             return _mapping(environment[name], name, problems), name, tuple(problems)
     _require_file(path)
     patch, unusable = variables.document(environment)
-    merged = table.lay_over(_from_path(path, problems) if path else {}, patch)
+    merged = table.merge_documents(_from_path(path, problems) if path else {}, patch)
     problems += [Problem("environment", sentence) for sentence in unusable]
     return merged, path or "environment", tuple(problems)
 
@@ -160,7 +160,7 @@ def take_environment() -> Mapping[str, str]:
     """Returns the environment, and removes pgctl's variables from the process so that no child sees their secrets."""
     inherited = dict(os.environ)
     for name in inherited:
-        if variables.recognised(name):
+        if variables.is_recognised(name):
             del os.environ[name]
     return inherited
 
@@ -208,7 +208,7 @@ def patroni_units() -> Mapping[str, tuple[units.Unit, Mapping[str, str]]]:
 
     They are read once, because root may become a user who cannot read them.
     """
-    return {path: (unit, units.variables(unit)) for path, unit in units.by_configuration().items()}
+    return {path: (unit, units.variables(unit)) for path, unit in units.patroni_units_by_file().items()}
 
 
 def _unit_variables(path: str | None) -> Mapping[str, str]:
@@ -231,13 +231,13 @@ def _from_path(path: str, problems: list[Problem]) -> dict[str, Any]:
     privileges.act_for(*files)
     first, *others = (_from_file(name, problems) for name in files)
     for later in others:
-        first = table.lay_over(first, later)
+        first = table.merge_documents(first, later)
     return first
 
 
 def _from_file(path: str, problems: list[Problem]) -> dict[str, Any]:
     with explained(f"cannot read {path}", kind=ConfigError), open(path, "rb") as file:
-        data = file.read(text_files.LONGEST + 1)
+        data = file.read(text_files.MAX_BYTES + 1)
         mode, read_only = os.fstat(file.fileno()).st_mode, os.fstatvfs(file.fileno()).f_flag & os.ST_RDONLY
     try:
         document = _mapping(text_files.decode(data), path, problems)
@@ -271,25 +271,29 @@ def _mapping(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
     sections = {str(key): _with_account(inner) if key in _ACCOUNTS else inner for key, inner in value.items()}
     for each in repeated:
-        more = ", except for accounts that it lacks" if each.place in _ACCOUNTS else ""
-        problems.append(Problem(each.place, each.warning(source) + more, error=False))
+        more = ", except for accounts that it lacks" if each.key_path in _ACCOUNTS else ""
+        problems.append(Problem(each.key_path, each.warning(source) + more, error=False))
     problems += [
-        Problem(each.place, each.warning(source), _QUOTE, error=False) for each in yaml_text.retyped(text) if _is_text(each)
+        Problem(each.key_path, each.warning(source), _QUOTE, error=False)
+        for each in yaml_text.retyped(text)
+        if _is_text(each)
     ]
-    for place, _, dropped in reversed(repeated):
+    for key_path, _, dropped in reversed(repeated):
         earlier = _with_account(dropped)
-        last = sections.get(place)
-        if place in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
-            sections[place] = last | {key: earlier[key] for key in _ACCOUNTS[place] if key in earlier and key not in last}
+        last = sections.get(key_path)
+        if key_path in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
+            sections[key_path] = last | {
+                key: earlier[key] for key in _ACCOUNTS[key_path] if key in earlier and key not in last
+            }
     return sections
 
 
 def _is_text(found: yaml_text.Retyped) -> bool:
     """Whether the value was meant as text. `mode: 0644` and `mode: off` are what they seem."""
-    shape = next((key.shape for key in table.TABLE if key.place == found.place), "")
-    if shape == "secret" or found.place.endswith("password"):
+    shape = next((key.shape for key in table.TABLE if key.key_path == found.key_path), "")
+    if shape == "secret" or found.key_path.endswith("password"):
         return True
-    custom = "." in found.place.partition(".parameters.")[2]
+    custom = "." in found.key_path.partition(".parameters.")[2]
     return not isinstance(found.value, bool) and (shape == "text" or custom or (found.surprising and ":" in found.typed))
 
 
@@ -313,7 +317,7 @@ def raise_errors(problems: list[Problem], source: str) -> None:
     """Raises ConfigError when any problem is an error."""
     errors = list(dict.fromkeys(problem for problem in problems if problem.error))
     if errors:
-        lines = [f"{problem.place}: {problem.message}" for problem in errors]
+        lines = [f"{problem.key_path}: {problem.message}" for problem in errors]
         hints = list(dict.fromkeys(problem.hint for problem in errors if problem.hint))
         message = f"the configuration in {source} cannot be used"
         raise ConfigError(message, detail="; ".join(lines), hint=" ".join(hints))

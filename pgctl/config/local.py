@@ -32,10 +32,10 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
         reader, source=source, run_dir=lambda named, data_dir: run_dir(named, data_dir, environment), home=home
     )
     ignored = ("postgresql", "restapi", "ctl", "bootstrap", "watchdog", "log", "tags", "pgctl") if only_for_dcs else ()
-    load.raise_errors([problem for problem in reader.problems if not problem.place.startswith(ignored)], source)
+    load.raise_errors([problem for problem in reader.problems if not problem.key_path.startswith(ignored)], source)
     # What is merely started from within a service, such as cron, inherits that variable.
     is_service = environment.get("SYSTEMD_EXEC_PID") == str(os.getpid())
-    return configuration._replace(unit=units.of_process(os.getpid())) if is_service else configuration
+    return configuration._replace(unit=units.service_of_process(os.getpid())) if is_service else configuration
 
 
 def run_dir(named: str, data_dir: str, environment: Mapping[str, str]) -> str:

@@ -42,7 +42,7 @@ def memory() -> int:
 class ThisMachine:
     """The questions that `check` asks about this host."""
 
-    def port_free(self, host: str, port: int) -> bool:
+    def is_port_free(self, host: str, port: int) -> bool:
         """Whether a program could listen there now; False if the address cannot be resolved."""
         try:
             addresses = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
@@ -65,7 +65,7 @@ class ThisMachine:
         same = os.path.realpath(theirs) == os.path.realpath(data_dir)
         return theirs if not same and os.path.exists(f"/proc/{process.lstrip('-')}") else ""
 
-    def program(self, name: str, directory: str) -> str | None:
+    def find_binary(self, name: str, directory: str) -> str | None:
         """The program's path, in `directory` or else in the search path."""
         return shutil.which(name, path=directory or None)
 
@@ -78,5 +78,5 @@ class ThisMachine:
         except OSError:
             return None
 
-    def readable(self, path: str) -> bool:
+    def is_readable(self, path: str) -> bool:
         return os.access(path, os.R_OK)

@@ -4,7 +4,7 @@ A user controls a path if they can replace or write any part of it: a directory,
 controls cannot change between the check and its use. Otherwise the process becomes the user, and the kernel makes every
 later check, also for the files and programs that the first file names.
 
-Nothing here has an effect before `guard` was called by root, so a program that imports pgctl keeps its user.
+Nothing here has an effect before `enable_protection` was called by root, so a program that imports pgctl keeps its user.
 """
 
 import grp
@@ -42,19 +42,19 @@ class _Process:
     keeps_login = False
 
 
-def guard() -> None:
+def enable_protection() -> None:
     """Turns the protection on if root has started this program."""
     if os.getuid() == 0:
         variables = {name: os.environ[name] for name in ("HOME", "USER", "LOGNAME") if name in os.environ}
         _Process.root = _User(0, os.getgid(), os.getgroups(), variables)
 
 
-def invoker() -> int:
+def invoking_uid() -> int:
     """The user who started the program."""
     return 0 if _Process.root else os.getuid()
 
 
-def dropped() -> bool:
+def are_dropped() -> bool:
     """Whether root has become another user."""
     return bool(_Process.reason)
 
@@ -116,7 +116,7 @@ def keep_login() -> None:
     _Process.keeps_login = True
 
 
-def existing(path: str) -> str:
+def nearest_existing(path: str) -> str:
     """The path, or the nearest directory above it that exists: for a file that may be created later."""
     path = os.path.join(os.getcwd(), os.path.expanduser(path)) if path[:1] != "/" else path
     while not os.path.lexists(path):

@@ -10,9 +10,9 @@ from typing import Any, NamedTuple
 from pgctl.model.settings import postgresql_section
 from pgctl.model.values import merge
 
-STORES = ("consul", "etcd", "etcd3", "exhibitor", "kubernetes", "raft", "zookeeper", "sqlite")
+DCS_SECTIONS = ("consul", "etcd", "etcd3", "exhibitor", "kubernetes", "raft", "zookeeper", "sqlite")
 """Sections that name a DCS; of several the first one counts."""
-ADDRESSES = frozenset({"host", "hosts", "url", "proxy", "srv", "discovery_srv", "srv_domain"})
+ADDRESS_OPTIONS = frozenset({"host", "hosts", "url", "proxy", "srv", "discovery_srv", "srv_domain"})
 """Options that each give a DCS's address."""
 
 ROLE_OPTIONS = (
@@ -27,14 +27,14 @@ ROLE_OPTIONS = (
     "channel_binding",
     "sslnegotiation",
 )
-PROGRAMS = ("pg_ctl", "initdb", "pg_controldata", "pg_basebackup", "postgres", "pg_isready", "pg_rewind")
+BINARIES = ("pg_ctl", "initdb", "pg_controldata", "pg_basebackup", "postgres", "pg_isready", "pg_rewind")
 ROLES = ("superuser", "replication", "rewind", "pooler")
 
 
 class ConfigKey(NamedTuple):
-    """`place` is dotted. `variable` is the environment variable without its prefix, or empty."""
+    """`key_path` is dotted. `variable` is the environment variable without its prefix, or empty."""
 
-    place: str
+    key_path: str
     shape: str
     variable: str = ""
     ignored: str = ""
@@ -123,7 +123,7 @@ TABLE: tuple[ConfigKey, ...] = (
         for key in postgresql_section.TABLE
         if key.name not in ("bin_name", "authentication")
     ),
-    *_keys("postgresql.bin_name", "POSTGRESQL_BIN_", text=" ".join(PROGRAMS)),
+    *_keys("postgresql.bin_name", "POSTGRESQL_BIN_", text=" ".join(BINARIES)),
     *(
         key
         for role in ROLES
@@ -147,7 +147,7 @@ _FILES = frozenset({
     "cacert", "cert", "key", "cafile", "certfile", "keyfile", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir",
     "path", "kubeconfig", "dir", "bin_dir", "data_dir", "config_dir", "run_dir",
 })  # fmt: skip
-PATHS = frozenset({"postgresql.pgpass", *(key.place for key in TABLE if key.place.rpartition(".")[2] in _FILES)})
+PATH_KEYS = frozenset({"postgresql.pgpass", *(key.key_path for key in TABLE if key.key_path.rpartition(".")[2] in _FILES)})
 """The places whose value is a path."""
 
 
@@ -160,12 +160,12 @@ def named_files(section: object) -> Iterator[str]:
             yield from named_files(value)
 
 
-def lay_over(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
+def merge_documents(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
     """Mappings merge, lists and scalars replace, null deletes. A DCS's address replaces all its address options."""
     kept = dict(below)
-    for name in STORES:
+    for name in DCS_SECTIONS:
         options = below.get(name)
         given = above.get(name)
-        if isinstance(options, Mapping) and isinstance(given, Mapping) and not ADDRESSES.isdisjoint(given):
-            kept[name] = {key: value for key, value in options.items() if key not in ADDRESSES}
+        if isinstance(options, Mapping) and isinstance(given, Mapping) and not ADDRESS_OPTIONS.isdisjoint(given):
+            kept[name] = {key: value for key, value in options.items() if key not in ADDRESS_OPTIONS}
     return merge.merge_patch(kept, above)[0]

@@ -4,7 +4,7 @@ import codecs
 
 from pgctl.primitives.units import show_bytes
 
-LONGEST = 4 * 1024**2
+MAX_BYTES = 4 * 1024**2
 """The most bytes in a file of settings or keys. It is four times what any DCS accepts, which allows for comments."""
 
 _MARKS = ((codecs.BOM_UTF8, "utf-8-sig"), (codecs.BOM_UTF16_LE, "utf-16"), (codecs.BOM_UTF16_BE, "utf-16"))
@@ -16,7 +16,7 @@ _ODD_LETTERS = {
 """Characters that often cause a YAML error."""
 
 
-def decode(data: bytes, limit: int = LONGEST) -> str:
+def decode(data: bytes, limit: int = MAX_BYTES) -> str:
     """Decodes UTF-8, or the encoding of a byte-order mark. Raises ValueError with the line; no encoding is guessed.
 
     More than `limit` bytes are refused too, so a caller need not read more than one byte beyond that.

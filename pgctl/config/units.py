@@ -143,7 +143,7 @@ def _without_quotes(line: str) -> str:
     return name + equals + (" ".join(_words(value)) if is_quoted else re.sub(r"\\(.)", r"\1", value))
 
 
-def patronis_file(unit: Unit, environment: Mapping[str, str]) -> str | None:
+def patroni_config_file(unit: Unit, environment: Mapping[str, str]) -> str | None:
     """Returns the file that the unit gives to Patroni, or did before the drop-in; None if it configures it by variables.
 
     Raises ConfigError if the unit does not show that.
@@ -182,13 +182,13 @@ def _words(line: str) -> list[str]:
         return []
 
 
-def configuration_of(unit: Unit, root: str = "") -> str | None:
+def config_file(unit: Unit, root: str = "") -> str | None:
     """Returns the configuration file of the program that the unit runs, if the unit shows one that exists."""
     environment = variables(unit, root)
     arguments = _arguments_of(AGENT, unit.value("ExecStart"))
     try:
         if arguments is None or INSTEAD_OF in arguments:
-            path = patronis_file(unit, environment)
+            path = patroni_config_file(unit, environment)
         else:
             path = _path_in(arguments, unit, environment)
     except ConfigError:
@@ -196,7 +196,7 @@ def configuration_of(unit: Unit, root: str = "") -> str | None:
     return root + path if path and os.path.exists(root + path) else None
 
 
-def of_patroni(root: str = "") -> list[Unit]:
+def _read_patroni_units(root: str = "") -> list[Unit]:
     """Returns the readable units that were made for Patroni, whichever program they run now. Those in use come first."""
     top = escape(root)
     paths = [
@@ -215,13 +215,13 @@ def of_patroni(root: str = "") -> list[Unit]:
     return sorted((unit for unit in units if unit.lines), key=lambda unit: not unit.is_in_use)
 
 
-def by_configuration(root: str = "") -> dict[str, Unit]:
+def patroni_units_by_file(root: str = "") -> dict[str, Unit]:
     """Returns Patroni's units by their configuration files. If any of them is in use, the others are left out."""
-    configured = [(path, unit) for unit in of_patroni(root) if (path := configuration_of(unit, root))]
+    configured = [(path, unit) for unit in _read_patroni_units(root) if (path := config_file(unit, root))]
     return dict([(path, unit) for path, unit in configured if unit.is_in_use] or configured)
 
 
-def of_process(pid: int, processes: str = "/proc") -> str:
+def service_of_process(pid: int, processes: str = "/proc") -> str:
     """Returns the name of the service that a process belongs to. It is empty if there is none."""
     with suppress(OSError), open(f"{processes}/{pid}/cgroup", encoding="utf-8", errors="replace") as file:
         if found := re.search(r"(?m)/([^/\n]+)\.service$", file.read()):

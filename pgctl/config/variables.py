@@ -11,7 +11,7 @@ from pgctl.config import table, yaml_text
 from pgctl.primitives.units import parse_bool, parse_bytes
 
 PREFIXES = ("PATRONI_", "PGCTL_")
-WHOLE = ("PGCTL_CONFIGURATION", "PATRONI_CONFIGURATION")
+WHOLE_DOCUMENT = ("PGCTL_CONFIGURATION", "PATRONI_CONFIGURATION")
 """Variables that hold a whole YAML document. The first that is set is used."""
 
 _FORMATS = {"json": "json", "text": "plain", "plain": "plain"}
@@ -22,15 +22,15 @@ def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, .
     result: dict[str, Any] = {}
     unusable: list[str] = []
     for prefix in PREFIXES:
-        for name, place in table.OLDER_VARIABLES.items():
+        for name, key_path in table.OLDER_VARIABLES.items():
             if prefix + name != "PGCTL_LOGFORMAT":
-                _take(variables, prefix + name, place, "any", result, unusable)
+                _take(variables, prefix + name, key_path, "any", result, unusable)
     for prefix in PREFIXES:
         layer: dict[str, Any] = {}
         for key in table.TABLE:
             if key.variable:
-                _take(variables, prefix + key.variable, key.place, key.shape, layer, unusable)
-        result = table.lay_over(result, layer)
+                _take(variables, prefix + key.variable, key.key_path, key.shape, layer, unusable)
+        result = table.merge_documents(result, layer)
     word = variables.get("PGCTL_LOGFORMAT", "").strip()
     if kind := _FORMATS.get(word.lower()):
         _put(result, "log.type", kind)
@@ -41,19 +41,21 @@ def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, .
     return result, tuple(unusable)
 
 
-def recognised(name: str) -> bool:
+def is_recognised(name: str) -> bool:
     """Whether a variable configures pgctl: it may hold a secret, which child processes must not see."""
-    return name in WHOLE or any(name.removeprefix(prefix) in _NAMES for prefix in PREFIXES if name.startswith(prefix))
+    return name in WHOLE_DOCUMENT or any(
+        name.removeprefix(prefix) in _NAMES for prefix in PREFIXES if name.startswith(prefix)
+    )
 
 
 def _take(
-    variables: Mapping[str, str], name: str, place: str, shape: str, result: dict[str, Any], unusable: list[str]
+    variables: Mapping[str, str], name: str, key_path: str, shape: str, result: dict[str, Any], unusable: list[str]
 ) -> None:
     text = variables.get(name, "")
     if not text:
         return
     try:
-        _put(result, place, parse(text, shape))
+        _put(result, key_path, parse(text, shape))
     except ValueError:
         shown = "its value" if shape == "secret" else f'"{text}"'
         unusable.append(f"{name} must be a {shape}, and {shown} is not")
@@ -92,8 +94,8 @@ def _checked(value: object, shape: type, text: str) -> object:
     return value
 
 
-def _put(section_values: dict[str, Any], place: str, value: object) -> None:
-    *sections, key = place.split(".")
+def _put(section_values: dict[str, Any], key_path: str, value: object) -> None:
+    *sections, key = key_path.split(".")
     for section in sections:
         section_values = section_values.setdefault(section, {})
     section_values[key] = value

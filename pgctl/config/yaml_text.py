@@ -25,20 +25,20 @@ _MOST_VALUES = 100_000
 class Repeated(NamedTuple):
     """A key that occurs twice in one mapping."""
 
-    place: str
+    key_path: str
     lines: tuple[int, int]
     dropped: Any
     """The earlier value, which has no effect."""
 
     def warning(self, source: str) -> str:
-        """The sentence that follows `place`."""
+        """The sentence that follows `key_path`."""
         return f"occurs twice in {source}, in lines {self.lines[0]} and {self.lines[1]}: the last one wins"
 
 
 class Retyped(NamedTuple):
     """An unquoted value that YAML reads as a number, boolean or date, which is not written as it was typed."""
 
-    place: str
+    key_path: str
     line: int
     typed: str
     value: Any
@@ -49,7 +49,7 @@ class Retyped(NamedTuple):
         return isinstance(self.value, (int, float)) and bool(re.match(r"[-+]?0[\d_]|.*:", self.typed))
 
     def warning(self, source: str) -> str:
-        """The sentence that follows `place`. It has no value, which may be a password."""
+        """The sentence that follows `key_path`. It has no value, which may be a password."""
         return f"is not read as it is written in line {self.line} of {source}: YAML converts it, unless it is in quotes"
 
 
@@ -111,18 +111,18 @@ def retyped(text: str) -> list[Retyped]:
     found = []
     seen = set()
     todo: list[tuple[str, Any]] = [("", yaml.compose(text, _LOADER))]
-    for place, node in todo:
+    for key_path, node in todo:
         if node is None or node in seen:
             continue
         seen.add(node)
         if node.id == "mapping":
-            todo += [(f"{place}.{key.value}".lstrip("."), value) for key, value in node.value]
+            todo += [(f"{key_path}.{key.value}".lstrip("."), value) for key, value in node.value]
         elif node.id == "sequence":
-            todo += [(place, item) for item in node.value]
+            todo += [(key_path, item) for item in node.value]
         elif not node.tag.endswith((":str", ":null")):
             value = _LOADER("").construct_document(node)
             if str(value) != node.value:
-                found.append(Retyped(place, node.start_mark.line + 1, node.value, value))
+                found.append(Retyped(key_path, node.start_mark.line + 1, node.value, value))
     return found
 
 
@@ -150,21 +150,21 @@ def _size(node: Any, sizes: dict[Any, int]) -> int:
     return sizes[node]
 
 
-def _repeated(node: Any, place: str, seen: set[Any]) -> Iterator[Repeated]:
+def _repeated(node: Any, key_path: str, seen: set[Any]) -> Iterator[Repeated]:
     """Yields the repeated keys in this node and below it. `dropped` is still a node."""
     if node in seen or node.id == "scalar":
         return
     seen.add(node)
     if node.id == "sequence":
         for item in node.value:
-            yield from _repeated(item, place, seen)
+            yield from _repeated(item, key_path, seen)
         return
     pairs: dict[Any, tuple[Any, Any]] = {}
     for key, value in node.value:
         name = (key.tag, key.value) if key.id == "scalar" and key.value != "<<" else key
         if name in pairs:
             before, dropped = pairs[name]
-            yield Repeated(f"{place}{key.value}", (before.start_mark.line + 1, key.start_mark.line + 1), dropped)
+            yield Repeated(f"{key_path}{key.value}", (before.start_mark.line + 1, key.start_mark.line + 1), dropped)
         pairs[name] = key, value
     for key, value in pairs.values():
-        yield from _repeated(value, f"{place}{key.value}.", seen)
+        yield from _repeated(value, f"{key_path}{key.value}.", seen)

@@ -64,7 +64,7 @@ def poll(
     urls = set(known_urls)
     if not access.uses_proxies:
         urls.update(member.client_urls[0] for member in members if member.client_urls)
-    answers = threads.as_completed(partial(_fetch_metrics, http, timeout), urls, "etcd member", most=len(urls) + 1)
+    answers = threads.as_completed(partial(_fetch_metrics, http, timeout), urls, "etcd member", max_parallel=len(urls) + 1)
     return judge(members, [metrics for metrics in answers if metrics is not None], known_urls)
 
 

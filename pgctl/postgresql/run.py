@@ -57,7 +57,7 @@ class Finished:
     @property
     def quote(self) -> str:
         """Returns the lines that say why it has failed, for an error's detail."""
-        return quoting.of_program(self.lines)
+        return quoting.failure_summary(self.lines)
 
     def require(self, failure: str) -> tuple[str, ...]:
         """Returns the lines. Raises ServerError with the message `failure` if the program failed."""

@@ -312,7 +312,7 @@ def _read_proxy(proxy: str) -> tuple[str, Mapping[str, str]]:
         server = None
     if server is None or server.scheme != "http" or not server.host:
         raise ConfigError("the web proxy is not http://[USER:PASSWORD@]HOST:PORT", hint="See https_proxy and http_proxy.")
-    login = basic(unquote(urlsplit(url).username or ""), unquote(urlsplit(url).password or ""))
+    login = basic_auth_header(unquote(urlsplit(url).username or ""), unquote(urlsplit(url).password or ""))
     return f"http://{server.place}", {f"proxy-{name}": value for name, value in login.items()}
 
 
@@ -330,7 +330,7 @@ def _connect(host: str, port: int, patience: float) -> socket.socket:
     return socket.create_connection((last, port), patience)
 
 
-def responds(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
+def answers_greeting(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
     """Whether the server answers this greeting. A connection proves nothing: the kernel accepts it for a hung program."""
     try:
         with _connect(host, port, patience) as wire:
@@ -351,7 +351,7 @@ def read_reply(host: str, port: int, question: bytes, tls: Tls | None, patience:
         raise NoReply(f"{host}:{port} gave no answer", detail=_reason(error)) from error
 
 
-def accepts(host: str, port: int, patience: Seconds) -> bool:
+def accepts_connection(host: str, port: int, patience: Seconds) -> bool:
     """Returns whether a TCP connection can be made. Nothing is sent."""
     try:
         _connect(host, port, patience).close()
@@ -381,7 +381,7 @@ def is_own_address(address: str) -> bool:
         return False
 
 
-def basic(username: str, password: str) -> Mapping[str, str]:
+def basic_auth_header(username: str, password: str) -> Mapping[str, str]:
     """The header of basic authentication; none without a user name."""
     token = base64.b64encode(f"{username}:{password}".encode()).decode()
     return {"authorization": f"Basic {token}"} if username else {}

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable
 
 HIDDEN = "(hidden)"
-LONGEST = 500
+MAX_LENGTH = 500
 """The most characters of a quote."""
 _SHORTEST_SECRET = 6
 """A shorter password is likely to be a part of ordinary words, and hiding those would give it away."""
@@ -40,17 +40,17 @@ _ERROR_MARKS = (r"(?i)(?:error|assert|exception|fatal|panic)[]:]", r"(?i)could n
 """What marks the line with the error, from the surest sign to none."""
 
 
-def names_secret(name: str) -> bool:
+def is_secret_name(name: str) -> bool:
     """Returns whether the whole value of a setting with this name is a secret."""
     return re.search(_SECRET_NAME, name) is not None
 
 
 def may_hold_secret(name: str) -> bool:
     """Returns whether a message must leave out this setting's value. A command may have a secret in any form."""
-    return names_secret(name) or re.search(r"(?i)command|conninfo", name) is not None
+    return is_secret_name(name) or re.search(r"(?i)command|conninfo", name) is not None
 
 
-def of_setting(name: str, value: str) -> str:
+def shown_value(name: str, value: str) -> str:
     """Returns the value of a setting as a message may show it."""
     return HIDDEN if value and may_hold_secret(name) else without_secrets(value)
 
@@ -81,16 +81,16 @@ def has_placeholder(text: str) -> bool:
     return text == HIDDEN or (marked != text and without_secrets(marked).count("\0") < marked.count("\0"))
 
 
-def clean(text: str, secrets: Iterable[str] = (), longest: int = LONGEST) -> str:
+def clean(text: str, secrets: Iterable[str] = (), longest: int = MAX_LENGTH) -> str:
     """Returns the text as one line without secrets. A long one loses its middle, because the reason often comes last."""
     line = " ".join(without_secrets(text, secrets).split())
     head = f"{line[: longest // 2 - 2]}..."
     return line if len(line) <= longest else head + line[len(head) - longest :]
 
 
-def of_program(output: Iterable[str], secrets: Iterable[str] = ()) -> str:
+def failure_summary(output: Iterable[str], secrets: Iterable[str] = ()) -> str:
     """Returns the lines that say why a program has failed, as one line. It leaves space for a sentence in front of it."""
-    longest = LONGEST - 100
+    longest = MAX_LENGTH - 100
     text = re.sub(_HTTP_DUMP, "", without_secrets("\n".join(output), secrets))
     quotable = (re.sub(_LOG_PREFIX, "", line) for line in text.splitlines() if not re.search(_NEVER_QUOTED, line))
     lines = list(dict.fromkeys(clean(line, longest=longest) for line in quotable))

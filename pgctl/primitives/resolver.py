@@ -76,7 +76,7 @@ addresses = Resolver().addresses
 """One for the whole process, so that what is known outlives a reload."""
 
 
-def for_libpq(host: str, within: float) -> tuple[str, ...]:
+def addresses_for_libpq(host: str, within: float) -> tuple[str, ...]:
     """Returns the addresses of libpq's `host`, or none unless it is one name. Raises ServerError, in libpq's words."""
     if not host or "," in host or host.startswith(("/", "@")) or _is_address(host):
         return ()
@@ -95,7 +95,7 @@ def libpq_keywords(host: str, resolved: Sequence[str]) -> dict[str, str]:
     return {"host": ",".join([host] * len(resolved)), "hostaddr": ",".join(resolved)} if resolved else {"host": host}
 
 
-def with_name(message: str, host: str, resolved: Sequence[str]) -> str:
+def restore_host_name(message: str, host: str, resolved: Sequence[str]) -> str:
     """Puts the name back into a message of libpq, which shows only the address if it was given one."""
     for address in resolved:
         message = message.replace(f'server at "{address}"', f'server at "{host}" ({address})')

@@ -9,7 +9,7 @@ def did_you_mean(name: str, known: Iterable[str]) -> str:
     return f'Did you mean "{nearest}"?' if nearest else ""
 
 
-def in_brackets(name: str, known: Iterable[str], likeness: float = 0.6) -> str:
+def hint_in_brackets(name: str, known: Iterable[str], likeness: float = 0.6) -> str:
     """The suggestion in brackets, to follow a key's name in a sentence. Keys are known in lower case."""
     nearest = _nearest(name.lower(), known, likeness)
     return f' (did you mean "{nearest}"?)' if nearest else ""

@@ -99,15 +99,15 @@ class Pool:
             del call  # an idle thread keeps no result alive
 
 
-def as_completed(work: Callable[[T], R_co], items: Iterable[T], name: str, *, most: int) -> Iterator[R_co]:
-    """Does the work for each item, `most` at once, and yields the results. The work must have a deadline.
+def as_completed(work: Callable[[T], R_co], items: Iterable[T], name: str, *, max_parallel: int) -> Iterator[R_co]:
+    """Does the work for each item, `max_parallel` at once, and yields the results. The work must have a deadline.
 
     Results are held back while more work can begin, so that the caller uses them while slow work waits. Each item gets a new
     thread, whose start waits its turn with the others. So a busy processor slows the pace, and does not use up deadlines.
     """
     unclaimed: dict[int, Call[R_co]] = {}
     ended: queue.SimpleQueue[int] = queue.SimpleQueue()
-    for_inner_calls = Pool(spare=most)
+    for_inner_calls = Pool(spare=max_parallel)
 
     def run(number: int, item: T) -> R_co:
         for_inner_calls.reserve()
@@ -124,7 +124,7 @@ def as_completed(work: Callable[[T], R_co], items: Iterable[T], name: str, *, mo
     with closing(for_inner_calls):
         for number, item in enumerate(items):
             unclaimed[number] = Call(partial(run, number, item), name, Pool(spare=0))
-            while len(unclaimed) - ended.qsize() >= most or ended.qsize() > _MOST_HELD_BACK:
+            while len(unclaimed) - ended.qsize() >= max_parallel or ended.qsize() > _MOST_HELD_BACK:
                 yield next_result()
         while unclaimed:
             yield next_result()

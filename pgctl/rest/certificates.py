@@ -13,7 +13,7 @@ from functools import lru_cache
 
 NOT_YET_VALID = "not yet valid"
 """Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
-BEGIN_AGAIN = (
+SET_UP_AGAIN_HINT = (
     "If the clock of the first host was ahead during `pgctl setup`, start again there: "
     "systemctl stop pgctl-agent pgctl-etcd; rm /etc/pgctl/ca.* /etc/pgctl/host.*; pgctl setup"
 )
@@ -24,13 +24,13 @@ _FORMATS = {0x17: "%y%m%d%H%M%SZ", 0x18: "%Y%m%d%H%M%SZ"}
 """Tag → format, of UTCTime and GeneralizedTime."""
 
 
-def ends(text: str) -> tuple[datetime, ...]:
+def expiry_times(text: str) -> tuple[datetime, ...]:
     """The expiry of each certificate in a PEM file, in order. Raises ValueError if one cannot be read."""
     return tuple(_date(binascii.a2b_base64(found), 1) for found in _PEM.findall(text))
 
 
-def starts(text: str) -> tuple[datetime, ...]:
-    """As `ends`, for the moment from which each is valid."""
+def start_times(text: str) -> tuple[datetime, ...]:
+    """As `expiry_times`, for the moment from which each is valid."""
     return tuple(_date(binascii.a2b_base64(found), 0) for found in _PEM.findall(text))
 
 

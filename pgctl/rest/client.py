@@ -29,7 +29,7 @@ from pgctl.model.values import addresses, json_codec, json_values
 from pgctl.primitives import net
 from pgctl.primitives.clock import Clock, SystemClock
 from pgctl.primitives.errors import CertificateRefused, ConfigError, Failure, NoReply, NotSent, OutcomeUnknown, PeerError
-from pgctl.primitives.net import Http, Response, Tls, basic, json_body
+from pgctl.primitives.net import Http, Response, Tls, basic_auth_header, json_body
 from pgctl.primitives.threads import Call
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import certificates, schema
@@ -63,14 +63,14 @@ class ApiCall:
     """The agent must be the member `name` of this cluster. It is empty for an address that stands for no member."""
 
     @classmethod
-    def to(cls, member: Member, method: str, path: str | None, body: Mapping[str, object] | None = None) -> "ApiCall":
+    def for_path(cls, member: Member, method: str, path: str | None, body: Mapping[str, object] | None = None) -> "ApiCall":
         """Returns a call that only that member may answer."""
         is_poll = path == schema.DETAILED_FOR_POLLS
         return cls(member.name, member.api_url or "", method, path, body, is_poll=is_poll, cluster=member.cluster)
 
     @classmethod
-    def of(cls, member: Member, operation: Operation[Q, Any], request: Q) -> "ApiCall":
-        return cls.to(member, operation.method, operation.path, operation.write_request(request))
+    def for_operation(cls, member: Member, operation: Operation[Q, Any], request: Q) -> "ApiCall":
+        return cls.for_path(member, operation.method, operation.path, operation.write_request(request))
 
     @property
     def asks_for_status(self) -> bool:
@@ -197,7 +197,7 @@ class MemberClient:
 
     def ask(self, member: Member, operation: Operation[Q, A], request: Q, *, budget: Seconds, otherwise: str) -> A:
         """Returns the member's answer. Raises as `call` does, and PeerError with the message `otherwise` for a refusal."""
-        response = self.call(ApiCall.of(member, operation, request), budget=budget)
+        response = self.call(ApiCall.for_operation(member, operation, request), budget=budget)
         answer = operation.read_answer(response.text) if response.status == 200 else None
         if answer is None:
             failure = failure_in(response)
@@ -205,7 +205,7 @@ class MemberClient:
         return answer
 
     def get(self, member: Member, path: str, *, budget: Seconds) -> Response:
-        return self.call(ApiCall.to(member, "GET", path), budget=budget)
+        return self.call(ApiCall.for_path(member, "GET", path), budget=budget)
 
     def status(
         self,
@@ -222,7 +222,7 @@ class MemberClient:
         Those in `optional` have `grace` seconds once all others have answered; they then count as unreachable. A caller
         that polls thousands of members has too few file descriptors to `keep_connections`.
         """
-        calls = [ApiCall.to(member, "GET", path) for member in members]
+        calls = [ApiCall.for_path(member, "GET", path) for member in members]
         if not keep_connections:
             calls = [replace(call, is_poll=False) for call in calls]
         return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
@@ -235,7 +235,7 @@ class MemberClient:
         The server of an agent that hangs is tried before the budget is over, so that a lost host is waited for only once.
         """
         deadline = self._clock.now() + budget
-        calls = [ApiCall.to(member, "GET", path) for member in members]
+        calls = [ApiCall.for_path(member, "GET", path) for member in members]
         pending = [self.begin(call, budget=budget) for call in calls]
 
         def answers_by(end: float) -> list[CallResult | None]:
@@ -279,7 +279,7 @@ class MemberClient:
     def listens(self, conn_url: str, patience: Seconds) -> bool:
         """Whether the member's PostgreSQL answers connections. It is sent an SSLRequest; no session is opened."""
         place = addresses.host_port(conn_url)
-        return place is not None and net.responds(*place, _SSL_REQUEST, patience)
+        return place is not None and net.answers_greeting(*place, _SSL_REQUEST, patience)
 
     def call_all(
         self, calls: Sequence[ApiCall], *, budget: Seconds, optional: frozenset[str] = frozenset(), grace: float = 0.0
@@ -380,7 +380,7 @@ def _logins(section: CtlSection) -> list[Mapping[str, str]]:
     if section.token:
         return [{"authorization": f"Bearer {section.token}"}]
     passwords = filter(None, (section.password, section.previous_password))
-    return [basic(section.username, password) for password in passwords] or [{}]
+    return [basic_auth_header(section.username, password) for password in passwords] or [{}]
 
 
 def _not_verified(error: NotSent) -> AccessProblem | None:
@@ -428,7 +428,7 @@ def _expired(certfile: str, clock: Clock) -> str | None:
     """Says when the file's first certificate expired; None if it is valid or unreadable."""
     try:
         with open(certfile, encoding="ascii", errors="replace") as file:
-            end = certificates.ends(file.read())[0]
+            end = certificates.expiry_times(file.read())[0]
     except (OSError, ValueError, IndexError):
         return None
     return f"expired on {end:%Y-%m-%d}" if end.timestamp() < clock.wall() else None

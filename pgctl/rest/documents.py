@@ -15,7 +15,7 @@ from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 
 
-def cluster(reading: Cluster) -> dict[str, object]:
+def write_cluster(reading: Cluster) -> dict[str, object]:
     """Members by name, with roles derived from the leader key and `/sync`, and lag in bytes behind `status.optime`."""
     members = sorted(reading.members, key=lambda member: member.name)
     document: dict[str, object] = {

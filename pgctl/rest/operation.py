@@ -19,7 +19,7 @@ A = TypeVar("A")
 Document = Mapping[str, object]
 DOCUMENT: Form[Document] = Form(lambda body: body or None, problem="the body is an empty object")
 NO_BODY: Form[None] = Form(lambda _: None)
-GIVEN = object()
+ANY_VALUE = object()
 """In a verb, this stands for any value of a field of the request."""
 
 
@@ -51,7 +51,7 @@ class Operation(Generic[Q, A]):
     def is_meant_by(self, body: Document) -> bool:
         """Returns whether the body has this operation's verb. Raises ValueError if a field of that has a wrong type."""
         return all(
-            bool(body.get(name)) if value is GIVEN else bodies.read_field(type(value) | None, body, name) == value
+            bool(body.get(name)) if value is ANY_VALUE else bodies.read_field(type(value) | None, body, name) == value
             for name, value in self.verb.items()
         )
 
@@ -62,7 +62,7 @@ class Operation(Generic[Q, A]):
     def write_request(self, request: Q) -> Document | None:
         """Returns the body. It has no field at its default, because an earlier release may refuse what it does not know."""
         fields = self.request.write(request) if isinstance(self.request, Form) else bodies.write_without_defaults(request)
-        verb = {name: value for name, value in self.verb.items() if value is not GIVEN}
+        verb = {name: value for name, value in self.verb.items() if value is not ANY_VALUE}
         return None if fields is None and not verb else {**verb, **json_values.fields(fields)}
 
     def write_answer(self, answer: A) -> object:

@@ -95,10 +95,10 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
     body = json_values.mapping(json_values.load(text))
     if body is None:
         return PeerStatus(name, False, problem="the answer is not a JSON object")
-    return status_of(name, report_document.read(body), date)
+    return status_from_report(name, report_document.read(body), date)
 
 
-def status_of(name: str, report: MemberReport, date: str = "") -> PeerStatus:
+def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerStatus:
     """Returns a member's answer, with what the election derives from its report."""
     is_patroni = not report.is_from_pgctl
     patroni = f"Patroni {report.patroni_version}" if report.patroni_version else ""

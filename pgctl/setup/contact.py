@@ -152,7 +152,7 @@ def _post(member: str, operation: Operation[Q, A], request: Q, cacert: str, cloc
                 f"the certificate of {member} is not valid by the clock of this host",
                 detail=error.detail,
                 hint="Compare `date` on both hosts. Set the clock that is wrong, for example by `timedatectl set-ntp true`, "
-                f"and run the same command again. {certificates.BEGIN_AGAIN}",
+                f"and run the same command again. {certificates.SET_UP_AGAIN_HINT}",
             ) from error
         raise
     except NoReply as error:

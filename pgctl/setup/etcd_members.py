@@ -164,7 +164,7 @@ class EtcdMembers:
 def is_spare(clock: Clock) -> bool:
     """Returns whether an etcd without keys runs on the loopback address, as Debian's package starts it."""
     loopback_endpoint = ("127.0.0.1", configuration.CLIENT_PORT)
-    if machine.ThisMachine().port_free(*loopback_endpoint):
+    if machine.ThisMachine().is_port_free(*loopback_endpoint):
         return False
     try:
         with closing(EtcdMembers({"hosts": [addresses.join(*loopback_endpoint)]}, clock)) as members:

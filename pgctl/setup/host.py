@@ -213,6 +213,6 @@ def run(command: Sequence[str], *, timeout: float | None = _COMMAND_TIMEOUT) -> 
     except subprocess.TimeoutExpired as error:
         raise PgctlError(f"{' '.join(command[:3])} took more than {timeout:.0f} s") from error
     if process.returncode != 0:
-        stderr = quoting.of_program(process.stderr.splitlines())
+        stderr = quoting.failure_summary(process.stderr.splitlines())
         raise PgctlError(f"{' '.join(command[:3])} failed", detail=stderr or f"exit status {process.returncode}")
     return process.stdout

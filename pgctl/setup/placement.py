@@ -107,7 +107,7 @@ def _read_delay(text: str) -> str:
 def misspelt_tags(placement: Placement) -> Iterator[str]:
     """Yields a warning for each tag of the user's own that resembles one that pgctl acts on."""
     for name in placement.tags:
-        if name not in _KNOWN_TAGS and (suggestion := spelling.in_brackets(name, _KNOWN_TAGS, likeness=0.8)):
+        if name not in _KNOWN_TAGS and (suggestion := spelling.hint_in_brackets(name, _KNOWN_TAGS, likeness=0.8)):
             yield f'the tag "{name}" has no effect{suggestion}'
 
 

@@ -82,8 +82,8 @@ def _is_valid(path: str, now: Wall, margin: timedelta) -> bool:
     text = host.text_of(path) or ""
     moment = datetime.fromtimestamp(now, UTC)
     try:
-        starts = certificates.starts(text)
-        ends = certificates.ends(text)
+        starts = certificates.start_times(text)
+        ends = certificates.expiry_times(text)
     except ValueError as error:
         raise PgctlError(f"{path} is not a certificate", detail=str(error)) from error
     return bool(ends) and starts[0] <= moment < ends[0] - margin

@@ -75,11 +75,11 @@ def complete(this_host: Host, needs: Needs) -> Host:
         claims_address = needs.is_first and not this_host.is_configured and bool(needs.proxy.virtual_address)
         is_address_taken = claims_address and services.is_address_in_use(needs.proxy.virtual_address)
         this_host = this_host._replace(proxies=services.read(needs.proxy), virtual_address_answers=is_address_taken)
-    is_free = machine.ThisMachine().port_free
+    is_free = machine.ThisMachine().is_port_free
     taken_ports = tuple(port for port, address in obstacles.listeners(needs).items() if not is_free(address, port))
     opens_ports = needs.proxy is not None or not this_host.is_member
     # Only root can read a firewall's rules, and another user gets no further than a dry run.
-    reads_firewalls = privileges.invoker() == 0 and opens_ports and "firewall" not in needs.ignored
+    reads_firewalls = privileges.invoking_uid() == 0 and opens_ports and "firewall" not in needs.ignored
     firewalls = tuple(_read_firewalls(needs.address)) if reads_firewalls else ()
     return this_host._replace(taken_ports=taken_ports, firewalls=firewalls)
 
@@ -112,7 +112,7 @@ def read_directory(path: str) -> Directory:
     It counts as empty if it has only hidden files, lost+found, or a mount point pg_wal. The agent has the same rule.
     """
     path = os.path.realpath(path)
-    nearest_existing = privileges.existing(path)
+    nearest_existing = privileges.nearest_existing(path)
     is_usable = os.path.isdir(nearest_existing) and os.access(nearest_existing, os.R_OK | os.W_OK | os.X_OK)
     names: Iterable[str] = ()
     with suppress(OSError), privileges.as_root():  # only lists names; the data of another user must not look empty

@@ -99,7 +99,7 @@ def _unreachable_dcs(reading: Reading) -> Iterator[Finding]:
     if not _is_etcd_run_by_setup(reading):
         remedy = error.hint or "check the servers of the DCS"
     elif certificates.NOT_YET_VALID in (error.detail or ""):
-        remedy = f"set the clock of this host if it is behind. {certificates.BEGIN_AGAIN}"
+        remedy = f"set the clock of this host if it is behind. {certificates.SET_UP_AGAIN_HINT}"
     else:
         remedy = _START_ETCD
     yield Finding(error.message, error.detail or "no answer in time", remedy)

@@ -38,7 +38,7 @@ def differing_between_members(reading: Reading) -> Iterator[Finding]:
     for name, source in sorted(first_member_setting.items()):
         values = {member: parameters[name][0] if name in parameters else "" for member, parameters in servers.items()}
         if len(set(values.values())) > 1:
-            is_secret = any(quoting.of_setting(name, value) != value for value in values.values())
+            is_secret = any(quoting.shown_value(name, value) != value for value in values.values())
             command = reading.command("edit-config", "-p", f"{name}={'VALUE' if is_secret else values[source]}")
             evidence = _describe_values(values, is_secret)
             yield Finding(f"the members differ in {name}", evidence, f"set it for all members with `{command}`")

@@ -18,7 +18,7 @@ from pgctl.dcs import factory
 from pgctl.dcs.store import Applied, Store
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
-from pgctl.primitives.net import basic
+from pgctl.primitives.net import basic_auth_header
 from pgctl.primitives.units import Seconds
 from tests.contract import services, services_consul, services_zookeeper
 from tests.contract.certificates import Authority
@@ -154,7 +154,7 @@ def _etcd_users(directory: Path) -> Iterator[Options]:
         node.put("/v2/auth/users/root", {"user": "root", "password": "right"})
         node.put("/v2/auth/enable", None)
         everything = {"kv": {"read": ["/*"], "write": ["/*"]}}
-        node.put("/v2/auth/roles/guest", {"role": "guest", "revoke": everything}, basic("root", "right"))
+        node.put("/v2/auth/roles/guest", {"role": "guest", "revoke": everything}, basic_auth_header("root", "right"))
         yield {"url": node.url}
 
 

@@ -63,7 +63,7 @@ class EtcdHost:
             services.wait_for(lambda: not self.listens(), what=f"etcd of {self.name} to free its ports")
 
     def listens(self):
-        return not all(ThisMachine().port_free(self.address, port) for port in (2379, 2380))
+        return not all(ThisMachine().is_port_free(self.address, port) for port in (2379, 2380))
 
     def answers(self):
         options = configuration.section(host.text_of(self.layout.configuration), "etcd3")

@@ -58,25 +58,25 @@ def meanings() -> dict[str, str]:
 def _rows(keys: list[ConfigKey], known: dict[str, str]) -> Iterator[str]:
     yield from ("| key | value | variable | meaning |", "|---|---|---|---|")
     for key in keys:
-        parent, _, name = key.place.rpartition(".")
+        parent, _, name = key.key_path.rpartition(".")
         if name in table.ROLE_OPTIONS and name not in _OF_A_ROLE and parent.startswith("postgresql.authentication."):
             continue
         inherited = _OF_A_ROLE.get(name) or known.get(parent, "")
-        meaning = f"ignored: {key.ignored}" if key.ignored else known.get(key.place) or inherited
-        assert meaning, f"explain {key.place} in sample.yaml"
-        yield f"| `{key.place}` | {key.shape} | {f'`PGCTL_{key.variable}`' if key.variable else ''} | {meaning} |"
+        meaning = f"ignored: {key.ignored}" if key.ignored else known.get(key.key_path) or inherited
+        assert meaning, f"explain {key.key_path} in sample.yaml"
+        yield f"| `{key.key_path}` | {key.shape} | {f'`PGCTL_{key.variable}`' if key.variable else ''} | {meaning} |"
 
 
 def page() -> str:
     def section(key: ConfigKey) -> str:
-        return key.place.partition(".")[0] if "." in key.place else ""
+        return key.key_path.partition(".")[0] if "." in key.key_path else ""
 
     known, lines, stores = meanings(), [HEAD], []
     order = list(dict.fromkeys(map(section, table.TABLE)))
     for name, group in groupby(sorted(table.TABLE, key=lambda key: order.index(section(key))), section):
-        keys = [key for key in group if key.place != "tags"]
-        if name in table.STORES:
-            names = (key.place.removeprefix(f"{name}.") for key in keys)
+        keys = [key for key in group if key.key_path != "tags"]
+        if name in table.DCS_SECTIONS:
+            names = (key.key_path.removeprefix(f"{name}.") for key in keys)
             supported = [each for each in names if each != "exhibitor"]
             stores += [f"| `{name}` | `{'`, `'.join(supported)}` |"] if name != "exhibitor" else []
         elif name != "citus":

@@ -178,7 +178,7 @@ def test_the_address_of_a_store_is_one_or_a_wrong_configuration(url: str) -> Non
 @given(st.binary(max_size=60))
 def test_a_certificate_has_an_end_or_is_none(der: bytes) -> None:
     try:
-        certificates.ends(ssl.DER_cert_to_PEM_cert(der))
+        certificates.expiry_times(ssl.DER_cert_to_PEM_cert(der))
     except ValueError:
         return
 

@@ -64,5 +64,11 @@ SUBSTITUTES = (
     (etcd_program, "restart", lambda *_, **__: EtcdHost()),
     (databases.Databases, "renew_catalogs", nothing),
     (host, "updates", SimpleNamespace(installed_version=str, is_replaced=_are_binaries_replaced)),
-    (proxies, "net", SimpleNamespace(responds=lambda *_: True, accepts=lambda *_: True, is_own_address=lambda _: False)),
+    (
+        proxies,
+        "net",
+        SimpleNamespace(
+            answers_greeting=lambda *_: True, accepts_connection=lambda *_: True, is_own_address=lambda _: False
+        ),
+    ),
 )

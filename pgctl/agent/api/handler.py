@@ -333,7 +333,7 @@ class RequestHandler:
         body = json_values.mapping(json_values.load((request.body or b"").decode(errors="replace") or "{}"))
         if body is None:
             return Reply(400, "the body is not a JSON object")
-        call = replace(ApiCall.to(member, request.method, request.endpoint, body), requester=requester.description)
+        call = replace(ApiCall.for_path(member, request.method, request.endpoint, body), requester=requester.description)
         try:
             answer = self._services.client.call(call, budget=_FORWARD_TIMEOUT)
         except PgctlError as error:

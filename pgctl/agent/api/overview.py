@@ -49,7 +49,7 @@ def all_statuses(snapshot: AgentSnapshot, poll: MemberPoll, now: Instant, *, has
 def cluster_document(cluster: Cluster) -> Document:
     """Returns the document of `GET /cluster`, with the members' problems if they have any."""
     problems = _member_problems(pictures.draw(cluster))
-    return documents.cluster(cluster) | ({"problems": problems} if problems else {})
+    return documents.write_cluster(cluster) | ({"problems": problems} if problems else {})
 
 
 def _member_problems(picture: Picture) -> list[Mapping[str, object]]:
@@ -154,7 +154,7 @@ def overview(
         return document
     picture = known.picture
     members = tuple(restarts.without_useless_restart(cluster, member) for member in picture.cluster.members)
-    cluster_fields = documents.cluster(picture.cluster._replace(members=members))
+    cluster_fields = documents.write_cluster(picture.cluster._replace(members=members))
     document |= {key: cluster_fields[key] for key in ("pause", "scheduled_switchover") if key in cluster_fields}
     if snapshot.cluster_read_at is not None:
         document["store_read_at"] = date(snapshot.cluster_read_at)

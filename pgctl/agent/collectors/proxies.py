@@ -73,7 +73,9 @@ def probe(
     """Connects through each address as a client would, and to each member as a proxy would. Returns what has failed."""
 
     def dead_addresses(port: int) -> tuple[str, ...]:
-        return tuple(address for address in proxy.entries if not net.responds(address, port, _GSSENC_REQUEST, _WITHIN))
+        return tuple(
+            address for address in proxy.entries if not net.answers_greeting(address, port, _GSSENC_REQUEST, _WITHIN)
+        )
 
     return ProxyProbe(
         leader,
@@ -84,7 +86,7 @@ def probe(
 
 
 def _unreached_members(proxy: Proxy, member_port: int = MEMBER_PORT) -> tuple[str, ...]:
-    return tuple(name for name, host in proxy.hosts.items() if not net.accepts(host, member_port, _WITHIN))
+    return tuple(name for name, host in proxy.hosts.items() if not net.accepts_connection(host, member_port, _WITHIN))
 
 
 def _holds_address(cluster: Cluster | None) -> bool:

@@ -49,7 +49,7 @@ def _request_prewarming(
     if not regions or time_left <= 0:
         return
     tell_step(f"waiting for {show_list([member.name for member in members])} to read the hot pages; clients continue")
-    calls = [ApiCall.of(member, operations.PREWARM, Prewarm(time_left, regions)) for member in members]
+    calls = [ApiCall.for_operation(member, operations.PREWARM, Prewarm(time_left, regions)) for member in members]
     begun_calls = [(call, services.client.begin(call, budget=time_left)) for call in calls]
     for call, pending in begun_calls:
         result = pending.answer(Seconds(0))

@@ -22,7 +22,7 @@ def call_standbys(services: SharedServices) -> None:
         return
     for member in cluster.members:
         if member.api_url and cluster.sync.is_standby(member.name):
-            services.client.begin(ApiCall.of(member, operations.RECONNECT, None), budget=_WITHIN)
+            services.client.begin(ApiCall.for_operation(member, operations.RECONNECT, None), budget=_WITHIN)
 
 
 def wake_recovery(services: SharedServices, _command: Command[None]) -> str:

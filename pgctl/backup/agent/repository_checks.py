@@ -228,7 +228,7 @@ class RepositoryChecker:
         others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
         of_partner = [each for each in view.cluster.partner_members if each.api_url]
         for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name) + of_partner:
-            call = ApiCall.of(member, operations.SHARE_KEYS, RepositoryRequest(self._handle.ordinal, view.me))
+            call = ApiCall.for_operation(member, operations.SHARE_KEYS, RepositoryRequest(self._handle.ordinal, view.me))
             with suppress(PgctlError):
                 if self._handle.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
                     return

@@ -128,7 +128,7 @@ def _report_segment(restored: Instance) -> None:
 
 def _recovery_error(tool: PgBackRest) -> ServerError:
     logged = tool.repository.redact(files.read_text(tool.scratch / "server.log") or "")
-    return ServerError("the restored server did not recover", detail=quoting.of_program(logged.splitlines()))
+    return ServerError("the restored server did not recover", detail=quoting.failure_summary(logged.splitlines()))
 
 
 def _stop(restored: Instance) -> None:

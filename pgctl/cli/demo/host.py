@@ -38,4 +38,4 @@ def free_ports(number: int) -> tuple[int, ...]:
 
 def port_free(port: int) -> bool:
     """Whether a server could listen on this port of the loopback now."""
-    return ThisMachine().port_free("127.0.0.1", port)
+    return ThisMachine().is_port_free("127.0.0.1", port)

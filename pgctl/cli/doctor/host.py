@@ -22,7 +22,7 @@ def _configuration_problems(host: LocalAgent, reading: Reading, *, error: bool) 
         if fault.error is error and not any(warning in fault.message for warning in published_warnings):
             next_command = reading.command("reload", host.name) if host.name else "pgctl-agent --validate-config"
             remedy = f"{fault.hint or 'Correct the file.'} Then run `{next_command}`"
-            yield Finding(f"{fault.place} {fault.message}", host.source, remedy, host.name)
+            yield Finding(f"{fault.key_path} {fault.message}", host.source, remedy, host.name)
 
 
 errors = partial(_configuration_problems, error=True)

@@ -160,7 +160,7 @@ def _read_server_certificate_expiry(host: str, port: int) -> datetime | None:
                 return None
             with context.wrap_socket(plain) as secured:
                 certificate = secured.getpeercert(binary_form=True) or b""
-        return certificates.ends(ssl.DER_cert_to_PEM_cert(certificate))[0]
+        return certificates.expiry_times(ssl.DER_cert_to_PEM_cert(certificate))[0]
     except (OSError, ValueError, IndexError):
         return None
 
@@ -173,7 +173,7 @@ _CA_SUFFIXES = (".cafile", ".cacert", ".sslrootcert")
 class _MachineOfOtherUser(ThisMachine):
     """This host, for a user other than the agent's. Any existing file counts as readable, as it may be for the agent."""
 
-    def readable(self, path: str) -> bool:
+    def is_readable(self, path: str) -> bool:
         try:
             os.stat(path)
         except PermissionError:
@@ -251,7 +251,7 @@ def _read_services() -> list[tuple[str, Unit, Mapping[str, str]]]:
     services = [(path, unit, variables) for path, (unit, variables) in load.patroni_units().items()]
     with suppress(ConfigError):
         agent = units.read(agent_advice.AGENT)
-        if path := units.configuration_of(agent):
+        if path := units.config_file(agent):
             services.append((path, agent, units.variables(agent)))
     return services
 
@@ -293,11 +293,13 @@ def _is_owner_of(data_dir: str) -> bool:
 def _read_certificates(reader: Reader) -> tuple[Certificate, ...]:
     """Returns the configured certificates with their expiry: the earliest of a chain, the latest of several CAs."""
     configured = []
-    for config_key in (key.place for key in table.TABLE if key.place.endswith((*_CERTIFICATE_SUFFIXES, *_CA_SUFFIXES))):
+    for config_key in (
+        key.key_path for key in table.TABLE if key.key_path.endswith((*_CERTIFICATE_SUFFIXES, *_CA_SUFFIXES))
+    ):
         path = reader.text(config_key)
         try:
             with open(path, "rb") as file:
-                expiry_times = certificates.ends(decode(file.read()))
+                expiry_times = certificates.expiry_times(decode(file.read()))
         except (OSError, ValueError):
             continue
         if expiry_times:

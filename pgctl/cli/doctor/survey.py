@@ -114,7 +114,9 @@ def ask_clusters(context: CommandContext, clusters: Sequence[Cluster], *, quick:
     within = 1.0 if quick else 3.0
     poll_dcs = dcs_poll.shared_poll(context, within) if len(clusters) > 1 else None
     ask = partial(_ask_members_if_possible, context, within=within, poll_dcs=poll_dcs)
-    readings = {reading.scope: reading for reading in threads.as_completed(ask, clusters, "cluster", most=CLUSTERS_AT_ONCE)}
+    readings = {
+        reading.scope: reading for reading in threads.as_completed(ask, clusters, "cluster", max_parallel=CLUSTERS_AT_ONCE)
+    }
     return [readings[cluster.scope] for cluster in clusters]
 
 
@@ -135,7 +137,7 @@ def read_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool
     entries = fleet.read(context, patterns, for_verdict=True)
     if trials:  # a watch runs no trials, and keeps its last screen instead of this line
         context.print_status("asking the members")
-    for result in threads.as_completed(ask, entries, "cluster", most=CLUSTERS_AT_ONCE):
+    for result in threads.as_completed(ask, entries, "cluster", max_parallel=CLUSTERS_AT_ONCE):
         if isinstance(result, Unread):
             yield result
             continue

@@ -274,7 +274,7 @@ def _with_answers_of_patroni(context: CommandContext, clusters: Sequence[Cluster
     asked = [each for each in clusters if agent_advice.PATRONI in agent_advice.programs(each)]
     if asked:
         _ = context.client  # made here, so that all threads share it
-    return {each.scope: each for each in threads.as_completed(ask, asked, "cluster", most=survey.CLUSTERS_AT_ONCE)}
+    return {each.scope: each for each in threads.as_completed(ask, asked, "cluster", max_parallel=survey.CLUSTERS_AT_ONCE)}
 
 
 def _answered(seen: Observation) -> Observation:

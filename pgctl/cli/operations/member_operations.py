@@ -80,7 +80,7 @@ class MemberResult(NamedTuple):
 
 
 def get(member: Member, path: str) -> ApiCall:
-    return ApiCall.to(member, "GET", path)
+    return ApiCall.for_path(member, "GET", path)
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
@@ -164,7 +164,7 @@ def send(
 
     By default it waits a little longer than the operation may take, so that the agent's own answer arrives.
     """
-    calls = [ApiCall.of(member, operation, request) for member in members]
+    calls = [ApiCall.for_operation(member, operation, request) for member in members]
     budget = context.budget(timeout or (operation.within or 5.0) + 5.0)
     return [read_answer(answer) for answer in context.client.call_all(calls, budget=budget)]
 
@@ -172,7 +172,7 @@ def send(
 def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[Q, Any], request: Q) -> MemberResult | None:
     """Tries the leader's agent, then the others, and returns the first answer. Returns None if no agent answers."""
     for member in sorted(cluster.members, key=lambda member: member.name != cluster.leader_name):
-        api_call = ApiCall.of(member, operation, request)
+        api_call = ApiCall.for_operation(member, operation, request)
         (answer,) = context.client.call_all((api_call,), budget=context.budget(5.0))
         if answer.access_problem is AccessProblem.AGENT_CERTIFICATE:
             context.warn(f"the certificate of {member.name} cannot be verified, see ctl.cacert: {answer.problem}")

@@ -179,7 +179,7 @@ class Runner:
 
 def ask(context: CommandContext, member: Member, operation: Operation[Q, Any], request: Q, timeout: float) -> MemberResult:
     """Sends a request that takes long, and prints what the member's job waits for until the answer comes."""
-    pending = context.client.begin(ApiCall.of(member, operation, request), budget=context.budget(timeout))
+    pending = context.client.begin(ApiCall.for_operation(member, operation, request), budget=context.budget(timeout))
     while (answer := pending.answer(_LATER_PAUSE)) is None:
         if not context.quiet and (waits := member_operations.step(member_operations.explain(context, member)[0])):
             context.print_progress(member.name, waits)

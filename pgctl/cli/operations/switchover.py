@@ -194,10 +194,10 @@ def _send(
         key=lambda member: (member.name != preferred[0], member.name != preferred[1], member.name),
     )
     for member in members:
-        sent = _post(context, cluster, request, ApiCall.of(member, operation, request))
+        sent = _post(context, cluster, request, ApiCall.for_operation(member, operation, request))
         knows_only_failover = isinstance(sent, MemberResult) and sent.status == 501
         if operation is operations.SWITCHOVER and knows_only_failover:
-            sent = _post(context, cluster, request, ApiCall.of(member, operations.FAILOVER, request))
+            sent = _post(context, cluster, request, ApiCall.for_operation(member, operations.FAILOVER, request))
         if isinstance(sent, PendingCall) or sent.outcome is not RequestOutcome.UNREACHABLE:
             return sent
     if request.restored_to:

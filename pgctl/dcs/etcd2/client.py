@@ -29,7 +29,7 @@ from pgctl.model.stored.cluster import Revision
 from pgctl.model.values.json_values import fields, load, number, rows
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, NotSent, StoreUnreachable
-from pgctl.primitives.net import Http, Stream, basic
+from pgctl.primitives.net import Http, Stream, basic_auth_header
 from pgctl.primitives.units import Instant, Seconds
 
 _NO_V2_HINT = "Start etcd with --enable-v2 (3.4 and 3.5 have it), or use the section etcd3."
@@ -176,7 +176,7 @@ class Etcd2Client:
         self._http.close()
 
     def _headers(self) -> Mapping[str, str]:
-        return basic(self._access.username, self._access.password)
+        return basic_auth_header(self._access.username, self._access.password)
 
     def _request_write(self, call: Callable[[Any], Any], end: Instant, *, repeatable: bool = False) -> Etcd2Node | None:
         answer = self._request(call, end, repeatable=repeatable)

@@ -14,7 +14,7 @@ from pgctl.dcs.kubernetes.exec_plugin import ExecPlugin, PluginCredential
 from pgctl.dcs.kubernetes.kubeconfig import Entry, Section
 from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError
-from pgctl.primitives.net import Tls, basic
+from pgctl.primitives.net import Tls, basic_auth_header
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 _PLUGIN_EXTENSION = "client.authentication.k8s.io/exec"
@@ -89,7 +89,7 @@ def _headers(user: Entry) -> Mapping[str, str]:
     if token_file or fields.get("token"):
         token = kubeconfig.text_of(token_file).strip() if token_file else fields["token"]
         return {"authorization": f"Bearer {token}"}
-    return basic(str(fields.get("username") or ""), str(fields.get("password") or ""))
+    return basic_auth_header(str(fields.get("username") or ""), str(fields.get("password") or ""))
 
 
 def _tls(cluster: Entry, user: Entry, cacert: str) -> Tls:

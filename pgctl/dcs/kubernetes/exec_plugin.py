@@ -49,7 +49,7 @@ class ExecPlugin:
 
         A plugin that root runs as another user may not, because it could type commands into root's terminal.
         """
-        return self.mode != "Never" and not privileges.dropped() and sys.stdin is not None and sys.stdin.isatty()
+        return self.mode != "Never" and not privileges.are_dropped() and sys.stdin is not None and sys.stdin.isatty()
 
 
 class PluginCredential(NamedTuple):
@@ -100,8 +100,8 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
         raise _login_error(plugin, "it asks a person, and there is no terminal")
     spec = {"interactive": interactive, **({"cluster": plugin.cluster} if plugin.cluster else {})}
     info = json.dumps({"apiVersion": plugin.version, "kind": "ExecCredential", "spec": spec})
-    inherited = {name: value for name, value in os.environ.items() if not variables.recognised(name)}
-    if privileges.dropped():
+    inherited = {name: value for name, value in os.environ.items() if not variables.is_recognised(name)}
+    if privileges.are_dropped():
         inherited = {name: value for name, value in inherited.items() if name in _HARMLESS_VARIABLES}
     try:
         process = subprocess.run(
@@ -111,7 +111,7 @@ def run(plugin: ExecPlugin, timeout: Seconds) -> PluginCredential:
             stdout=subprocess.PIPE,
             stderr=None if interactive else subprocess.PIPE,
             timeout=max(0.0, timeout),
-            start_new_session=privileges.dropped(),
+            start_new_session=privileges.are_dropped(),
             check=False,
         )
     except subprocess.TimeoutExpired as error:

@@ -79,7 +79,7 @@ def text_of(path: str) -> str:
     privileges.act_for(path)
     try:
         with open(path, "rb") as file:
-            return text_files.decode(file.read(text_files.LONGEST + 1))
+            return text_files.decode(file.read(text_files.MAX_BYTES + 1))
     except (OSError, ValueError) as error:
         raise ConfigError(f"cannot read {path}", detail=getattr(error, "strerror", "") or str(error)) from error
 

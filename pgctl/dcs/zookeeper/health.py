@@ -55,7 +55,7 @@ def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, en
     client_addresses = _client_addresses(voters, configured)
     ask = partial(_send_srvr, _tls(options), store.health_check_timeout(end, clock))
     answers = dict(
-        threads.as_completed(ask, set(client_addresses.values()), "zookeeper server", most=len(client_addresses) + 1)
+        threads.as_completed(ask, set(client_addresses.values()), "zookeeper server", max_parallel=len(client_addresses) + 1)
     )
     return judge(
         voters, {voter: (client_address, answers[client_address]) for voter, client_address in client_addresses.items()}

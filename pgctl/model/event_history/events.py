@@ -229,7 +229,7 @@ def changed_settings(before: Mapping[str, object], after: Mapping[str, object], 
             old_section = old if isinstance(old, Mapping) else {}
             new_section = new if isinstance(new, Mapping) else {}
             names += changed_settings(old_section, new_section, f"{name}.") or (name,)
-        elif all(isinstance(value, int | float | None) for value in (old, new)) and not quoting.names_secret(key):
+        elif all(isinstance(value, int | float | None) for value in (old, new)) and not quoting.is_secret_name(key):
             names.append(f"{name} {_show_setting(old)} -> {_show_setting(new)}")
         else:
             names.append(name)

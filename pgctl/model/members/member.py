@@ -174,7 +174,7 @@ class PendingParameter(NamedTuple):
 
     def without_secrets(self) -> "PendingParameter":
         """Returns the parameter with any secret in its values hidden, so that it may be published."""
-        return self._replace(old=quoting.of_setting(self.name, self.old), new=quoting.of_setting(self.name, self.new))
+        return self._replace(old=quoting.shown_value(self.name, self.old), new=quoting.shown_value(self.name, self.new))
 
 
 class FailedStart(NamedTuple):
@@ -213,7 +213,7 @@ class RejectedParameter(NamedTuple):
     @property
     def consequence(self) -> str:
         """What the server does instead."""
-        return f"{quoting.of_setting(self.name, self.used)} is used instead" if self.used else "it is left out"
+        return f"{quoting.shown_value(self.name, self.used)} is used instead" if self.used else "it is left out"
 
 
 class Stage(StrEnum):

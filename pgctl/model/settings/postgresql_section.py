@@ -194,12 +194,12 @@ def _ignored_parameters(written: Mapping[str, object]) -> Iterator[tuple[str, st
     for key in PARAMETERS:
         for name, value in json_values.fields(written.get(key)).items():
             if value is not None and (why := why_ignored(key, str(name).lower(), value)):
-                yield key, f'{name} = "{quoting.of_setting(str(name), str(value))}" has no effect: {why}'
+                yield key, f'{name} = "{quoting.shown_value(str(name), str(value))}" has no effect: {why}'
 
 
 def unknown_key_errors(written: Mapping[str, object], known: Collection[str]) -> tuple[str, ...]:
     """Returns a sentence for each key that is not known, with the nearest one that is."""
-    return tuple(f'unknown key "{key}"{spelling.in_brackets(str(key), known)}' for key in written if key not in known)
+    return tuple(f'unknown key "{key}"{spelling.hint_in_brackets(str(key), known)}' for key in written if key not in known)
 
 
 def proper_section(key: str, settings: Collection[str]) -> str | None:
@@ -264,7 +264,7 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
         elif key is None:
             defines_clone_method = name in clone_methods or (isinstance(value, Mapping) and "command" in value)
             if not defines_clone_method:
-                found.append((name, f"unknown key{spelling.in_brackets(str(name), KEYS)}"))
+                found.append((name, f"unknown key{spelling.hint_in_brackets(str(name), KEYS)}"))
         elif key.scope == ("D" if local else "L"):
             where = "in the cluster's settings" if local else "in each member's own file"
             found.append((name, f"has no effect here: it is set {where}"))

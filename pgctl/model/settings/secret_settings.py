@@ -45,7 +45,7 @@ def _hide(value: object, place: KeyPath) -> object:
         return {name: _hide(inner, (*place, str(name))) for name, inner in value.items()}
     if value in (None, "") or isinstance(value, bool):
         return value
-    if quoting.names_secret(place[-1]):
+    if quoting.is_secret_name(place[-1]):
         return HIDDEN
     if isinstance(value, list | tuple):
         return [_hide(item, place) for item in value]

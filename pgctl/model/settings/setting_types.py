@@ -348,7 +348,8 @@ def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator
         elif value in (None, ""):
             continue
         elif (choices := _CHOICES.get(key)) and value not in choices:
-            yield f"{key} must be {' or '.join(choices)}, not {show_value(value)}{spelling.in_brackets(str(value), choices)}"
+            hint = spelling.hint_in_brackets(str(value), choices)
+            yield f"{key} must be {' or '.join(choices)}, not {show_value(value)}{hint}"
         elif isinstance(value, Mapping | list | tuple | bool):
             yield f"{key} must be a name, not {show_value(value)}"
 

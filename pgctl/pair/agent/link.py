@@ -186,7 +186,8 @@ class ReportExchanger:
         """
         # No cluster is named, which saves a round trip between the sites. Both ends check the id of the pair instead.
         calls = [
-            ApiCall.of(Member.from_addresses("", name, url), operations.REPORT, own_report) for name, url in targets.items()
+            ApiCall.for_operation(Member.from_addresses("", name, url), operations.REPORT, own_report)
+            for name, url in targets.items()
         ]
         pending = [self._services.client.begin(call, budget=_ANSWER_WITHIN) for call in calls]
         deadline = self._services.clock.now() + _ANSWER_WITHIN

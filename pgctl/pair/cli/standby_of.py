@@ -238,7 +238,7 @@ class ClusterOrigin(_StandbyOrigin):
         request = Admit(pair, networks.local_network(member.address))
         ctl = CtlSection(username=login.username, password=login.password, cacert=hosts.LAYOUT.ca_certificate, verify="ca")
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
-            call = ApiCall.of(pair_again.member_at(self._source), operations.ADMIT, request)
+            call = ApiCall.for_operation(pair_again.member_at(self._source), operations.ADMIT, request)
             (answer,) = client.call_all([call], budget=self._context.budget(_ANSWER_WITHIN))
         report = partner.read_report(answer.document)
         if report is None:

@@ -137,7 +137,7 @@ def with_suggestions(rejected: Iterable[RejectedParameter], known_names: Collect
     """Returns the rejected parameters, with the nearest known name for each unknown one."""
     result = []
     for parameter in rejected:
-        suggestion = spelling.in_brackets(parameter.name, known_names, _MIN_SIMILARITY) if parameter.unknown else ""
+        suggestion = spelling.hint_in_brackets(parameter.name, known_names, _MIN_SIMILARITY) if parameter.unknown else ""
         result.append(parameter._replace(reason=parameter.reason + suggestion))
     return tuple(result)
 

@@ -77,7 +77,7 @@ def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Erro
             # The detail of a crash is the statement that ran, and that of the archiver is its command.
             detail = entry.detail if subject is Subject.SERVER else ""
             if subject is Subject.ARCHIVE:
-                detail = quoting.of_program(program_output[-_MOST_KEPT:], secrets)
+                detail = quoting.failure_summary(program_output[-_MOST_KEPT:], secrets)
                 program_output = []
             hint = "" if entry.of_session else entry.hint
             if entry.severity == "LOG" and re.match(_UNREADABLE_WAL, entry.english):
@@ -130,7 +130,7 @@ def suspect_pages(entries: Sequence[Entry]) -> Iterator[Page]:
     """Yields the pages that any process, also a session, has found damaged. Only their numbers are taken."""
     for entry in entries:
         # A file is named like `base/5/16384.2`, where 2 is the segment. The only other number is the block's.
-        file = re.search(rf"({data_check.RELATION_PATH})(?:\.(\d{{1,5}}))?", entry.message[: quoting.LONGEST])
+        file = re.search(rf"({data_check.RELATION_PATH})(?:\.(\d{{1,5}}))?", entry.message[: quoting.MAX_LENGTH])
         if file is None or not re.match(_DAMAGED_PAGE, entry.english):
             continue
         if block := re.search(r"\d{1,10}", entry.message.replace(file[0], "")):
@@ -167,7 +167,7 @@ def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
 
     `has_ended` says that the log also reports the exit of the entry's process.
     """
-    original = entry.english[: quoting.LONGEST]
+    original = entry.english[: quoting.MAX_LENGTH]
     if re.match(_ARCHIVER, original) or (entry.process == "archiver" and entry.severity in ("ERROR", "FATAL")):
         return Subject.ARCHIVE
     if entry.severity == "PANIC" or (entry.severity == "LOG" and re.match(_KILLED, original)):

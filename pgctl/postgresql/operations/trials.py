@@ -138,7 +138,7 @@ def _is_lasting_failure(error: ServerError, upstream: Upstream) -> bool:
     dropped.
     """
     if isinstance(error, NoAnswer):
-        return not net.accepts(upstream.host, upstream.port, _WITHIN)
+        return not net.accepts_connection(upstream.host, upstream.port, _WITHIN)
     return not _sqlstate(error).startswith(_TRANSIENT)
 
 

@@ -127,7 +127,7 @@ class Callbacks:
             elif callback.overdue_at is not None and self._instance.clock.now() >= callback.overdue_at:
                 callback.overdue_at = None
                 outcome = f"did not end within {show_duration(_TIMEOUT_S)}"
-                self._note_failure(options, callback.action, outcome, quoting.of_program(callback.take_output()))
+                self._note_failure(options, callback.action, outcome, quoting.failure_summary(callback.take_output()))
         for action, stamp in list(self._failed_scripts.items()):
             if stamp != _script_stamp(options, action):
                 self._forget_failure(action)

@@ -71,7 +71,7 @@ def _overridden_parameters(
             effective = alter_system_values.get(name, member_values.get(name))
             if effective is None:
                 continue
-            sets_it = f'sets it to "{quoting.of_setting(name, effective)}"'
+            sets_it = f'sets it to "{quoting.shown_value(name, effective)}"'
             if requested is not None and spellings.is_same(parameter, requested, effective):
                 if reason := _why_adjusted(instance, conf, parameter, effective):
                     yield OverriddenSetting(name, reason)

@@ -304,7 +304,7 @@ class Connection:
         self._prepared: set[str] = set()
         self.cancelled: run.Cancelled | None = None
         """If set, a statement that waits ends with NoAnswer once this holds."""
-        resolved = resolver.for_libpq(keywords.get("host", ""), min(_MAX_CONNECT_S, deadline - clock.now()))
+        resolved = resolver.addresses_for_libpq(keywords.get("host", ""), min(_MAX_CONNECT_S, deadline - clock.now()))
         try:
             self._start(keywords, resolved, deadline)
             self._complete_login(deadline)
@@ -499,7 +499,7 @@ def _connection_error(error: psycopg2.Error, keywords: Mapping[str, str], resolv
     """Returns the error for a failed connection attempt. It names the server, which libpq does not always do."""
     failure = _to_server_error(error, "could not connect to the server")
     host = keywords.get("host", "")
-    failure.detail = resolver.with_name(failure.detail, host, resolved)
+    failure.detail = resolver.restore_host_name(failure.detail, host, resolved)
     if not isinstance(failure, SessionRefused) and host not in failure.detail:
         failure.detail = f'connection to server at "{host}", port {keywords.get("port")} failed: {failure.detail}'
     return failure

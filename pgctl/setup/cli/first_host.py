@@ -97,7 +97,7 @@ def _needs(member: Member) -> Needs:
 
 def _adopt_or_port(server: Server, wanted: Wanted) -> Wanted:
     """Asks whether to adopt the existing server, or to leave it alone and use another port."""
-    free = next(port for port in range(server.port + 1, 65536) if machine.ThisMachine().port_free("", port))
+    free = next(port for port in range(server.port + 1, 65536) if machine.ThisMachine().is_port_free("", port))
     question = (
         f"The server {server.name} has port {server.port}, and databases of its own. Make it the first one of the cluster? "
         f"If not, it stays as it is, and the new one gets port {free}. [y/n]: "
@@ -112,7 +112,9 @@ def read_member(text: str) -> Member:
     server = configuration.section(text, "postgresql")
     place = addresses.split(str(server.get("connect_address")), 5432) or ("", 5432)
     scope, name = configuration.scope_and_name(text)
-    store = None if configuration.has_own_etcd(text, hosts.LAYOUT) else load.load_own(hosts.LAYOUT.configuration).store
+    store = (
+        None if configuration.has_own_etcd(text, hosts.LAYOUT) else load.load_agent_file(hosts.LAYOUT.configuration).store
+    )
     superuser = (server.get("authentication") or {}).get("superuser", {}).get("username", "postgres")
     directories = str(server.get("data_dir")), str(server.get("bin_dir") or "")
     return Member(
@@ -132,7 +134,7 @@ def _store(url: str, scope: str) -> StoreSection:
             "with Kubernetes as the DCS each member is a pod, and this is a host",
             hint="Start from docs/how-to/kubernetes.md. On hosts leave out --store: setup then runs etcd.",
         )
-    known = [key.place.partition(".")[2] for key in table.TABLE if key.place.startswith(f"{section.kind}.")]
+    known = [key.key_path.partition(".")[2] for key in table.TABLE if key.key_path.startswith(f"{section.kind}.")]
     if wrong := [name for name in section.options if name not in known]:
         raise UsageError(f'{section.kind} has no option "{wrong[0]}"', hint=did_you_mean(wrong[0], known))
     return section

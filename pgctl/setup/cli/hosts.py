@@ -59,7 +59,7 @@ def act_as_owner(*, keep_root: bool = True) -> None:
 
 def require_root() -> None:
     """Raises ConfigError for another user."""
-    if privileges.invoker() != 0:
+    if privileges.invoking_uid() != 0:
         raise ConfigError("only root can set a host up", hint="Run it by sudo.")
 
 
@@ -81,7 +81,7 @@ def refuse(found: Sequence[Obstacle], unchanged: str = "nothing was changed") ->
 
 def end_dry_run(context: CommandContext, found: Sequence[Obstacle]) -> None:
     """Fails as the real run would. What another user than root finds says little about that."""
-    if privileges.invoker() != 0:
+    if privileges.invoking_uid() != 0:
         context.warn("this host was not checked for obstacles, which only root can do")
         found = [obstacle for obstacle in found if obstacle.is_usage]
     refuse(found)

@@ -172,8 +172,8 @@ class Rotation:
     def _ask(self, step: Step, *names: str, **more: Any) -> dict[str, Progress]:
         """Asks these members at once. The login is read each time, as this host's file is among those that change."""
         request = Rotate(self._secret, self._mark, **more)
-        calls = [ApiCall.of(self.members[name], operations.ROTATE[step], request) for name in names]
-        ctl = load.load_own(hosts.LAYOUT.configuration).ctl
+        calls = [ApiCall.for_operation(self.members[name], operations.ROTATE[step], request) for name in names]
+        ctl = load.load_agent_file(hosts.LAYOUT.configuration).ctl
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
             answers = client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
         return {each.call.name: _progress(step, member_operations.read_answer(each)) for each in answers}

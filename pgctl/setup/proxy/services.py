@@ -73,7 +73,7 @@ def read(proxy: Proxy) -> ProxyHost:
         if is_new or not _is_installed(program.name):
             versions[program.name] = host.version_of(program.name, "--version" if program is PGBOUNCER else "-v")
         if is_new and not _replaces_debian_pooler(program):
-            taken_ports += tuple(port for port in program.ports if not machine.ThisMachine().port_free("0.0.0.0", port))
+            taken_ports += tuple(port for port in program.ports if not machine.ThisMachine().is_port_free("0.0.0.0", port))
         ports += program.ports
     if not _is_installed("ip"):
         return ProxyHost({**versions, "iproute2": None}, ports, taken_ports)

@@ -49,8 +49,8 @@ def check(key: str, chain_text: str, now: Wall) -> None:
             raise ConfigError(f'"{name}" may not sign certificates', hint="Ask for one with CA:TRUE and keyCertSign.")
         if not x509.is_issued_by(certificate, issuer):
             raise ConfigError(f'the issuer of "{name}" does not follow it in --cert', hint=_ORDER_HINT)
-        start = certificates.starts(certificate)[0]
-        end = certificates.ends(certificate)[0]
+        start = certificates.start_times(certificate)[0]
+        end = certificates.expiry_times(certificate)[0]
         if not start <= moment < end - _MIN_VALIDITY:
             hint = f"It must be valid now, and for {_MIN_VALIDITY.days} more days."
             raise ConfigError(f'"{name}" is valid from {start:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M} UTC', hint=hint)

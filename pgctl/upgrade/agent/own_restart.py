@@ -24,7 +24,7 @@ from pgctl.upgrade.outdated import AgentRelease
 
 def why_not(pid: int, processes: str = "/proc") -> str | None:
     """Why no agent would follow if this process ended; None if one would."""
-    name = units.of_process(pid, processes) or AGENT
+    name = units.service_of_process(pid, processes) or AGENT
     try:
         unit = host.run(("systemctl", "show", "--property", "MainPID,Restart", "--", name), timeout=5.0).split()
     except PgctlError:

@@ -122,7 +122,7 @@ def private_server(instance: Instance, directory: str, port: int, until: Instant
         done = instance.run(["pg_ctl", *words], until, cancelled=instance.cancelled)
         if not done.ok:
             logged = (files.read_text(Path(log)) or "").splitlines()
-            raise ServerError("a private server did not start", detail=quoting.of_program(logged or done.lines))
+            raise ServerError("a private server did not start", detail=quoting.failure_summary(logged or done.lines))
         yield
     finally:
         # Stop it even after a cancellation or the deadline.

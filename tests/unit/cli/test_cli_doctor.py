@@ -334,9 +334,9 @@ def test_the_end_of_a_certificate_is_read(tmp_path: Path) -> None:
         subprocess.run([*words, "-days", days, "-out", str(tmp_path / "a.pem")], check=True, capture_output=True)
         text += (tmp_path / "a.pem").read_text()
     now = datetime.now(UTC)
-    assert [round((end - now) / timedelta(days=1)) for end in certificates.ends(text)] == [10, 20000]
+    assert [round((end - now) / timedelta(days=1)) for end in certificates.expiry_times(text)] == [10, 20000]
     with pytest.raises(ValueError):
-        certificates.ends("-----BEGIN CERTIFICATE-----\nMAMCAQE=\n-----END CERTIFICATE-----")
+        certificates.expiry_times("-----BEGIN CERTIFICATE-----\nMAMCAQE=\n-----END CERTIFICATE-----")
 
 
 def test_a_member_whose_trials_have_not_ended_is_asked_again(prod: FakeCluster) -> None:

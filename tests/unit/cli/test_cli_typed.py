@@ -124,7 +124,7 @@ def test_a_word_that_is_not_of_the_type_of_its_setting_is_refused(prod, assignme
 def test_such_a_word_in_an_agents_file_is_a_warning():
     reader = Reader({"postgresql": {"use_pg_rewind": "ture"}, "tags": {"nofailover": "flase", "sync_priority": "high"}})
     build.configuration(reader, source="", run_dir=lambda named, _: named, home="")
-    warnings = {each.place: each.message for each in reader.problems if not each.error}
+    warnings = {each.key_path: each.message for each in reader.problems if not each.error}
     assert warnings == {
         "postgresql.use_pg_rewind": 'must be true or false, not "ture"',
         "tags.nofailover": 'must be true or false, and "flase" counts as true',
@@ -154,7 +154,7 @@ def test_a_password_that_yaml_converts_is_kept_with_a_warning(tmp_path):
     file.chmod(0o600)
     document, _, problems = load.document(str(file), {})
     assert document["postgresql"]["authentication"]["superuser"]["password"] == 42798
-    assert [(each.place, each.error) for each in problems] == [("postgresql.authentication.superuser.password", False)]
+    assert [(each.key_path, each.error) for each in problems] == [("postgresql.authentication.superuser.password", False)]
     assert "line 5" in problems[0].message and "Quote" in problems[0].hint
     assert "0123456" not in str(problems) and "42798" not in str(problems)
 

@@ -29,19 +29,19 @@ class Told:
     def __init__(self, busy: int = 0, missing: str = "", directory: frozenset[str] | None = None, hidden: str = "") -> None:
         self.busy, self.missing, self.directory, self.hidden = busy, missing, directory, hidden
 
-    def port_free(self, host: str, port: int) -> bool:
+    def is_port_free(self, host: str, port: int) -> bool:
         return port != self.busy
 
     def other_server(self, directory: str, port: int, data_dir: str) -> str:
         return ""
 
-    def program(self, name: str, directory: str) -> str | None:
+    def find_binary(self, name: str, directory: str) -> str | None:
         return None if name == self.missing else f"{directory}/{name}"
 
     def entries(self, path: str) -> frozenset[str] | None:
         return self.directory
 
-    def readable(self, path: str) -> bool:
+    def is_readable(self, path: str) -> bool:
         return path != self.hidden
 
 
@@ -54,7 +54,7 @@ def told(change: dict[str, Any], machine: Told | None = None, *, errors: bool = 
             inner = inner.setdefault(section, {})
         inner[key] = value
     return [
-        f"{problem.place}: {problem.message}"
+        f"{problem.key_path}: {problem.message}"
         for problem in check.problems(document, machine=machine)
         if problem.error is errors
     ]
@@ -75,8 +75,14 @@ def test_the_sample_has_every_key_that_is_not_out_of_place_there() -> None:
     for indent, name in re.findall(r"(?m)^( *)(?:# )?(\w+):(?= |$)", sample.sample()):
         above = [*above[: len(indent) // 2], name]
         places.add(".".join(above))
-    apart = ("bootstrap", "tags", "citus", *(kind for kind in table.STORES if kind != "etcd3"), "postgresql.authentication")
-    keys = {key.place for key in table.TABLE if not key.ignored and not key.place.startswith(apart)}
+    apart = (
+        "bootstrap",
+        "tags",
+        "citus",
+        *(kind for kind in table.DCS_SECTIONS if kind != "etcd3"),
+        "postgresql.authentication",
+    )
+    keys = {key.key_path for key in table.TABLE if not key.ignored and not key.key_path.startswith(apart)}
     server = postgresql_section.TABLE
     keys -= {f"postgresql.{key.name}" for key in server if key.scope == "D" or key.meaning.startswith("old ")}
     assert keys <= places
@@ -319,11 +325,11 @@ def test_this_machine(tmp_path: Path) -> None:
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         port = listener.getsockname()[1]
-        assert not ThisMachine().port_free("127.0.0.1", port)
-    assert ThisMachine().port_free("127.0.0.1", port)
-    assert not ThisMachine().port_free("no such host", port)
-    assert ThisMachine().program("tool", str(tmp_path)) == f"{tmp_path}/tool"
-    assert ThisMachine().program("other", str(tmp_path)) is None
+        assert not ThisMachine().is_port_free("127.0.0.1", port)
+    assert ThisMachine().is_port_free("127.0.0.1", port)
+    assert not ThisMachine().is_port_free("no such host", port)
+    assert ThisMachine().find_binary("tool", str(tmp_path)) == f"{tmp_path}/tool"
+    assert ThisMachine().find_binary("other", str(tmp_path)) is None
     assert ThisMachine().entries(str(tmp_path)) == frozenset({"tool"})
     assert ThisMachine().entries(f"{tmp_path}/none") is None
-    assert ThisMachine().readable(f"{tmp_path}/tool") and not ThisMachine().readable(f"{tmp_path}/none")
+    assert ThisMachine().is_readable(f"{tmp_path}/tool") and not ThisMachine().is_readable(f"{tmp_path}/none")

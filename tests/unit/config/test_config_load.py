@@ -105,7 +105,7 @@ def test_of_a_section_that_occurs_twice_the_last_one_wins_with_a_warning(tmp_pat
     path = written(tmp_path / "x.yml", f"postgresql:\n{twice}tags: {{nofailover: true}}\ntags: {{}}\n")
     document, _, problems = load.document(path, {})
     assert document == {"postgresql": {"parameters": {"work_mem": "8MB"}}, "tags": {}}
-    assert sorted((problem.place, problem.message, problem.error) for problem in problems) == [
+    assert sorted((problem.key_path, problem.message, problem.error) for problem in problems) == [
         ("postgresql.parameters", f"occurs twice in {path}, in lines 2 and 3: the last one wins", False),
         ("tags", f"occurs twice in {path}, in lines 4 and 5: the last one wins", False),
     ]
@@ -599,4 +599,4 @@ def test_no_variable_leads_a_command_for_this_host_to_another_dcs(tmp_path: Path
     file = tmp_path / "own.yaml"
     file.write_text("etcd3: {host: 127.0.0.1}")
     monkeypatch.setenv("DCS_URL", "consul://127.0.0.1")
-    assert (load.load_ctl(str(file)).store.kind, load.load_own(str(file)).store.kind) == ("consul", "etcd3")
+    assert (load.load_ctl(str(file)).store.kind, load.load_agent_file(str(file)).store.kind) == ("consul", "etcd3")

@@ -165,7 +165,7 @@ def test_setup_is_root_only_for_the_steps_that_need_it(place):
 from pgctl.config import privileges
 from pgctl.config import layout
 from pgctl.setup import host, steps
-privileges.guard()
+privileges.enable_protection()
 privileges.act_as("nobody", "{place}/etc", keep_root=True)
 def uid(name, root):
     return steps.Command(("sh", "-c", f"id -u >>{place}/etc/{{name}}"), root)
@@ -186,7 +186,7 @@ def test_libpq_keeps_roots_login_in_this_process_alone(place):
     code = f"""
 import os, subprocess
 from pgctl.config import privileges
-privileges.guard()
+privileges.enable_protection()
 privileges.keep_login()
 privileges.act_for("{place}/theirs")
 print(os.getresuid(), os.environ["PGUSER"], open(os.environ["PGPASSFILE"]).read().strip(), flush=True)

@@ -51,7 +51,7 @@ def test_the_file_is_the_one_that_the_unit_gives_to_patroni(tmp_path, lines, fil
     root = write(tmp_path, files | ({f"{ETC}/patroni.service.d/pgctl.conf": DROP_IN} if is_moved else {}))
     unit = units.read("patroni.service", root)
     assert unit.runs_agent is is_moved
-    assert units.patronis_file(unit, units.variables(unit, root)) == file
+    assert units.patroni_config_file(unit, units.variables(unit, root)) == file
 
 
 @pytest.mark.parametrize(
@@ -60,8 +60,8 @@ def test_the_file_is_the_one_that_the_unit_gives_to_patroni(tmp_path, lines, fil
 def test_a_unit_that_hides_its_file_is_an_error_and_no_guess(tmp_path, content):
     root = write(tmp_path, {f"{ETC}/patroni.service": content, f"{ETC}/patroni.service.d/pgctl.conf": DROP_IN})
     with pytest.raises(ConfigError, match="does not show which configuration"):
-        units.patronis_file(units.read("patroni", root), {})
-    assert units.by_configuration(root) == {}
+        units.patroni_config_file(units.read("patroni", root), {})
+    assert units.patroni_units_by_file(root) == {}
 
 
 def test_a_unit_that_its_own_user_cannot_read_is_found_before_the_move(tmp_path):
@@ -80,12 +80,12 @@ def test_an_instance_gets_the_drop_ins_of_its_template_in_the_order_of_their_nam
         f"{ETC}/patroni@15-main.service.d/removed.conf": Path("/nonexistent"),
     }
     unit = units.read("patroni@15-main", write(tmp_path, DEBIAN | drop_ins))
-    assert (unit.runs_agent, unit.value("Restart"), units.patronis_file(unit, {})) == (True, "always", "/own.yml")
+    assert (unit.runs_agent, unit.value("Restart"), units.patroni_config_file(unit, {})) == (True, "always", "/own.yml")
 
 
 def test_only_units_with_a_file_count_and_those_in_use_hide_the_others(tmp_path):
     def names():
-        return [unit.name for unit in units.by_configuration(str(tmp_path)).values()]
+        return [unit.name for unit in units.patroni_units_by_file(str(tmp_path)).values()]
 
     write(tmp_path, DEBIAN | {"etc/patroni/14-old.yml": ""})
     assert names() == ["patroni@14-old", "patroni@15-main"]
@@ -96,7 +96,7 @@ def test_only_units_with_a_file_count_and_those_in_use_hide_the_others(tmp_path)
 def test_a_copy_of_the_drop_in_may_name_the_file_of_any_unit(tmp_path):
     files = {f"{ETC}/ha.service": service("ExecStart=/opt/run"), "etc/p.yml": ""}
     root = write(tmp_path, files | {f"{ETC}/ha.service.d/pgctl.conf": DROP_IN.replace("--instead-of %n", "/etc/p.yml")})
-    assert list(units.by_configuration(root)) == [f"{root}/etc/p.yml"]
+    assert list(units.patroni_units_by_file(root)) == [f"{root}/etc/p.yml"]
 
 
 @pytest.mark.parametrize(

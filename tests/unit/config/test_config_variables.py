@@ -81,4 +81,4 @@ def test_a_value_that_cannot_be_used_is_told_and_left_out(given: dict[str, str],
     ],
 )
 def test_which_variables_are_ours(name: str, ours: bool) -> None:
-    assert variables.recognised(name) is ours
+    assert variables.is_recognised(name) is ours

@@ -16,7 +16,7 @@ LEADERLESS = ["host b", "cluster failsafe a", "sync on published a,c", "memory f
 
 @pytest.mark.parametrize(("rule", "is_believed"), [(None, False), ("down.70", True)])
 def test_the_election_believes_it_only_after_a_cycle(rule, is_believed):
-    answer = schema.status_of("a", MemberReport(state="stopped", pgctl_version="1", looked_age_s=0.2, rule=rule))
+    answer = schema.status_from_report("a", MemberReport(state="stopped", pgctl_version="1", looked_age_s=0.2, rule=rule))
     view = replace(reader.read(LEADERLESS), peers=(answer,))
     assert failsafe.former_leader_gave_up(view) is is_believed
     assert failsafe.topology_void(view) is is_believed

@@ -30,7 +30,7 @@ def cluster(*standbys, **fields):
 def answer(name, received, *, paused=False):
     wal = WalPositions(received_location=received, replayed_location=REPLAYED, paused=paused)
     report = MemberReport(state="running", role="replica", wal=wal, replication_state="", patroni_version="4.1.6")
-    return schema.status_of(name, report)
+    return schema.status_from_report(name, report)
 
 
 @pytest.mark.parametrize(

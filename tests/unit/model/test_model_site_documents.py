@@ -14,7 +14,7 @@ def test_the_site_stands_beside_the_role_and_only_if_there_is_one():
     assert member.site == "dc1"
     assert json.loads(cluster_documents.write_member(member)) == {"state": "running", "role": "replica", "site": "dc1"}
     assert "site" not in cluster_documents.write_member(member._replace(site=None))
-    listed = rest_documents.cluster(Cluster("prod", members=(member, member._replace(name="b", site=None))))["members"]
+    listed = rest_documents.write_cluster(Cluster("prod", members=(member, member._replace(name="b", site=None))))["members"]
     assert [each.get("site", "absent") for each in listed] == ["dc1", "absent"]
 
 
@@ -27,7 +27,9 @@ def test_a_request_has_a_site_only_without_a_member():
 
 def test_a_scheduled_switchover_names_its_site():
     request = FailoverRequest("a", scheduled_at=datetime(2030, 1, 1, tzinfo=UTC), site="dc2")
-    assert rest_documents.cluster(Cluster("prod", failover_request=request))["scheduled_switchover"]["to"] == "site dc2"
+    assert (
+        rest_documents.write_cluster(Cluster("prod", failover_request=request))["scheduled_switchover"]["to"] == "site dc2"
+    )
 
 
 def test_the_status_has_the_site_of_the_leader_only_if_there_is_one():

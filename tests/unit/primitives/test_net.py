@@ -13,7 +13,7 @@ import pytest
 
 from pgctl.dcs.endpoints import Endpoints
 from pgctl.primitives.errors import ConfigError, NoReply, NotSent
-from pgctl.primitives.net import Http, Tls, basic, is_own_address, json_body, responds
+from pgctl.primitives.net import Http, Tls, answers_greeting, basic_auth_header, is_own_address, json_body
 from pgctl.primitives.units import Seconds
 from tests.unit.agent.fakes import PATIENCE, FakeClock, eventually
 from tests.unit.primitives.servers import OK, Handler, answering, listening, read_request
@@ -489,19 +489,19 @@ class TestEndpoints:
 
 
 def test_headers_and_bodies() -> None:
-    assert basic("u", "p\u00e4") == {"authorization": "Basic dTpww6Q="}
-    assert basic("", "x") == {}
+    assert basic_auth_header("u", "p\u00e4") == {"authorization": "Basic dTpww6Q="}
+    assert basic_auth_header("", "x") == {}
     assert json_body({"a": ["\u00e4", None, "\ud83d"]}) == rb'{"a":["\u00e4",null,"\ud83d"]}'
 
 
 def test_a_program_that_hangs_does_not_respond() -> None:
     """Though it can be connected to."""
     with listening(lambda connection: connection.sendall(connection.recv(5)[:1])) as address:
-        assert responds("127.0.0.1", int(address.rpartition(":")[2]), b"hello", PATIENCE)
+        assert answers_greeting("127.0.0.1", int(address.rpartition(":")[2]), b"hello", PATIENCE)
     with socket.create_server(("127.0.0.1", 0)) as hanging:
         port = hanging.getsockname()[1]
-        assert not responds("127.0.0.1", port, b"hello", Seconds(0.2))
-    assert not responds("127.0.0.1", port, b"hello", Seconds(0.2)), "nobody is there"
+        assert not answers_greeting("127.0.0.1", port, b"hello", Seconds(0.2))
+    assert not answers_greeting("127.0.0.1", port, b"hello", Seconds(0.2)), "nobody is there"
 
 
 def test_an_address_of_this_host_is_known_as_its_own() -> None:

@@ -21,7 +21,7 @@ from pgctl.setup import ca, renewal
 from pgctl.setup.rotation import authority
 
 program.run = lambda *_: 0
-program.privileges.guard = lambda: None
+program.privileges.enable_protection = lambda: None
 program.main()
 {trouble}
 renewal.ensure_names(Layout("."), "db1", ["db.example"], time.time())

@@ -54,9 +54,9 @@ def test_the_last_address_outlives_the_error_that_there_is_no_such_name(fake_dns
 def test_a_port_is_probed_at_the_last_address(fake_dns: Dns) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
-        assert net.accepts(fake_dns.name, port, PATIENCE)
+        assert net.accepts_connection(fake_dns.name, port, PATIENCE)
         fake_dns.silent = True
-        assert net.accepts(fake_dns.name, port, PATIENCE)
+        assert net.accepts_connection(fake_dns.name, port, PATIENCE)
 
 
 def test_callers_that_stop_waiting_share_one_lookup(fake_dns: Dns) -> None:

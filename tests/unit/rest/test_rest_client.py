@@ -290,7 +290,7 @@ def test_another_agent_is_not_believed_and_gets_no_request(start, body, problem)
     member = at("a", start(answers(200, STATUS | body, seen)).url)._replace(cluster=ClusterId("prod", "7"))
     (status,) = CLIENT.status([member], budget=FOREVER)
     assert status.other_agent and not status.answered and status.lsn is None and problem in status.problem
-    calls = [ApiCall.of(member, operations.PROMISE, {}), ApiCall.to(member, "GET", "/explain")]
+    calls = [ApiCall.for_operation(member, operations.PROMISE, {}), ApiCall.for_path(member, "GET", "/explain")]
     for result in CLIENT.call_all(calls, budget=FOREVER):
         assert result.response is None and not result.unknown and problem in result.problem
     assert [request.partition(b" HTTP")[0] for request in seen] == [b"GET /patroni"] * 3
@@ -300,7 +300,7 @@ def test_another_agent_is_not_believed_and_gets_no_request(start, body, problem)
 def test_the_member_that_was_meant_gets_the_request(start, agent):
     seen = []
     member = at("1", start(answers(200, {"patroni": agent}, seen)).url)
-    assert CLIENT.call(ApiCall.of(member, operations.RELOAD, None), budget=FOREVER).status == 200
+    assert CLIENT.call(ApiCall.for_operation(member, operations.RELOAD, None), budget=FOREVER).status == 200
     assert seen[-1].startswith(b"POST /reload ")
 
 
@@ -308,5 +308,5 @@ def test_the_member_that_was_meant_gets_the_request(start, agent):
 def test_an_agent_that_does_not_say_who_it_is_gets_no_request(start, status):
     seen = []
     member = at("a", start(answers(status, "no", seen)).url)
-    CLIENT.call_all([ApiCall.of(member, operations.RELOAD, None)], budget=FOREVER)
+    CLIENT.call_all([ApiCall.for_operation(member, operations.RELOAD, None)], budget=FOREVER)
     assert [request.partition(b" HTTP")[0] for request in seen] == [b"GET /patroni"]

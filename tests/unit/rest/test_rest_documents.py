@@ -32,7 +32,7 @@ def test_roles(reading: Cluster, roles: str) -> None:
 def test_state_of_a_follower_is_how_it_replicates() -> None:
     streaming = Member(MemberName("b"), state="running", replication_state="streaming")
     unknown = Member(MemberName("c"))
-    found = documents.cluster(Cluster("x", LED, (unknown, streaming)))
+    found = documents.write_cluster(Cluster("x", LED, (unknown, streaming)))
     members = found["members"]
     assert isinstance(members, list)
     assert [(member["name"], member["state"]) for member in members] == [("b", "streaming"), ("c", "")]

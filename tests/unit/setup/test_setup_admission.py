@@ -114,7 +114,7 @@ def test_with_a_dcs_elsewhere_there_is_nothing_to_be_a_witness_for(first):
 
 
 def days_left(path):
-    return [(end.timestamp() - time.time()) / 86400 for end in certificates.ends(host.text_of(path))]
+    return [(end.timestamp() - time.time()) / 86400 for end in certificates.expiry_times(host.text_of(path))]
 
 
 def test_a_certificate_is_renewed_before_it_ends_and_not_earlier(first):

@@ -105,7 +105,7 @@ def test_an_old_poll_of_etcd_does_not_vouch_for_a_silent_host(age, line):
 )
 def test_without_the_dcs_only_the_last_leader_is_called_one(lost, leader, role):
     before = healthy(settings=Settings(synchronous_mode=SyncMode.ON), sync=SyncState("a", ("b",)))
-    last = documents.read_cluster("prod", documents.cluster(before))
+    last = documents.read_cluster("prod", documents.write_cluster(before))
     now = site.cluster("a", "b", "c", leader=leader)
     reading = read(None, seen=now, lost=lost, earlier_cluster=last, store_error=StoreUnreachable("no etcd"))
     assert {line.name: line.role for line in verdict_view.members(reading)} == {

@@ -27,7 +27,7 @@ def reporting(reading, names, *, unseen_for=0.0, **fields):
     """Returns the reading in which these members report these fields."""
 
     def changed(answer):
-        return replace(schema.status_of(answer.name, answer.report._replace(**fields)), dcs_unseen_for=unseen_for)
+        return replace(schema.status_from_report(answer.name, answer.report._replace(**fields)), dcs_unseen_for=unseen_for)
 
     return replace(reading, answers=tuple(changed(each) if each.name in names else each for each in reading.answers))
 

@@ -86,7 +86,7 @@ class Directory(Source):
             ignored = [f"--ignore={path.name}" for path in link.glob("*.conf")]
             done = run(["env", "LC_ALL=C", program, "--quiet", "--no-parse-wal", *ignored, str(link)])
             if not done.ok and (errors := [line for line in done.lines if _ADDED not in line]):
-                return quoting.of_program(errors)
+                return quoting.failure_summary(errors)
         return ""
 
     def _reading(self) -> AbstractContextManager[None]:

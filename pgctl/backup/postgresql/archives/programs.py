@@ -102,7 +102,7 @@ class PgBackRest(Source):
         lines = ask([*self._program, "--output=json", "info"])
         found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
         if found is None:
-            raise ServerError("pgBackRest did not list its backups", detail=quoting.of_program(lines))
+            raise ServerError("pgBackRest did not list its backups", detail=quoting.failure_summary(lines))
         backups = tuple(backup for stanza in json_values.rows(found) for backup in _backups_of_stanza(stanza))
         if not backups and (errors := [error for stanza in json_values.rows(found) for error in _repository_errors(stanza)]):
             raise ServerError("pgBackRest cannot read its repository", detail=errors[0])
@@ -216,7 +216,7 @@ class Barman(Source):
         for found in map(json_values.fields, map(json_values.load, lines)):
             if self.server in found:
                 return found[self.server]
-        raise ServerError("Barman did not list its backups", detail=quoting.of_program(lines))
+        raise ServerError("Barman did not list its backups", detail=quoting.failure_summary(lines))
 
 
 def barman(section: Mapping[str, object]) -> Barman | None:

@@ -36,7 +36,7 @@ def document(context: CommandContext, text: str, source: str) -> dict[str, objec
         value = typed_settings.read(text, repeated=repeated)
     except ValueError as error:
         raise ConfigError(f"{source} is not valid YAML", detail=str(error)) from error
-    context.warn(*(f"{each.place} {each.warning(source)}" for each in repeated))
+    context.warn(*(f"{each.key_path} {each.warning(source)}" for each in repeated))
     if not isinstance(value, dict):
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
     return value

@@ -68,7 +68,10 @@ class Reinitialization(Step[list[MemberResult]]):
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         """A member may delete its data first only if it has planned that, and the operator was told."""
         bodies = (self.body._replace(keep_data=each.name not in self.plans.data_go_first) for each in self.members)
-        calls = [ApiCall.of(each, operations.REINITIALIZE, body) for each, body in zip(self.members, bodies, strict=True)]
+        calls = [
+            ApiCall.for_operation(each, operations.REINITIALIZE, body)
+            for each, body in zip(self.members, bodies, strict=True)
+        ]
         return [member_operations.read_answer(each) for each in context.client.call_all(calls, budget=context.budget(35.0))]
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:

@@ -38,7 +38,7 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     """
     members, reading = find_members(context, words)
     store_error = reading.store_error
-    requests = [ApiCall.to(member, "GET", schema.EXPLAIN) for member in members]
+    requests = [ApiCall.for_path(member, "GET", schema.EXPLAIN) for member in members]
     budget = context.budget(3.0) if store_error is None else without_store.BUDGET
     results = context.client.call_all(requests, budget=budget)
     answers = [Answer.of(document_of(result)) for result in results]

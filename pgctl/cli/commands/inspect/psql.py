@@ -39,7 +39,7 @@ def psql(
     servers = sorted(target.server_addresses(found, member, role), key=lambda server: server[0] != found.leader_name)
     hosts = ",".join(host for _, host, _ in servers)
     ports = ",".join(str(port) for _, _, port in servers)
-    if login.fallback or privileges.dropped():
+    if login.fallback or privileges.are_dropped():
         login = _working(login, servers)
     given = (("--username", login.username), ("--dbname", login.database))
     words = [word for option, value in given if value for word in (option, value)]

@@ -204,7 +204,7 @@ def stop(wanted: Demo) -> ExitCode:
         if found := files.read_plan(wanted.directory):
             supervisor.stop_orphans(found, SystemClock())
     if found and wanted.user_file:
-        with privileges.acting_for(privileges.existing(wanted.user_file)):
+        with privileges.acting_for(privileges.nearest_existing(wanted.user_file)):
             files.remove_user_file(found, wanted.user_file)
     return ExitCode.FAILED if status(wanted) is ExitCode.DONE else ExitCode.DONE
 
@@ -225,7 +225,7 @@ def status(wanted: Demo) -> ExitCode:
 @contextmanager
 def _in_directory(wanted: Demo) -> Iterator[None]:
     """Root acts as the demo's owner, who decides which processes its files name."""
-    place = privileges.existing(wanted.directory)
+    place = privileges.nearest_existing(wanted.directory)
     with explained(f"cannot control the demo in {wanted.directory}"), privileges.acting_for(place):
         yield
 

@@ -26,7 +26,7 @@ def proxy(context: CommandContext, what: str, until_applied: bool, yes: bool) ->
 
     `remove` ends when this host's proxies have stopped, and those of the other hosts have dropped it.
     """
-    if privileges.invoker() != 0:
+    if privileges.invoking_uid() != 0:
         raise ConfigError("only root can change the proxies", hint="Run it by sudo.")
     hosts.act_as_owner()
     text = hosts.own_file("run proxies")
