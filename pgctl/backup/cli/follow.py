@@ -42,7 +42,7 @@ def read_progress(status: PeerStatus, explanation: Explanation, to: datetime, be
     """
     if not status.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
-    if (job := member_operations.job(explanation)) is not None:
+    if (job := member_operations.describe_job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     last = _last_recovery(explanation)
     if not has_recovery_target(status, to):
@@ -100,7 +100,7 @@ def wait_for_only_member(context: CommandContext, member: Member, before: str, a
     deadline = context.deadline(LONGEST)
     while True:
         (explanation,) = member_operations.explain(context, member)
-        if (job := member_operations.job(explanation)) is not None:
+        if (job := member_operations.describe_job(explanation)) is not None:
             context.print_progress(member.name, job)
         heard = context.clock.now() if explanation.answered else heard
         last = _last_recovery(explanation)
@@ -172,7 +172,7 @@ def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
         if not missing:
             return
         for member in missing:
-            job = member_operations.job(*member_operations.explain(context, member))
+            job = member_operations.describe_job(*member_operations.explain(context, member))
             context.print_progress(member.name, job or "; ".join(member.problems) or member.state)
         context.wait_for_change(now, _INTERVAL)
     raise OutcomeUnknown("the wait for the standbys timed out", hint="`pgctl list` shows how far they are.")

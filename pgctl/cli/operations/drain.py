@@ -39,7 +39,9 @@ class Draining:
         match last.stage:
             case Stage.RESERVED if seen.keys.leader_name == options.name:
                 return steps.MovePrimary(options)
-            case Stage.RESERVED if options.name in self.before.drains and not conditions.answers(seen.reading, options.name):
+            case Stage.RESERVED if options.name in self.before.drains and not conditions.has_answered(
+                seen.reading, options.name
+            ):
                 return steps.JudgeAgain(options)  # its host is down already, and only the time is extended
             case Stage.NOT_MOVED:
                 return steps.GiveUp(options, last.problem)

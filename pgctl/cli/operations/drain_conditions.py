@@ -21,21 +21,21 @@ Condition = Callable[[str, Reading], str | None]
 def wait_for(condition: Condition, name: str, seen: Observation, hint: str = "") -> Wait | None:
     """Returns None once the condition holds for that member. Raises OutcomeUnknown when the time is up."""
     missing = condition(name, seen.reading) if seen.store_error is None else f"the DCS does not answer ({seen.store_error})"
-    return None if missing is None else wait(seen, "condition", missing, hint)
+    return None if missing is None else wait_or_raise(seen, "condition", missing, hint)
 
 
-def wait(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
+def wait_or_raise(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
     """Raises OutcomeUnknown when the time is up."""
     if (waiting := seen.wait(subject, missing, STEP_WITHIN)) is None:
         raise OutcomeUnknown(f"the command stopped waiting, because {missing}", hint=hint)
     return waiting
 
 
-def answers(reading: Reading, name: str) -> bool:
+def has_answered(reading: Reading, name: str) -> bool:
     return name in reading.answer_by_name and reading.answer_by_name[name].answered
 
 
-def role_left(before: Cluster, name: str, reading: Reading) -> str | None:
+def role_to_give_up(before: Cluster, name: str, reading: Reading) -> str | None:
     """Returns which role the member has yet to give up. Raises PgctlError if it is not going to."""
     cluster = reading.picture.cluster
     member = cluster.member(name)
@@ -50,7 +50,7 @@ def role_left(before: Cluster, name: str, reading: Reading) -> str | None:
     confirms = any(each.application_name == name and each.sync_state in ("sync", "quorum") for each in senders or ())
     if cluster.synchronous and (cluster.sync.lists(name) or confirms):
         return f"{name} is still a synchronous standby"
-    for standby in _cascading(name, reading):
+    for standby in _cascading_standbys(name, reading):
         if standby.upstream != name and _is_receiver(standby.name, name, reading):
             return f"{standby.name} still streams from {name}"
         if standby.lacks_stream and membership.is_streaming(before.member(standby.name)):
@@ -58,14 +58,14 @@ def role_left(before: Cluster, name: str, reading: Reading) -> str | None:
     return "no other standby is synchronous yet" if outcome.lacks_synchronous_standby(cluster) else None
 
 
-def _cascading(name: str, reading: Reading) -> list[MemberPicture]:
+def _cascading_standbys(name: str, reading: Reading) -> list[MemberPicture]:
     """Returns the standbys whose tag replicatefrom names that member."""
     return [each for each in reading.picture.standbys if each.member.tags.replicatefrom == name and each.name != name]
 
 
 def _receivers(name: str, reading: Reading) -> list[str]:
     """Returns the application names of all that stream from that member."""
-    senders = reading.answer_by_name[name].report.replication if answers(reading, name) else None
+    senders = reading.answer_by_name[name].report.replication if has_answered(reading, name) else None
     return [each.application_name for each in senders or () if each.state == "streaming"]
 
 
@@ -75,7 +75,7 @@ def _is_receiver(standby: str, name: str, reading: Reading) -> bool:
 
 def staying_standbys(name: str, reading: Reading) -> list[str]:
     """Returns the standbys that would keep streaming from the drained member, because Patroni knows no drains."""
-    streaming = (each.name for each in _cascading(name, reading) if each.streams)
+    streaming = (each.name for each in _cascading_standbys(name, reading) if each.streams)
     cluster = reading.picture.cluster
     return [each for each in streaming if agent_advice.programs(cluster, each, reading.answers) == (agent_advice.PATRONI,)]
 
@@ -86,17 +86,17 @@ def foreign_receivers(name: str, reading: Reading) -> list[str]:
     return [each for each in receivers if not any(sync.is_shown_as(member, each) for member in reading.picture.members)]
 
 
-def address_untaken(name: str, reading: Reading) -> str | None:
+def why_address_not_moved(name: str, reading: Reading) -> str | None:
     """Returns a reason while no other host has the virtual address. One whose agent does not answer may have it."""
     proxy = reading.picture.cluster.settings.proxy
     others = [each for each in (proxy.hosts if proxy else ()) if each != name]
     if name in reading.answer_by_name and reading.answer_by_name[name].report.holds_address:
         return f"pgctl-proxy.service on {name} has not given up the virtual address"
-    is_taken = any(not answers(reading, each) or reading.answer_by_name[each].report.holds_address for each in others)
+    is_taken = any(not has_answered(reading, each) or reading.answer_by_name[each].report.holds_address for each in others)
     return None if is_taken or not others else "no other host has taken the virtual address"
 
 
-def still_absent(name: str, reading: Reading) -> str | None:
+def why_still_absent(name: str, reading: Reading) -> str | None:
     """Returns what of the member's host is not back yet. A cluster that is down may need the member as it is."""
     cluster = reading.picture.cluster
     # What a member reports of itself, such as a value with which it did not start, does not pass by waiting.
@@ -104,7 +104,7 @@ def still_absent(name: str, reading: Reading) -> str | None:
     verdict = judge.judge(replace(reading, cluster=cluster._replace(members=members, drains={})))
     if verdict.level is judge.Level.DOWN or name == reading.last_leader:
         return None
-    if not answers(reading, name):
+    if not has_answered(reading, name):
         return f"{name} is unreachable"
     if reading.answer_by_name[name].may_lead_in:
         return f"{name} has just booted, and may not take over yet"
@@ -112,11 +112,11 @@ def still_absent(name: str, reading: Reading) -> str | None:
     return next((each.problem for each in of_absence if each.member == name), None)
 
 
-def not_serving(name: str, reading: Reading) -> str | None:
+def why_not_serving(name: str, reading: Reading) -> str | None:
     """Returns what the member does not do yet, of all that its own configuration allows."""
     cluster = reading.picture.cluster
     member = cluster.member(name)
-    if member is None or not answers(reading, name):
+    if member is None or not has_answered(reading, name):
         return f"{name} is unreachable"
     if member.drained:
         return f"the agent of {name} has not ended the drain"

@@ -194,7 +194,7 @@ class AwaitRoles(DrainStep):
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
         note = "it gets no new readers, and is not promoted or synchronous"
-        return conditions.wait_for(partial(conditions.role_left, self.before), self.name, seen) or Reached(
+        return conditions.wait_for(partial(conditions.role_to_give_up, self.before), self.name, seen) or Reached(
             self.reaches, note
         )
 
@@ -278,7 +278,7 @@ class AwaitAddress(DrainStep):
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
         note = "the virtual address has left its host"
-        return conditions.wait_for(conditions.address_untaken, self.name, seen) or Reached(self.reaches, note)
+        return conditions.wait_for(conditions.why_address_not_moved, self.name, seen) or Reached(self.reaches, note)
 
 
 class JudgeAgain(DrainStep):

@@ -21,7 +21,7 @@ from pgctl.cli.operations import (
 )
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, current
+from pgctl.cli.operations.restart_turn import RestartOptions, current_cluster
 from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt
@@ -162,7 +162,7 @@ class FleetRestart:
 
     def _await_calm(self, seen: Observation) -> Wait | Observation:
         """Waits for the end of what another run causes for a moment, so that it does not make the cluster unfit."""
-        cluster = current(_answered(seen))
+        cluster = current_cluster(_answered(seen))
         settings = cluster.settings
         others = restart_turn.await_others(seen, self._options)
         if others is not None:
@@ -170,7 +170,7 @@ class FleetRestart:
         has_waited = bool(seen.waits) or cluster.failover_request is not None
         unsettled = [each for each in cluster.members if each.state != State.RUNNING and not restarts.has_failed_start(each)]
         if _in_transition(cluster) or (has_waited and (unsettled or fleet_restarts.outage(cluster))):
-            return seen.linger("start", "a server has yet to start", 2 * settings.loop_wait) or seen
+            return seen.wait_at_most("start", "a server has yet to start", 2 * settings.loop_wait) or seen
         if not self._pending(cluster):
             return seen
         return restart_forecast.await_streams(seen) or rolling_restart.await_late_members(seen, self._options) or seen
@@ -187,7 +187,7 @@ class FleetRestart:
         results: Sequence[MemberResult] = ()
         try:
             results = restart.run(context, runner)
-            why_stop = _why_stop(current(_answered(runner.seen)), results)
+            why_stop = _why_stop(current_cluster(_answered(runner.seen)), results)
             unseen = None if why_stop else outcome.await_service(context, cluster)
         except PgctlError as error:
             why_stop = None
@@ -207,7 +207,7 @@ class FleetRestart:
 
     def _checked(self, seen: Observation, *, is_dry_run: bool) -> RollingRestart:
         """Returns the turns of the cluster's members. Raises RequestRefused if it is not fit."""
-        cluster = current(seen)
+        cluster = current_cluster(seen)
         self._note_failures(cluster)
         if why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
             raise RequestRefused(why)
@@ -225,19 +225,19 @@ class FleetRestart:
         return restart
 
     def _why_down(self, seen: Observation) -> str | None:
-        down = {name: f"{name} {why}" for name, why in restart_forecast.unreachable(seen).items()}
-        down |= {each.name: f"{each.name} {state_phrase(each.state)}" for each in _in_transition(current(seen))}
+        down = {name: f"{name} {why}" for name, why in restart_forecast.unreachable_members(seen).items()}
+        down |= {each.name: f"{each.name} {state_phrase(each.state)}" for each in _in_transition(current_cluster(seen))}
         down |= restart_forecast.down_members(self._context, seen)
         return show_list([down[name] for name in sorted(down)]) if down else None
 
     def _why_held(self, cluster: Cluster) -> str | None:
         """Returns why another cluster's failed start holds this one back. That one is read again: it may be up by now."""
         for scope, other in tuple(self._failed.items()):
-            if scope != cluster.scope and fleet_restarts.held_by(cluster, other):
+            if scope != cluster.scope and fleet_restarts.why_held_back(cluster, other):
                 keys = self._context.store(scope).read(budget=self._context.budget(), event_history=False)
                 now = member_operations.read_picture(self._context, keys).cluster
                 self._note_failures(now)
-                if why := fleet_restarts.held_by(cluster, now):
+                if why := fleet_restarts.why_held_back(cluster, now):
                     return why
         return None
 
@@ -288,7 +288,7 @@ def _why_stop(now: Cluster, results: Sequence[MemberResult]) -> str | None:
     """Returns why these results forbid the next cluster. The restart that failed may have been another run's."""
     if any(each.answer is ApiAnswer.WITHDRAWN for each in results):
         return f"a restart in {now.scope} was withdrawn"
-    names = [each.member for each in results if restart_turn.left_down(each)]
+    names = [each.member for each in results if restart_turn.may_have_left_server_down(each)]
     names += [each.name for each in now.members if restarts.has_failed_start(each)]
     return f"the server of {names[0]} in {now.scope} was not seen to start with its new settings" if names else None
 

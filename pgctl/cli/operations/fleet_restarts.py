@@ -50,41 +50,41 @@ def _is_between_attempts(cluster: Cluster, member: Member) -> bool:
     return is_down and agent_advice.PATRONI in agent_advice.programs(cluster, member.name)
 
 
-def held_by(cluster: Cluster, other: Cluster) -> str | None:
+def why_held_back(cluster: Cluster, other: Cluster) -> str | None:
     """Returns why a failed start in `other` forbids the pending restarts of the cluster, or None."""
     failed = failed_members(other)
-    shared = _pending(cluster) & _suspects(other) if failed else frozenset()
+    shared = _pending_changes(cluster) & _suspect_changes(other) if failed else frozenset()
     if not shared:
         return None
-    is_certain = restarts.UNNAMED_CHANGE not in _pending(cluster) | _suspects(other)
+    is_certain = restarts.UNNAMED_CHANGE not in _pending_changes(cluster) | _suspect_changes(other)
     change = (
         f"the same value of {', '.join(sorted({name for name, _ in shared}))} is" if is_certain else "the same change may be"
     )
     return f"{failed[0].name} of {other.scope} has not started with its settings, and {change} pending here"
 
 
-def _suspects(cluster: Cluster) -> _Changes:
+def _suspect_changes(cluster: Cluster) -> _Changes:
     """Returns the changes that may keep a server from starting. There are none if another one runs with them all."""
     if named := [each for member in cluster.members if member.failed_start for each in member.failed_start.parameters]:
-        return _values(cluster, named)
+        return _new_values(cluster, named)
     if any(member.state == State.RUNNING for member in cluster.members):
-        return _pending(cluster)
-    return _configured(cluster) | {restarts.UNNAMED_CHANGE}
+        return _pending_changes(cluster)
+    return _configured_values(cluster) | {restarts.UNNAMED_CHANGE}
 
 
-def _pending(cluster: Cluster) -> _Changes:
+def _pending_changes(cluster: Cluster) -> _Changes:
     reasons = [member.pending_restart_reason for member in cluster.members if member.pending_restart]
-    named = _values(cluster, (each for reason in reasons for each in reason))
-    return named if all(reasons) else named | _configured(cluster) | {restarts.UNNAMED_CHANGE}
+    named = _new_values(cluster, (each for reason in reasons for each in reason))
+    return named if all(reasons) else named | _configured_values(cluster) | {restarts.UNNAMED_CHANGE}
 
 
-def _values(cluster: Cluster, parameters: Iterable[PendingParameter]) -> _Changes:
+def _new_values(cluster: Cluster, parameters: Iterable[PendingParameter]) -> _Changes:
     """Returns the new values as members report them and as they are configured, because the units may differ."""
     reported = frozenset((each.name, each.new) for each in parameters)
     names = {name for name, _ in reported}
-    return reported | {(name, value) for name, value in _configured(cluster) if name in names}
+    return reported | {(name, value) for name, value in _configured_values(cluster) if name in names}
 
 
-def _configured(cluster: Cluster) -> _Changes:
+def _configured_values(cluster: Cluster) -> _Changes:
     parameters = json_values.fields(cluster.settings.postgresql.get("parameters"))
     return frozenset((name.lower(), str(value)) for name, value in parameters.items())

@@ -46,14 +46,14 @@ def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: st
     prompt.confirm(question)
 
 
-def unready(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
+def find_unready_members(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
     """Returns name → why a member would not accept a request now: it does not answer, or, with `busy`, it runs a job."""
-    calls = [member_operations.get(member, schema.EXPLAIN) for member in members]
+    calls = [member_operations.get_call(member, schema.EXPLAIN) for member in members]
     found = {}
     for answer in context.client.call_all(calls, budget=context.budget(3.0)):
         if answer.response is None:
             found[answer.call.name] = f"is unreachable ({answer.problem})" if answer.call.api_url else "has no API"
             continue
-        if busy and (job := member_operations.job(explanation_document.read(answer.document))) is not None:
+        if busy and (job := member_operations.describe_job(explanation_document.read(answer.document))) is not None:
             found[answer.call.name] = f"is busy: {job}"
     return found

@@ -11,7 +11,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import switchover
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Again, Observation, SentRequest, Sources, Wait
-from pgctl.cli.operations.restart_turn import RestartServer, Turn, current
+from pgctl.cli.operations.restart_turn import RestartServer, Turn, current_cluster
 from pgctl.cli.operations.switchover import Switchover
 from pgctl.cli.operations.switchover_course import SwitchoverResult
 from pgctl.model.event_history.events import EventKind, WriteDowntime
@@ -43,7 +43,7 @@ class RestartBySwitchover(RestartServer):
         name = self.member.name
         if obstacle := super().precondition(seen) or _await_synchronous_standby(seen):
             return obstacle
-        leader = current(seen).member(name)
+        leader = current_cluster(seen).member(name)
         is_new_enough = self.options.version and seen.answer(name).version >= version_number(self.options.version)
         if is_new_enough or (self.options.pending and leader is not None and not leader.pending_restart):
             return Turn.not_needed(name)
@@ -82,7 +82,11 @@ class RestartBySwitchover(RestartServer):
         if moved.code is ExitCode.DONE:
             downtime = _write_downtime(request.keys, seen.keys)
             is_final = downtime.min_s == downtime.max_s
-            wait = None if is_final else seen.linger("downtime", "the downtime is not recorded yet", _EVENT_HISTORY_WITHIN)
+            wait = (
+                None
+                if is_final
+                else seen.wait_at_most("downtime", "the downtime is not recorded yet", _EVENT_HISTORY_WITHIN)
+            )
             return wait or Turn.of(_restarted_as_standby(name, moved, downtime.max_s), request.keys)
         if seen.keys.leader_name not in (None, name) and (wait := seen.wait("faster", "another run was faster", 1.0)):
             return Again(wait)

@@ -74,12 +74,12 @@ class MemberResult(NamedTuple):
         """Returns the answer to that operation, or None if the member gave none."""
         return operation.read_answer(self.body) if self.outcome in SUCCESSFUL else None
 
-    def worded(self, outcome: RequestOutcome, sentence: str) -> "MemberResult":
+    def with_sentence_if(self, outcome: RequestOutcome, sentence: str) -> "MemberResult":
         """Returns the result with that sentence for people, if it has that outcome."""
         return self._replace(sentence=sentence) if self.outcome is outcome else self
 
 
-def get(member: Member, path: str) -> ApiCall:
+def get_call(member: Member, path: str) -> ApiCall:
     return ApiCall.for_path(member, "GET", path)
 
 
@@ -104,13 +104,13 @@ def read_picture(context: CommandContext, cluster: Cluster) -> Picture:
     return pictures.draw(cluster, ask_cluster(context, cluster).values())
 
 
-def try_cluster(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
+def ask_cluster_after_trials(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
     """Does what `ask_cluster` does, after each member has tried again what a change of primary needs."""
     members = [member for member in cluster.members if member.api_url]
-    return {status.name: status for status in try_members(context, members)}
+    return {status.name: status for status in ask_status_after_trials(context, members)}
 
 
-def try_members(context: CommandContext, members: Sequence[Member]) -> tuple[PeerStatus, ...]:
+def ask_status_after_trials(context: CommandContext, members: Sequence[Member]) -> tuple[PeerStatus, ...]:
     """Has these members repeat their trials, and returns their answers."""
     context.print_status("waiting for the members to try their databases")
     return context.client.after_trials(members, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
@@ -118,17 +118,17 @@ def try_members(context: CommandContext, members: Sequence[Member]) -> tuple[Pee
 
 def explain(context: CommandContext, *members: Member) -> list[Explanation]:
     """Asks the members for their explanations. That of a member that does not answer is `NO_EXPLANATION`."""
-    answers = context.client.call_all([get(each, schema.EXPLAIN) for each in members], budget=Seconds(2.0))
+    answers = context.client.call_all([get_call(each, schema.EXPLAIN) for each in members], budget=Seconds(2.0))
     return [explanation_document.read(answer.document) for answer in answers]
 
 
-def job(explanation: Explanation) -> str | None:
+def describe_job(explanation: Explanation) -> str | None:
     """Returns the name and progress of the job that a member is running, or None if there is none."""
     running = explanation.running_job
     return f"{running.name}: {running.progress or 'under way'}" if running else None
 
 
-def step(explanation: Explanation) -> str | None:
+def describe_job_step(explanation: Explanation) -> str | None:
     """Returns what a member's restart or stop waits for, or None if it runs neither."""
     running = explanation.running_job
     if running is None or running.name not in ("restart", "stop"):
@@ -182,7 +182,7 @@ def send_to_any(context: CommandContext, cluster: Cluster, operation: Operation[
     return None
 
 
-_TO_CHECK: Mapping[ApiAnswer | None, str] = {
+_SETTING_TO_CHECK: Mapping[ApiAnswer | None, str] = {
     ApiAnswer.CERTIFICATE_REQUIRED: "ctl.certfile",
     ApiAnswer.FILE_REFUSED: "",
     ApiAnswer.ACCESS_DENIED: "the member's restapi.allowlist",
@@ -204,7 +204,7 @@ def read_answer(answer: CallResult) -> MemberResult:
     result = MemberResult(name, RequestOutcome.DONE, text, status, body, api_answers.recognize(text))
     error = failure_in(answer.response) if text else None
     if status in (401, 403):
-        check = _TO_CHECK.get(result.answer, "ctl.authentication" if status == 401 else "")
+        check = _SETTING_TO_CHECK.get(result.answer, "ctl.authentication" if status == 401 else "")
         hint = f" (check {check} in the configuration)" if check else ""
         return result._replace(outcome=RequestOutcome.REFUSED, text=f"{text or status}{hint}", error=None if hint else error)
     if status == 202:
@@ -239,10 +239,10 @@ _GENERAL_SENTENCES = {
 def describe(result: MemberResult) -> str:
     """Returns the result for people, such as `The server on a was restarted.`"""
     general = _GENERAL_SENTENCES[result.outcome].format(result.member)
-    return result.sentence or (f"{general}: {ending(result)}" if result.text else f"{general}.")
+    return result.sentence or (f"{general}: {describe_answer(result)}" if result.text else f"{general}.")
 
 
-def ending(result: MemberResult) -> str:
+def describe_answer(result: MemberResult) -> str:
     """Returns the text of a result as the end of a sentence, followed by its hint if it has one."""
     failure = Failure.parse(api_answers.reason(result.text))  # a command may have put the text of an event there
     return f"{failure.message.removesuffix('.')}. {failure.hint}".rstrip()

@@ -11,7 +11,7 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 
 
-def standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
+def split_standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
     """Splits the members that streamed or led before into those that stream from the current leader, and the rest.
 
     A member that is not expected to stream now, such as a delayed standby, is in neither.

@@ -31,7 +31,7 @@ _TRANSIENT_CHECKS = frozenset({"leader", "standby", "unfit", "replay", "standby-
 """These checks have findings for a moment after a server has started."""
 
 
-class Service(NamedTuple):
+class ServiceResult(NamedTuple):
     """What the cluster still lacks to serve, if anything, and the problems that the command has left behind."""
 
     missing: str | None
@@ -66,19 +66,21 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
     return service.missing
 
 
-def judge_service(before: Cluster, started: Collection[str], seen: Observation) -> Wait | Service:
+def judge_service(before: Cluster, started: Collection[str], seen: Observation) -> Wait | ServiceResult:
     """This is the condition of `await_service`."""
     if seen.store_error is not None:
         unseen: str | None = f"the DCS does not answer ({seen.store_error})"
     else:
         unseen = missing(before, seen.keys, seen.reading, started)
     if unseen is not None:
-        return seen.wait("service", unseen, WITHOUT_PROGRESS, distances=replay_lags(seen)) or Service(unseen)
+        return seen.wait("service", unseen, WITHOUT_PROGRESS, distances=replay_lags(seen)) or ServiceResult(unseen)
     if wait := _await_possible_delays(before, started, seen):
         return wait
     remaining = aftermath(before, seen.keys, seen.reading, started)
     reported_within = 2 * seen.keys.settings.loop_wait + _REPORTED_WITHIN
-    return (seen.linger("reports", remaining[0], reported_within) if remaining else None) or Service(None, remaining)
+    return (seen.wait_at_most("reports", remaining[0], reported_within) if remaining else None) or ServiceResult(
+        None, remaining
+    )
 
 
 def _await_possible_delays(before: Cluster, started: Collection[str], seen: Observation) -> Wait | None:
@@ -87,7 +89,7 @@ def _await_possible_delays(before: Cluster, started: Collection[str], seen: Obse
     unknown = (each.name for each in seen.picture.standbys if each.expected is Expected.UNKNOWN)
     names = [name for name in unknown if name in started or name in in_service]
     lags = {name: lag for name, lag in replay_lags(seen).items() if name in names}
-    return seen.linger("replay", f"{names[0]} has WAL to replay", _REPORTED_WITHIN, distances=lags) if names else None
+    return seen.wait_at_most("replay", f"{names[0]} has WAL to replay", _REPORTED_WITHIN, distances=lags) if names else None
 
 
 def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:

@@ -15,7 +15,7 @@ def check(context: CommandContext, members: Sequence[Member], path: str) -> None
 
     The forecast reports members that are unreachable. Patroni and earlier releases cannot be asked.
     """
-    calls = [member_operations.get(member, schema.permission(path)) for member in members]
+    calls = [member_operations.get_call(member, schema.permission(path)) for member in members]
     for result in map(member_operations.read_answer, context.client.call_all(calls, budget=context.budget(3.0))):
         if result.status in (401, 403):
             raise RequestRefused(f"{result.member} would refuse the request", detail=result.text)

@@ -55,7 +55,7 @@ class Progress(NamedTuple):
 
 
 class Wait(NamedTuple):
-    """A condition does not hold yet, and there is time left. Only `Observation.wait` and `linger` make one."""
+    """A condition does not hold yet, and there is time left. Only `Observation.wait` and `wait_at_most` make one."""
 
     subject: str
     reason: str
@@ -139,7 +139,7 @@ class Observation:
         deadline = progress.at + patience if self.time_limit is None else self.time_limit
         return Wait(subject, reason, progress, notes or {}) if self.now < deadline else None
 
-    def linger(
+    def wait_at_most(
         self,
         subject: str,
         reason: str,

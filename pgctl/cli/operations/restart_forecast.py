@@ -7,7 +7,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, leader_restart, procedure
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Observation, Step, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current
+from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster
 from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.output import times
 from pgctl.model.failover import sync_eligibility
@@ -28,7 +28,7 @@ _RECONNECT_WITHIN = 10.0
 
 def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
     """Returns a sentence for each member that is down, by name. A server that is being restarted does not count."""
-    cluster = current(seen)
+    cluster = current_cluster(seen)
     down = {name: f"{name} is unreachable" for name in (*membership.silent_members(cluster), *_lost_hosts(context, cluster))}
     for member in cluster.members:
         if member.state != State.RUNNING and member.state not in restarts.IN_TRANSITION:
@@ -36,7 +36,7 @@ def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
     return down | {name: f"{name} does not stream" for name in _not_streaming(seen)}
 
 
-def unreachable(seen: Observation) -> dict[str, str]:
+def unreachable_members(seen: Observation) -> dict[str, str]:
     """Returns why members have not answered. A host that has just failed keeps its key in the DCS for a ttl."""
     silent = (each for each in seen.reading.answers if not each.answered and not each.refused)
     return {each.name: each.why_unreachable for each in silent}
@@ -46,7 +46,7 @@ def await_streams(seen: Observation) -> Wait | None:
     """Gives a standby time to stream again. Another host's cron job may just have restarted it, which needs no mail."""
     names = _not_streaming(seen)
     longest = _RECONNECT_WITHIN + seen.keys.settings.loop_wait
-    return seen.linger("streams", f"{names[0]} does not stream", longest) if names else None
+    return seen.wait_at_most("streams", f"{names[0]} does not stream", longest) if names else None
 
 
 def _not_streaming(seen: Observation) -> list[str]:
@@ -70,10 +70,10 @@ def warnings(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...
     cluster = restart.before
     moves = restart.options.switchover and cluster.leader_member in restart.members
     replaced = cautions(cluster, FailoverRequest(cluster.leader_name)) if moves else ()
-    return (*_without_them(cluster, restart.members, down), *replaced)
+    return (*_warn_of_down_members(cluster, restart.members, down), *replaced)
 
 
-def _without_them(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
+def _warn_of_down_members(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
     """Returns the warning about restarting these members while those in `down` are down. It is empty if none is."""
     names = {member.name for member in restarted} - down.keys()
     if not down or not names:
@@ -90,7 +90,7 @@ def _without_them(cluster: Cluster, restarted: Sequence[Member], down: Mapping[s
     return (" ".join(sentences),)
 
 
-def _blocks_commits(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> str | None:
+def _only_synchronous_candidate(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> str | None:
     """Returns the standby whose restart makes commits wait, because strict synchronous mode has no other one."""
     if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
         return None
@@ -106,9 +106,9 @@ def confirm(context: CommandContext, restart: RollingRestart, seen: Observation,
     """Says how long writes will wait and which members are down, and asks. Raises as `prompt.confirm` does."""
     cluster = restart.before
     options = restart.options
-    silent = {} if options.scheduled_at else unreachable(seen)
+    silent = {} if options.scheduled_at else unreachable_members(seen)
     down = {**{name: f"{name} is unreachable" for name in silent}, **down}
-    expected = _expected(restart, seen, silent, down)
+    expected = _build_forecast(restart, seen, silent, down)
     lines = [*expected.steps, expected.writes.text]
     leader = cluster.leader_member
     standbys = [member for member in cluster.members if member != leader and member.name not in down]
@@ -124,14 +124,14 @@ def _question(members: Sequence[Member], options: RestartOptions, leader: str | 
     order = " in this order" if len(members) > 1 else ""
     moves = options.switchover and leader in {member.name for member in members}
     handover = f"; {leader} switches over first" if moves else ""
-    return f"Restart {names}{order}{_when(options)}{_conditions(options)}{handover}?"
+    return f"Restart {names}{order}{_describe_time(options)}{_describe_conditions(options)}{handover}?"
 
 
-def _when(options: RestartOptions) -> str:
+def _describe_time(options: RestartOptions) -> str:
     return f" at {times.to_text(options.scheduled_at)}" if options.scheduled_at else ""
 
 
-def _conditions(options: RestartOptions) -> str:
+def _describe_conditions(options: RestartOptions) -> str:
     pending = " if a restart is pending then" if options.pending and options.scheduled_at else ""
     return pending + (f" if older than {options.version}" if options.version else "")
 
@@ -139,18 +139,20 @@ def _conditions(options: RestartOptions) -> str:
 def predict(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> Forecast:
     """The answer to --dry-run."""
     options = restart.options
-    unready = forecast.unready(context, restart.members, busy=options.scheduled_at is None)
+    unready = forecast.find_unready_members(context, restart.members, busy=options.scheduled_at is None)
     if options.scheduled_at and not options.force:
         scheduled = [member.name for member in restart.members if member.scheduled_restart]
         unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}
-    found = _expected(restart, seen, unready, down)
+    found = _build_forecast(restart, seen, unready, down)
     moves = options.switchover and restart.before.leader_member in restart.members
     why = leader_restart.blocker(seen) if moves else None
     is_new = why is not None and not any(why in problem for problem in found.problems)
     return found._replace(problems=(*found.problems, why)) if why and is_new else found
 
 
-def _expected(restart: RollingRestart, seen: Observation, unready: Mapping[str, str], down: Mapping[str, str]) -> Forecast:
+def _build_forecast(
+    restart: RollingRestart, seen: Observation, unready: Mapping[str, str], down: Mapping[str, str]
+) -> Forecast:
     """Returns what the procedure would do. Members in `unready` would refuse, and those in `down` are of no help."""
     cluster = restart.before
     options = restart.options
@@ -163,10 +165,12 @@ def _expected(restart: RollingRestart, seen: Observation, unready: Mapping[str, 
     turns = procedure.preview(restart.next_step, seen, success)[: len(restart.members)]
     results = (each.result for each in turns if each.result.outcome not in SUCCESSFUL)
     skipped = {result.member: f"will be skipped: {result.text}" for result in results} | dict(unready)
-    expected = of_restart(cluster, restart.members, skipped, _when(options), _conditions(options), moves=options.switchover)
+    expected = of_restart(
+        cluster, restart.members, skipped, _describe_time(options), _describe_conditions(options), moves=options.switchover
+    )
     again = "will be restarted once more if a limit such as max_connections is lowered"
     expected = expected._replace(steps=(*expected.steps, *(f"{name} {again}." for name in restart.may_go_twice)))
-    standby = _blocks_commits(cluster, restart.members, down)
+    standby = _only_synchronous_candidate(cluster, restart.members, down)
     if standby is None:
         return expected
     commits = f"Commits will wait while {standby} restarts, because synchronous_mode_strict has no other standby."

@@ -53,7 +53,7 @@ class RestartOptions:
             restart_pending=self.pending and not self.insist,
             postgres_version=self.version,
             schedule=self.scheduled_at.isoformat() if self.scheduled_at else None,
-            timeout=self.timeout and _for_agent(self.timeout),
+            timeout=self.timeout and _duration_for_agent(self.timeout),
         )
 
     def longest_restart(self, cluster: Cluster) -> float:
@@ -62,7 +62,7 @@ class RestartOptions:
         return member_operations.longest_restart(cluster.settings, start_timeout)
 
 
-def _for_agent(duration: str) -> str | float:
+def _duration_for_agent(duration: str) -> str | float:
     """Converts a duration such as `5m` to seconds, because agents read only PostgreSQL's units."""
     try:
         parse_seconds(duration)
@@ -104,7 +104,7 @@ class Turn(NamedTuple):
         """Returns the turn with that result, of a member that was asked in the cluster `before`."""
         if result.answer is ApiAnswer.WITHDRAWN:
             return cls(result, f"the restart of {result.member} was withdrawn")
-        if left_down(result):
+        if may_have_left_server_down(result):
             return cls(result, f"{result.member} did not come up as configured")
         member = before.member(result.member) if before else None
         if before is None or member is None or result.outcome is not RequestOutcome.DONE:
@@ -112,12 +112,12 @@ class Turn(NamedTuple):
         return cls(result, tried=restarts.testable_changes(member), was_leader=member.name == before.leader_name)
 
 
-def left_down(result: MemberResult) -> bool:
+def may_have_left_server_down(result: MemberResult) -> bool:
     """Whether the server may have been stopped and not started again."""
     return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is RequestOutcome.UNKNOWN
 
 
-def current(seen: Observation) -> Cluster:
+def current_cluster(seen: Observation) -> Cluster:
     """Returns the cluster with the states and pending restarts that the members have just reported."""
     return restarts.with_answers(seen.picture.cluster, seen.reading.answer_by_name)
 
@@ -132,7 +132,7 @@ def _await_dcs(seen: Observation) -> Wait | str | None:
 
 def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
     """Waits for the restarts and the switchover of others. Returns why no server is to restart if one stays down."""
-    cluster = current(seen)
+    cluster = current_cluster(seen)
     awaited = restarts.unfinished_restarts(cluster, seen.restarted)
     if any(each.pending_restart for each in cluster.members):  # Patroni calls the second half of a restart "starting"
         awaited += [each.name for each in cluster.members if each.state in restarts.IN_TRANSITION]
@@ -175,7 +175,7 @@ class RestartServer(Step[Turn]):
         obstacle = why_stop or _await_dcs(seen) or await_others(seen, self.options) or self._await_service(seen)
         if obstacle is not None:
             return obstacle if isinstance(obstacle, Wait) else Turn.skipped(name, obstacle, stops=True)
-        cluster = current(seen)
+        cluster = current_cluster(seen)
         if self.options.pending and not self.options.insist and (why := restarts.blocker(cluster)) is not None:
             return Turn.skipped(name, why)
         member = cluster.member(name)
@@ -197,7 +197,7 @@ class RestartServer(Step[Turn]):
 
     def _refuse_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
-        cluster = current(seen)
+        cluster = current_cluster(seen)
         standbys = [each for each in cluster.members if each.name != member.name]
         changes = restarts.testable_changes(member)
         is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
@@ -212,7 +212,7 @@ class RestartServer(Step[Turn]):
 
     def _await_lowered_limits(self, seen: Observation, member: Member) -> Wait | Turn | None:
         """Waits until a standby has replayed the leader's lowered limits. A start before that would keep the former ones."""
-        cluster = current(seen)
+        cluster = current_cluster(seen)
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
         follows_leader = bool(restarts.blocked_limits(member)) and any(each.was_leader for each in self.earlier)
@@ -220,7 +220,7 @@ class RestartServer(Step[Turn]):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
             is_probably_delayed = may_be_delayed(seen, member.name)
             longest = _DELAY_SHOWS_WITHIN if is_probably_delayed else restarts.REPLAY_WITHIN + cluster.settings.loop_wait
-            if wait := seen.linger("replay", f"{member.name} has WAL to replay", longest, notes=notes):
+            if wait := seen.wait_at_most("replay", f"{member.name} has WAL to replay", longest, notes=notes):
                 return wait
         is_last_turn = member.name not in self.later
         if not (self.options.pending and is_last_turn and restarts.are_all_blocked(member.pending_restart_reason)):
@@ -234,7 +234,7 @@ class RestartServer(Step[Turn]):
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         timeout = self.options.longest_restart(seen.keys)
-        return (runner.ask(context, self.member, operations.RESTART, self.options.request, timeout),)
+        return (runner.call_with_progress(context, self.member, operations.RESTART, self.options.request, timeout),)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(explained=(self.member,) if request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED else ())
@@ -250,19 +250,19 @@ class RestartServer(Step[Turn]):
         result = _follow_job(seen, request) if answer.answer is ApiAnswer.RESTART_UNFINISHED else answer
         if isinstance(result, Wait):
             return result
-        turn = Turn.of(_in_words(result), restarts.with_answers(request.keys, request.before.answer_by_name))
+        turn = Turn.of(_with_sentence(result), restarts.with_answers(request.keys, request.before.answer_by_name))
         return self._await_effect(seen, turn) if self.options.pending else turn
 
     def _await_effect(self, seen: Observation, turn: Turn) -> Wait | Turn:
         """Fails a restart after which the same changes are still pending. Every later run would repeat it."""
         name = self.member.name
-        member = current(seen).member(name) if restarts.is_serving(seen.answer(name)) else None
+        member = current_cluster(seen).member(name) if restarts.is_serving(seen.answer(name)) else None
         left = turn.tried & restarts.testable_changes(member) - {restarts.UNNAMED_CHANGE} if member else frozenset()
         if not left:
             return turn
         text = f"a restart is still pending for {', '.join(sorted(parameter for parameter, _ in left))}"
         sentence = f"The server on {name} was restarted, but {text}."
-        wait = seen.linger("effect", f"on {name} {text}", 2 * seen.keys.settings.loop_wait)
+        wait = seen.wait_at_most("effect", f"on {name} {text}", 2 * seen.keys.settings.loop_wait)
         return wait or Turn(MemberResult(name, RequestOutcome.FAILED, text, sentence=sentence))
 
     def _await_own_answer(self, seen: Observation, answer: MemberResult) -> Wait | Again | Turn:
@@ -281,9 +281,11 @@ class RestartServer(Step[Turn]):
     def _ask_again(self, seen: Observation) -> Again | Turn | None:
         """Repeats the request while the restart is still pending. An earlier agent does not say that a limit waits."""
         name = self.member.name
-        if self.options.version or name in self.later or not restarts.limits_to_lower(current(seen).member(name)):
+        if self.options.version or name in self.later or not restarts.limits_to_lower(current_cluster(seen).member(name)):
             return None
-        wait = seen.linger("refusal", f"{name} has WAL to replay", restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait)
+        wait = seen.wait_at_most(
+            "refusal", f"{name} has WAL to replay", restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait
+        )
         return Again(wait) if wait else Turn.skipped(name, "it refuses to restart for the lowered limits yet")
 
 
@@ -311,9 +313,9 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
     (answer,) = request.answers
     name = answer.member
     explanation = seen.explanations[name]
-    job = member_operations.job(explanation)
+    job = member_operations.describe_job(explanation)
     if job is not None or not explanation.answered:
-        note = member_operations.step(explanation) or job or "its agent does not answer"
+        note = member_operations.describe_job_step(explanation) or job or "its agent does not answer"
         if wait := seen.wait("job", f"{name} restarts", jobs.WITHOUT_NEWS, is_at_work=job is not None, notes={name: note}):
             return wait
     new_events = _restart_events(seen.keys, name) - _restart_events(request.keys, name)
@@ -332,10 +334,12 @@ def _restart_events(cluster: Cluster, name: str) -> set[Event]:
     return {event for event in (member.recent_events if member else ()) if event.what == EventKind.RESTART}
 
 
-def _in_words(result: MemberResult) -> MemberResult:
+def _with_sentence(result: MemberResult) -> MemberResult:
     name = result.member
     if result.answer is ApiAnswer.WITHDRAWN:
         return result._replace(sentence=f"The restart of {name} was withdrawn.")
     if result.answer is ApiAnswer.RESTART_FAILED:
-        return result._replace(sentence=f"The server on {name} failed to restart: {member_operations.ending(result)}")
-    return result.worded(RequestOutcome.DONE, f"The server on {name} was restarted.")
+        return result._replace(
+            sentence=f"The server on {name} failed to restart: {member_operations.describe_answer(result)}"
+        )
+    return result.with_sentence_if(RequestOutcome.DONE, f"The server on {name} was restarted.")

@@ -8,7 +8,7 @@ from pgctl.cli.operations import member_operations, outcome
 from pgctl.cli.operations.leader_restart import RestartBySwitchover
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current, may_be_delayed
+from pgctl.cli.operations.restart_turn import RestartOptions, RestartServer, Turn, current_cluster, may_be_delayed
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.scheduled_restart import ScheduleRestart
 from pgctl.model.members.member import Member, Role, State
@@ -64,7 +64,7 @@ class SpareNewLeader(RestartServer):
 
     def precondition(self, seen: Observation) -> Turn:
         name = self.member.name
-        leader = current(seen).leader_member
+        leader = current_cluster(seen).leader_member
         if self.options.pending and leader is not None and not leader.pending_restart:
             return Turn.not_needed(name)
         return Turn.skipped(name, "it has become the leader meanwhile. Run the command again")
@@ -83,7 +83,7 @@ class RollingRestart:
     @classmethod
     def of(cls, seen: Observation, chosen: Sequence[Member], options: RestartOptions) -> "RollingRestart":
         """Returns the turns of those among the chosen members that are to restart. Raises as `select_members` does."""
-        cluster = current(seen)
+        cluster = current_cluster(seen)
         broken = [each.name for each in seen.picture.standbys if each.lacks_stream]
         return cls(cluster, select_members(cluster, chosen, options), options, broken)
 
@@ -156,7 +156,7 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
 
     Each reads them in a cycle of its own. Until it has, it looks like one that runs with the change.
     """
-    cluster = current(seen)
+    cluster = current_cluster(seen)
     if cluster.leader_member is None or options.leader_only or options.scheduled_at or seen.restarted:
         return None
     first = _first_to_restart(cluster, cluster.leader_member)
@@ -164,7 +164,7 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
     if not late:
         return None
     reason = f"{late[0]} may not have read the settings yet"
-    return seen.linger("settings", reason, cluster.settings.loop_wait + _RELOAD_WITHIN)
+    return seen.wait_at_most("settings", reason, cluster.settings.loop_wait + _RELOAD_WITHIN)
 
 
 def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
@@ -178,7 +178,7 @@ def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
 def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
     """Returns the members of Patroni that may have kept a former limit. Such a restart succeeds, and stays pending."""
     outcomes = {each.result.member: each.result.outcome for each in turns}
-    restarted = (each for each in current(seen).members if outcomes.get(each.name) is RequestOutcome.DONE)
+    restarted = (each for each in current_cluster(seen).members if outcomes.get(each.name) is RequestOutcome.DONE)
     answering = (
         each for each in restarted if seen.answer(each.name).patroni and restarts.is_serving(seen.answer(each.name))
     )

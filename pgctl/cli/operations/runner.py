@@ -177,10 +177,14 @@ class Runner:
         self._context.withdrawal_hint = f"Until the server begins to stop, `{command}` withdraws it." if words else ""
 
 
-def ask(context: CommandContext, member: Member, operation: Operation[Q, Any], request: Q, timeout: float) -> MemberResult:
+def call_with_progress(
+    context: CommandContext, member: Member, operation: Operation[Q, Any], request: Q, timeout: float
+) -> MemberResult:
     """Sends a request that takes long, and prints what the member's job waits for until the answer comes."""
     pending = context.client.begin(ApiCall.for_operation(member, operation, request), budget=context.budget(timeout))
     while (answer := pending.answer(_LATER_PAUSE)) is None:
-        if not context.quiet and (waits := member_operations.step(member_operations.explain(context, member)[0])):
+        if not context.quiet and (
+            waits := member_operations.describe_job_step(member_operations.explain(context, member)[0])
+        ):
             context.print_progress(member.name, waits)
     return member_operations.read_answer(answer)

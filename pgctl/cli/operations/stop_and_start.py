@@ -128,7 +128,7 @@ class StopServers(Step[Results]):
     def end(self, seen: Observation, request: SentRequest) -> Wait | Results:
         stopped = {answer.member for answer in request.answers if answer.outcome in SUCCESSFUL}
         late = [each.name for each in seen.keys.members if each.name in stopped and each.state != State.STOPPED]
-        wait = seen.linger("keys", f"{late[0]} has not reported its stop", DEFAULT_TIMEOUT) if late else None
+        wait = seen.wait_at_most("keys", f"{late[0]} has not reported its stop", DEFAULT_TIMEOUT) if late else None
         return wait or request.answers
 
 

@@ -156,9 +156,9 @@ class Switchover(Step[SwitchoverResult]):
     def _without_following(self, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult | None:
         """Returns the result of a request that is refused, scheduled or not waited for, and None for any other."""
         at = self.request.scheduled_at
-        refusal = course.refusal(sent)
+        refusal = course.find_refusal(sent)
         if refusal is not None and (sent.was_answered_at_once or at is not None):
-            return SwitchoverResult(ExitCode.FAILED, "refused", course.with_reason(refusal))
+            return SwitchoverResult(ExitCode.FAILED, "refused", course.describe_refusal(refusal))
         if at is not None and not sent.answers:
             detail = "the agent did not answer; `pgctl list` shows what is scheduled"
             wait = seen.wait("answer", "the agent has not answered", DEFAULT_TIMEOUT)
@@ -171,7 +171,7 @@ class Switchover(Step[SwitchoverResult]):
         return course.sources(seen, request)
 
     def phases(self, seen: Observation, request: SentRequest) -> Mapping[str, str]:
-        return course.sentences(seen, request) if self._without_following(seen, request) is None else {}
+        return course.phase_sentences(seen, request) if self._without_following(seen, request) is None else {}
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
         return () if request is not None and phases.is_promoted(request.keys, seen.keys) else ("switchover",)
@@ -224,7 +224,7 @@ def _has_arrived(request: FailoverRequest, before: Cluster, now: Cluster) -> boo
     """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
     stored = now.failover_request
     if stored is None or now.revision("failover") == before.revision("failover"):
-        return not phases.is_requested(before, now) and request.candidate in (None, now.leader_name)
+        return not phases.has_no_new_leader(before, now) and request.candidate in (None, now.leader_name)
     is_same_kind = (stored.leader, stored.scheduled_at) == (request.leader, request.scheduled_at)
     return is_same_kind and request.candidate in (None, stored.candidate)
 

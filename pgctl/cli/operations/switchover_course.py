@@ -16,7 +16,7 @@ from pgctl.model.server.error_messages import Subject
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, Failure
 
-_WAITS = {
+_WAIT_TEXT_BY_RULE = {
     **dict.fromkeys(("lead.65", "paused.55"), "is waiting for the candidate to catch up"),
     **dict.fromkeys(("job.27", "lame.10", "paused.10"), "is waiting until the candidate has all WAL"),
 }
@@ -59,12 +59,14 @@ def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait 
     if phases.is_promoted(before, seen.keys):
         return _after_promotion(candidate, seen, sent)
     if _is_given_up(seen.keys, sent):
-        return _failure(seen, sent)
+        return _await_failure_reason(seen, sent)
     settings = before.settings
     patience = 2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings)
-    is_at_work = any(map(member_operations.step, seen.explanations.values()))  # the agent ends a step without progress
+    is_at_work = any(
+        map(member_operations.describe_job_step, seen.explanations.values())
+    )  # the agent ends a step without progress
     missing = phases.waiting_for(before, seen.keys)
-    reason = "there is no new leader yet" if phases.is_requested(before, seen.keys) else f"{missing} has not ended"
+    reason = "there is no new leader yet" if phases.has_no_new_leader(before, seen.keys) else f"{missing} has not ended"
     detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
     wait = seen.wait("promotion", reason, patience, is_at_work=is_at_work)
     return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, seen.keys.leader_name)
@@ -73,13 +75,13 @@ def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait 
 def sources(seen: Observation, sent: SentRequest) -> Sources:
     """The DCS shows the course. Members are asked only when it takes long, because a lost host would delay each reading."""
     leader = seen.keys.leader_member
-    if leader is not None and phases.is_requested(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
+    if leader is not None and phases.has_no_new_leader(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
         return Sources(Detail.KEYS, explained=(leader,))
     are_late = seen.now - seen.since(_REJOIN).at > _ASK_STANDBYS_AFTER
     return Sources(Detail.VERDICT if are_late else Detail.KEYS)
 
 
-def sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
+def phase_sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
     """Returns the phases that have been reached, and what the leader waits for, by a key that names each once."""
     if seen.store_error is not None:
         return {"DCS": f"Waiting for the DCS, which does not answer ({seen.store_error})."}
@@ -87,11 +89,11 @@ def sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
     name = seen.keys.leader_name or ""
     explanation = seen.explanations.get(name, NO_EXPLANATION)
     rule = explanation.rule or ""
-    if step := member_operations.step(explanation):
+    if step := member_operations.describe_job_step(explanation):
         found[step] = f"{name}: {step}"
-    elif rule in _WAITS:
+    elif rule in _WAIT_TEXT_BY_RULE:
         reason = f" ({explanation.reason})" if explanation.reason else ""
-        found[_WAITS[rule]] = f"{name} {_WAITS[rule]}{reason}."
+        found[_WAIT_TEXT_BY_RULE[rule]] = f"{name} {_WAIT_TEXT_BY_RULE[rule]}{reason}."
     return found
 
 
@@ -102,26 +104,26 @@ def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest
     """Waits for the standbys. One that did not answer before the request is awaited only as long as it has a key."""
     now = seen.keys
     seconds = seen.since(_REJOIN).at - sent.at
-    late = tuple(monitor.standbys(sent.keys, now)[1])
+    late = tuple(monitor.split_standbys(sent.keys, now)[1])
     if not late:
-        return _promoted(candidate, now, seconds)
+        return _promotion_result(candidate, now, seconds)
     lost = {each.name for each in sent.before.answers if not each.answered and now.member(each.name) is None}
     may_return = set(late) - lost - {leader_without_dcs(sent.keys, sent.before.answer_by_name)}
     reason = "; ".join(f"{name} does not stream" for name in late)
     if may_return and (wait := seen.wait(_REJOIN, reason, _REJOIN_TIMEOUT)):
         return wait
-    causes = "".join(_cause(seen.answer(name)) for name in late)
+    causes = "".join(_describe_last_error(seen.answer(name)) for name in late)
     remark = f", but these members do not stream from it yet: {', '.join(late)}{causes}"
-    return replace(_promoted(candidate, now, seconds, remark), late=late)
+    return replace(_promotion_result(candidate, now, seconds, remark), late=late)
 
 
-def _cause(status: PeerStatus) -> str:
+def _describe_last_error(status: PeerStatus) -> str:
     """Returns what a member last said of why its server does not start or stream, to end a sentence."""
     errors = status.report.errors_about(Subject.JOB) or status.report.errors_about(Subject.SERVER)
     return f"; {status.name} says: {errors[-1].message}" if errors else ""
 
 
-def _promoted(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
+def _promotion_result(candidate: str | None, now: Cluster, seconds: float | None, remark: str = "") -> SwitchoverResult:
     """Returns the result of a promotion. It is a failure if a member other than the candidate was promoted."""
     leader = now.leader_name
     if candidate not in (None, leader):
@@ -137,11 +139,11 @@ def is_refusal(answer: MemberResult) -> bool:
     return answer.outcome not in (*SUCCESSFUL, RequestOutcome.UNKNOWN)
 
 
-def refusal(sent: SentRequest) -> MemberResult | None:
+def find_refusal(sent: SentRequest) -> MemberResult | None:
     return next(filter(is_refusal, sent.answers), None)
 
 
-def with_reason(answer: MemberResult) -> str:
+def describe_refusal(answer: MemberResult) -> str:
     """Returns the text of a refusal, and what the agent has said beside it."""
     hint = answer.failure.hint
     return answer.text if hint in answer.text else f"{answer.text}. {answer.member} says: {hint}"
@@ -153,26 +155,30 @@ def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
     An answer alone does not show that. The agent answers when its own time is up, and a checkpoint can take longer.
     """
     was_stored = now.revision("failover") != sent.keys.revision("failover")
-    is_closed = now.failover_request is None and (was_stored or refusal(sent) is not None)
+    is_closed = now.failover_request is None and (was_stored or find_refusal(sent) is not None)
     is_led = now.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
-    return is_closed and is_led and phases.is_requested(sent.keys, now)
+    return is_closed and is_led and phases.has_no_new_leader(sent.keys, now)
 
 
-def _failure(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
+def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
     """Waits for the leader's reason. It answers a cycle after the DCS shows the end, or after a long step in an event."""
     unsaid = "the leader has not said why it gave the request up"
-    if not sent.answers and (wait := seen.linger("answer", unsaid, _REASON_WITHIN)):
+    if not sent.answers and (wait := seen.wait_at_most("answer", unsaid, _REASON_WITHIN)):
         return wait
     answer = next((each for each in sent.answers if each.text and each.answer is not ApiAnswer.STATUS_UNKNOWN), None)
-    reason = with_reason(answer) if answer is not None and is_refusal(answer) else _recorded_end(sent.keys, seen.keys)
-    if not reason and (wait := seen.linger("event", unsaid, _REASON_WITHIN)):
+    reason = (
+        describe_refusal(answer)
+        if answer is not None and is_refusal(answer)
+        else _recorded_failure_reason(sent.keys, seen.keys)
+    )
+    if not reason and (wait := seen.wait_at_most("event", unsaid, _REASON_WITHIN)):
         return wait
     reason = reason or (answer.text if answer else "the leader's agent gave it up; `pgctl explain` says why")
-    detail = reason + _failed_promotions(sent.keys, seen.keys)
+    detail = reason + _describe_failed_promotions(sent.keys, seen.keys)
     return SwitchoverResult(ExitCode.FAILED, "failed", detail, seen.keys.leader_name)
 
 
-def _recorded_end(before: Cluster, now: Cluster) -> str | None:
+def _recorded_failure_reason(before: Cluster, now: Cluster) -> str | None:
     """Returns why the request has ended, if a new event says that."""
     for event in (each for each in phases.known_events(now) if each not in phases.known_events(before)):
         if event.what == EventKind.UNFULFILLED:
@@ -182,7 +188,7 @@ def _recorded_end(before: Cluster, now: Cluster) -> str | None:
     return None
 
 
-def _failed_promotions(before: Cluster, now: Cluster) -> str:
+def _describe_failed_promotions(before: Cluster, now: Cluster) -> str:
     """Returns why members could not be promoted meanwhile, to end a sentence."""
     new = (
         each

@@ -8,14 +8,14 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 
 
-def is_requested(before: Cluster, now: Cluster) -> bool:
+def has_no_new_leader(before: Cluster, now: Cluster) -> bool:
     """Whether the leader of `before` is still the leader, or there is no leader."""
     return now.leader_name in (None, before.leader_name)
 
 
 def is_promoted(before: Cluster, now: Cluster) -> bool:
     """Whether another member holds the lease and has been promoted."""
-    return not is_requested(before, now) and membership.is_leading(now.leader_member)
+    return not has_no_new_leader(before, now) and membership.is_leading(now.leader_member)
 
 
 def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
@@ -26,13 +26,13 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
     """
     phases = _former_leader_phases(before, now)
     leader = now.leader_member
-    if not is_requested(before, now):
+    if not has_no_new_leader(before, now):
         phases.append(f"{now.leader_name} has acquired the leader lock.")
     if leader is not None and is_promoted(before, now):
         role = "primary" if leader.role == Role.PRIMARY else "standby leader"
         timeline = f", on timeline {leader.timeline}" if leader.timeline else ""
         phases.append(f"{leader.name} is the {role} now{timeline}.")
-        phases += [f"{name} streams from {leader.name}." for name in monitor.standbys(before, now)[0]]
+        phases += [f"{name} streams from {leader.name}." for name in monitor.split_standbys(before, now)[0]]
     given_up = now.leader_name == before.leader_name and now.failover_request is None
     if given_up or waiting_for(before, now) is None:
         earlier = {(event.at, event.member) for event in known_events(before)}
@@ -61,11 +61,11 @@ def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
 
 def waiting_for(before: Cluster, now: Cluster) -> str | None:
     """Returns what has not happened yet, or None when the switchover is complete."""
-    if is_requested(before, now):
+    if has_no_new_leader(before, now):
         return "another leader"
     if not is_promoted(before, now):
         return f"the promotion of {now.leader_name}"
-    return ", ".join(monitor.standbys(before, now)[1]) or None
+    return ", ".join(monitor.split_standbys(before, now)[1]) or None
 
 
 def known_events(cluster: Cluster) -> tuple[Event, ...]:

@@ -42,7 +42,7 @@ class _RemoveMark(Step[Stage]):
     def precondition(self, seen: Observation) -> Wait | None:
         """A host that still boots must get no readers, and raise no alert."""
         hint = f"{self.run.name} stays drained. Try again, or end the drain at once with --no-wait."
-        return conditions.wait_for(conditions.still_absent, self.run.name, seen, hint) if self.run.waits else None
+        return conditions.wait_for(conditions.why_still_absent, self.run.name, seen, hint) if self.run.waits else None
 
     def titles(self) -> tuple[str, str]:
         return f"end of the drain of {self.run.name}", ""
@@ -66,7 +66,7 @@ class _CheckService(Step[Stage]):
 
     def precondition(self, seen: Observation) -> Wait | Stage | None:
         name = self.run.name
-        if wait := conditions.wait_for(conditions.not_serving, name, seen, self._hint(seen)):
+        if wait := conditions.wait_for(conditions.why_not_serving, name, seen, self._hint(seen)):
             return wait
         is_standby = seen.keys.leader_name not in (None, name)
         is_kept_from_readers = (
@@ -75,7 +75,7 @@ class _CheckService(Step[Stage]):
         return None if is_standby and not is_kept_from_readers else Stage.IN_SERVICE
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        call = member_operations.get(seen.picture.members[self.run.name].member, READ_CHECK)
+        call = member_operations.get_call(seen.picture.members[self.run.name].member, READ_CHECK)
         return [member_operations.read_answer(each) for each in context.client.call_all([call], budget=context.budget(3.0))]
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
@@ -85,7 +85,9 @@ class _CheckService(Step[Stage]):
         if request.answers[0].status == 200:
             return Stage.IN_SERVICE
         return Again(
-            conditions.wait(seen, "reads", f"{self.run.name} does not pass the health check for reads", self._hint(seen))
+            conditions.wait_or_raise(
+                seen, "reads", f"{self.run.name} does not pass the health check for reads", self._hint(seen)
+            )
         )
 
     def _hint(self, seen: Observation) -> str:

@@ -77,7 +77,7 @@ def _check_switch(context: CommandContext, pair: Pair, link: Link | None, target
     obstacle = readiness.switch_obstacle(pair, link, allow_hazard=True)  # hazards are judged after the trials
     if obstacle is not None or link is None:
         raise RequestRefused(refusal, detail=obstacle or "", hint="`pgctl status` says more.")
-    link = readiness.with_fresh_findings(link, member_operations.try_members(context, readiness.leaders(link)))
+    link = readiness.with_fresh_findings(link, member_operations.ask_status_after_trials(context, readiness.leaders(link)))
     if (hazard := readiness.promotion_hazard(pair, link)) is not None:
         if not allow_hazard:
             raise RequestRefused(refusal, detail=hazard, hint="Fix that, or add --allow-hazard.")

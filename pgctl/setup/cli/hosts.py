@@ -177,7 +177,7 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
                 raise PgctlError("the server could not be created", detail=failure, hint=hint)
         else:
             saw_bootstrap |= is_bootstrap
-        job = member_operations.job(explanation)
+        job = member_operations.describe_job(explanation)
         context.print_status(job or "")
         if (progress := (job, member.replay_lsn or member.xlog_location)) not in reached:
             reached.add(progress)

@@ -149,7 +149,10 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
         for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
     results = member_operations.send(context, cluster.members, operations.FINISH, None)
-    return [each.worded(RequestOutcome.DONE, f"The upgrade is finished on {each.member}: {each.text}.") for each in results]
+    return [
+        each.with_sentence_if(RequestOutcome.DONE, f"The upgrade is finished on {each.member}: {each.text}.")
+        for each in results
+    ]
 
 
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:

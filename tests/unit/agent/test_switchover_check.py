@@ -21,7 +21,7 @@ def test_the_leaders_reason_reaches_the_operator_beside_patronis_text():
     )
     assert reply.body == "switchover is not possible: no good candidates have been found"
     answer = CallResult(ApiCall("db1", "http://192.0.2.1:8008"), Response(reply.status, reply.headers, reply.body.encode()))
-    assert ADDRESS in switchover_course.with_reason(member_operations.read_answer(answer))
+    assert ADDRESS in switchover_course.describe_refusal(member_operations.read_answer(answer))
 
 
 def test_a_dry_run_goes_by_the_leaders_observation_and_a_request_lets_it_try():

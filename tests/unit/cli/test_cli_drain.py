@@ -124,5 +124,5 @@ def test_a_leader_without_a_key_may_be_on_any_host():
 
 def test_undrain_does_not_wait_for_a_problem_that_the_member_has_anyway():
     cluster = site.changed(healthy(), "b", problems=("the server did not start with huge_pages = on",))
-    assert drain_conditions.still_absent("b", read(cluster)) is None
-    assert drain_conditions.still_absent("b", read(cluster, lost="b")) == "b is unreachable"
+    assert drain_conditions.why_still_absent("b", read(cluster)) is None
+    assert drain_conditions.why_still_absent("b", read(cluster, lost="b")) == "b is unreachable"

@@ -118,7 +118,7 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
 def _ask(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
     """Asks all members for their status, including those to forget."""
     members = [member for member in membership.with_silent(cluster) if member.api_url]
-    calls = [member_operations.get(member, schema.STATUS) for member in members]
+    calls = [member_operations.get_call(member, schema.STATUS) for member in members]
     return context.client.call_all(calls, budget=context.budget(_ASK_WITHIN))
 
 
@@ -165,7 +165,7 @@ def explain_result(name: str, result: MemberResult) -> MemberResult:
         return MemberResult(name, RequestOutcome.REFUSED, text, result.status)
     remark = "" if result.answer is ApiAnswer.FORGOTTEN else result.text
     sentence = f"{name} is {remark}." if remark else f"{name} is forgotten, and no longer counts as a member."
-    return result._replace(member=name, text=remark).worded(RequestOutcome.DONE, sentence)
+    return result._replace(member=name, text=remark).with_sentence_if(RequestOutcome.DONE, sentence)
 
 
 def followers(cluster: Cluster, names: Sequence[str]) -> tuple[str, ...]:

@@ -114,7 +114,7 @@ def reinit(
     refusals = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if dry_run:
         permission.check(context, members, schema.REINITIALIZE)
-        unready = forecast.unready(context, members, busy=not force)
+        unready = forecast.find_unready_members(context, members, busy=not force)
         predicted = of_reinit(cluster, members, refusals | unready, plans.at_risk, plans.set_aside)
         return context.print_output(forecast.render(cluster.scope, predicted))
     if refusals:
@@ -141,7 +141,7 @@ def reinit(
             context, cluster, started, lambda now, explained: judge_progress(before[now.name], now, explained)
         )
         ended = _await_streams(context, cluster, [final.get(result.member, result) for result in results])
-        worded = [each.worded(RequestOutcome.DONE, f"{each.member} {each.text}.") for each in ended]
+        worded = [each.with_sentence_if(RequestOutcome.DONE, f"{each.member} {each.text}.") for each in ended]
         return context.print_output(member_operations.render(worded))
     return context.print_output(member_operations.render([_only_started(result) for result in results]))
 
@@ -231,14 +231,14 @@ def explain_result(result: MemberResult) -> MemberResult:
 def _only_started(result: MemberResult) -> MemberResult:
     """Reports to people that the clone has only started, as it may still fail. For programs the request is `done`."""
     sentence = f"The reinitialization of {result.member} has started. With --wait the command reports how it ends."
-    return result.worded(RequestOutcome.DONE, sentence)
+    return result.with_sentence_if(RequestOutcome.DONE, sentence)
 
 
 def judge_progress(before: StateBefore, now: PeerStatus, explanation: Explanation) -> JobState:
     """Returns a member's progress. While the server from before the request runs, nothing has begun."""
     if not now.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"
-    if (job := member_operations.job(explanation)) is not None:
+    if (job := member_operations.describe_job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     attempt = _last_attempt(explanation)
     failure = explanation.last_failure

@@ -14,7 +14,7 @@ from pgctl.cli.context import CommandContext
 from pgctl.cli.operations import forecast, member_operations, outcome, permission, restart_forecast, rolling_restart
 from pgctl.cli.operations.fleet_restart import FleetRestart
 from pgctl.cli.operations.procedure import Detail, Observation, Wait
-from pgctl.cli.operations.restart_turn import RestartOptions, await_others, current
+from pgctl.cli.operations.restart_turn import RestartOptions, await_others, current_cluster
 from pgctl.cli.operations.rolling_restart import RollingRestart
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
@@ -106,7 +106,9 @@ def _plan(chosen: Collection[str], wanted: RestartOptions, is_unattended: bool, 
     """Returns the turns of the chosen members, by what they have just answered. Raises as `select_members` does."""
     if seen.store_error is not None:
         raise seen.store_error
-    plan = RollingRestart.of(seen, [each for each in target.select_members(current(seen)) if each.name in chosen], wanted)
+    plan = RollingRestart.of(
+        seen, [each for each in target.select_members(current_cluster(seen)) if each.name in chosen], wanted
+    )
     rolling_restart.check_no_failure(plan.before, plan.members, wanted)
     if wanted.pending and not plan.members and (others := await_others(seen, wanted)) is not None:
         if isinstance(others, Wait):  # a server that starts has nothing pending, and has not had its turn yet

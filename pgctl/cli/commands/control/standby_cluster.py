@@ -186,7 +186,7 @@ def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[
         return (f"{leader.name} {state_phrase(leader.state)}.",) if leader.state != State.RUNNING else ()
     return (
         f"{leader.name} is the {change.leader_title} now, on timeline {leader.timeline or 'unknown'}.",
-        *(f"{name} streams from {leader.name}." for name in monitor.standbys(before, now)[0]),
+        *(f"{name} streams from {leader.name}." for name in monitor.split_standbys(before, now)[0]),
     )
 
 
@@ -195,7 +195,7 @@ def find_missing(before: Cluster, change: RoleChange, now: Cluster) -> str | Non
     leader = now.leader_member
     if leader is None or not change.is_complete(leader):
         return f"a {change.leader_title}"
-    return ", ".join(f"{name} following {leader.name}" for name in monitor.standbys(before, now)[1]) or None
+    return ", ".join(f"{name} following {leader.name}" for name in monitor.split_standbys(before, now)[1]) or None
 
 
 def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:

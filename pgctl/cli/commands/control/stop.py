@@ -42,7 +42,7 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
         context.warn(f"{found.scope} is in maintenance mode. {context.hint_if_interrupted}")
     silent = membership.silent_members(runner.seen.keys)
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in silent]
-    worded = [each.worded(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
+    worded = [each.with_sentence_if(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
     return context.print_output(member_operations.render(worded))
 
 
@@ -78,7 +78,7 @@ def _check(context: CommandContext, cluster: Cluster) -> None:
     """Raises RequestRefused unless every agent can stop its server now."""
     if cluster.upgrade.open:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
-    if unready := forecast.unready(context, cluster.members):
+    if unready := forecast.find_unready_members(context, cluster.members):
         raise RequestRefused("nothing was stopped", detail="; ".join(f"{name} {why}" for name, why in unready.items()))
     answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(True), timeout=10.0)
     if refused := [each for each in answers if each.outcome not in SUCCESSFUL]:

@@ -116,7 +116,9 @@ def _request(
         permission.check_leader(context, cluster, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
     is_planned = request.switchover and not request.allow_hazard
     statuses = (
-        member_operations.try_cluster(context, cluster) if is_planned else member_operations.ask_cluster(context, cluster)
+        member_operations.ask_cluster_after_trials(context, cluster)
+        if is_planned
+        else member_operations.ask_cluster(context, cluster)
     )
     # A scheduled switchover to a site gets its candidate only when it is due. Its forecast is for the present best one.
     as_of_now = sites.with_candidate(cluster, request, statuses)

@@ -162,7 +162,7 @@ def _try_file(context: CommandContext, section: CtlSection, members: Sequence[Me
 
 
 def _ask(context: CommandContext, section: CtlSection, members: Sequence[Member], path: str) -> tuple[CallResult, ...]:
-    calls = [member_operations.get(member, path) for member in members]
+    calls = [member_operations.get_call(member, path) for member in members]
     with closing(MemberClient(section, clock=context.clock)) as client:
         return client.call_all(calls, budget=context.budget(4.0))
 
