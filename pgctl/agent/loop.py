@@ -158,7 +158,7 @@ class Loop:
             server = self._driver.read_replication()
             # The next probe is compared with this one, to see whether the standbys have confirmed this one's position.
             self._watched_view = replace(previous_view, server=server)
-            return not reconcile.unchanged(previous_view, server)
+            return not reconcile.is_server_unchanged(previous_view, server)
         except Exception as error:  # noqa: BLE001 - the next cycle gets the same error, and logs it
             log.debug("a probe of the server failed: %r", error)
             return True

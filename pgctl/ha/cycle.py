@@ -60,9 +60,9 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     view = outdated_dcs.with_lost_promotion(view)
     view = replace(view, memory=update_memory.update(view, rulebook.observers))
     view = foreign_timeline.ineligible_if_foreign(view)
-    if early_loss.just_vanished(view):
+    if early_loss.has_lock_just_vanished(view):
         now = yield ReadClock()
-        view = replace(view, memory=view.memory.put(early_loss.after_vanishing(view, now)))
+        view = replace(view, memory=view.memory.put(early_loss.record_vanished_lock(view, now)))
     yield ShowView(view)
 
     view = yield from _ask_further_questions(view)
@@ -101,14 +101,14 @@ def _read_cluster_and_server(view: View) -> _Reading:
 def _ask_further_questions(view: View) -> _Reading:
     """Reads what only some views need. Whether a question is asked may depend on the answers before it."""
     question: Request[Any] | None
-    if (question := early_loss.question(view)) is not None:
+    if (question := early_loss.lease_question(view)) is not None:
         lease_lasts_until = yield question
-        view = replace(view, memory=view.memory.put(early_loss.with_answer(view, lease_lasts_until)))
+        view = replace(view, memory=view.memory.put(early_loss.record_lease_answer(view, lease_lasts_until)))
     if failsafe.is_needed(view):
         # A read of the DCS that hung has used up seconds of the lease since the cycle began.
         deadline = yield ReadLeaseDeadline()
         now = yield ReadClock()
-        if failsafe.due(view, deadline - now):
+        if failsafe.is_time_to_ask(view, deadline - now):
             view = replace(view, failsafe_answers=(yield failsafe.members_to_ask(view)))
     if (question := readings.peers(view)) is not None:
         view = replace(view, peers=(yield question))
@@ -118,7 +118,7 @@ def _ask_further_questions(view: View) -> _Reading:
         view = replace(view, missing_wal=(yield question))
     if (question := readings.leader_sync_names(view)) is not None:
         sync_names = yield question
-        view = replace(view, may_join_sync=irreversible.may_name(sync_names, view.me))
+        view = replace(view, may_join_sync=irreversible.may_be_in_sync_names(sync_names, view.me))
     if (question := readings.activity(view)) is not None:
         view = replace(view, activity=(yield question))
     return view

@@ -119,7 +119,7 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
         waits.append(plan.wake_in)
     if (host_loss_confirmed_in := host_loss.wake_in(view)) is not None:
         waits.append(host_loss_confirmed_in)
-    if (failover_quicker_in := crash_recovery.failover_quicker_in(view)) is not None:
+    if (failover_quicker_in := crash_recovery.time_until_failover_is_quicker(view)) is not None:
         waits.append(failover_quicker_in or crash_recovery.FAILOVER_DURATION)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         waits.append(PROBE_AFTER_CONF)

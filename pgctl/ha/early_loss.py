@@ -39,7 +39,7 @@ class LeaderLease(NamedTuple):
     """If the key vanished before `lasts_until`, this is when the standby noticed it."""
 
 
-def question(view: View) -> ReadLeaderLease | None:
+def lease_question(view: View) -> ReadLeaderLease | None:
     """Returns the question about the leader's lease, if the last answer does not reach beyond the next cycle.
 
     The DCS is asked at most twice in `loop_wait`, and not while the leader's host is suspected to be lost.
@@ -53,19 +53,19 @@ def question(view: View) -> ReadLeaderLease | None:
     return None if asked_recently or outlasts_next_cycle else ReadLeaderLease()
 
 
-def with_answer(view: View, lasts_until: Instant | None) -> LeaderLease:
-    """Returns the memory with the answer to `question`. If the DCS gave no answer, the earlier one still holds."""
+def record_lease_answer(view: View, lasts_until: Instant | None) -> LeaderLease:
+    """Returns the memory with the answer to `lease_question`. If the DCS gave no answer, the earlier one still holds."""
     lease = view.recall(LeaderLease)
     return lease._replace(lasts_until=lasts_until or lease.lasts_until, asked_at=view.now)
 
 
-def just_vanished(view: View) -> bool:
+def has_lock_just_vanished(view: View) -> bool:
     """Returns whether the leader key has vanished since the last reading, and the end of its lease was known."""
     return was_read(view) and view.cluster.leader is None and view.recall(LeaderLease).lasts_until is not None
 
 
-def after_vanishing(view: View, now: Instant) -> LeaderLease:
-    """Returns the memory for a view in which the key has `just_vanished`. `now` must be a time after that reading."""
+def record_vanished_lock(view: View, now: Instant) -> LeaderLease:
+    """Returns the memory for a view in which the key has `has_lock_just_vanished`. `now` must be a time after that reading."""
     lasts_until = view.recall(LeaderLease).lasts_until
     vanished_early = lasts_until is not None and now < lasts_until
     return LeaderLease(vanished_at=now if vanished_early else None)
@@ -80,7 +80,7 @@ def observe(view: View) -> LeaderLease:
     return LeaderLease(leader.revision)
 
 
-def doubted(view: ReadView) -> str | None:
+def former_leader_to_ask(view: ReadView) -> str | None:
     """Returns the former leader if its lock has vanished early. Its answer can end the wait, so it must be asked."""
     vanished_early = view.recall(LeaderLease).vanished_at is not None
     return view.recall(Vacancy).former_leader if vanished_early else None
@@ -92,7 +92,7 @@ def time_to_wait(view: View) -> float:
     former_leader = view.recall(Vacancy).former_leader
     if not was_read(view) or vanished_at is None or former_leader in (None, view.me):
         return 0.0
-    if _answers_or_has_stopped(view, former_leader) or _fenced_by_synchronous_commit(view, former_leader):
+    if _answers_or_has_stopped(view, former_leader) or _is_fenced_by_synchronous_commit(view, former_leader):
         return 0.0
     return max(0.0, vanished_at + view.settings.ttl - view.now)
 
@@ -114,7 +114,7 @@ def _answers_or_has_stopped(view: ReadView, former_leader: str) -> bool:
     return answer.reachable or answer.has_probed
 
 
-def _fenced_by_synchronous_commit(view: ReadView, former_leader: str) -> bool:
+def _is_fenced_by_synchronous_commit(view: ReadView, former_leader: str) -> bool:
     """Returns whether the former leader cannot acknowledge a commit without this member."""
     is_its_synchronous_standby = view.cluster.sync.leads(former_leader) and view.cluster.sync.is_standby(view.me)
     return is_its_synchronous_standby and fast_failover.obstacle(view.cluster) is None

@@ -13,7 +13,7 @@ from pgctl.ha.types.view import ReadView
 from pgctl.model.server.server_state import KeptNames
 
 
-def to_keep(view: ReadView) -> KeptNames | None:
+def names_to_keep(view: ReadView) -> KeptNames | None:
     """Returns the names of synchronous members and slots to keep beside the data, or None to leave the kept ones alone."""
     cluster = view.cluster
     status = view.cluster.status
@@ -34,7 +34,7 @@ def lost_names(view: ReadView) -> KeptNames:
     return view.server.kept_names if dcs_is_empty and names_are_own else KeptNames()
 
 
-def voters(view: ReadView) -> tuple[str, ...]:
+def remembered_voters(view: ReadView) -> tuple[str, ...]:
     """Returns the other members whose votes take the place of the lost `/sync`."""
     sync_is_missing = view.settings.synchronous and not view.cluster.sync.active
     return tuple(name for name in lost_names(view).synchronous if name.lower() != view.me.lower()) if sync_is_missing else ()

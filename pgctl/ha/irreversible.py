@@ -108,7 +108,7 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
         return None if job.source is None or job.source.remote else "it is the leader"
 
     copies_from_leader = job.source is not None and (job.source.name == leader or job.source.remote)
-    if _listed_in_sync(view):
+    if _is_listed_in_sync(view):
         # Another replica method may restore an old backup, which lacks WAL that this member has confirmed.
         copies_live_data = isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP
         keeps_confirmed_wal = copies_from_leader and copies_live_data
@@ -123,14 +123,14 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
     return None
 
 
-def may_name(sync_names: str | None, member: str) -> bool:
+def may_be_in_sync_names(sync_names: str | None, member: str) -> bool:
     """Returns whether this value of synchronous_standby_names has that member, or is unknown."""
     return sync_names is None or truncated_name(member).lower() in {
         name.lower() for name in parse_sync_names(sync_names).names
     }
 
 
-def _listed_in_sync(view: ReadView) -> bool:
+def _is_listed_in_sync(view: ReadView) -> bool:
     """Returns whether replication is synchronous, and `/sync` names this member."""
     return view.settings.synchronous and view.cluster.sync.lists(view.me)
 
@@ -138,7 +138,7 @@ def _listed_in_sync(view: ReadView) -> bool:
 def with_safe_source(view: ReadView, job: Rebuild) -> Rebuild:
     """Returns the job with a base backup of the leader as its source, if `/sync` will list this member throughout."""
     leader = view.cluster.leader_member
-    stays_listed = _listed_in_sync(view) and sync_release.irreplaceable(view.cluster, view.me)
+    stays_listed = _is_listed_in_sync(view) and sync_release.irreplaceable(view.cluster, view.me)
     if leader is None or not stays_listed:
         return job
     source = upstreams.upstream_of(view, leader, slot=False)
@@ -207,7 +207,7 @@ def abandoned_data(view: View) -> ReplacedData | None:
     return replaced if has_wal_past_fork else None
 
 
-def left_to_operator(view: View) -> list[KeptData]:
+def copies_left_to_operator(view: View) -> list[KeptData]:
     """Returns the kept copies that the agent will never remove. A copy that a clone may still catch up with is not one."""
     replaced = view.server.replaced_data
     if view.running is not None and view.running.owns is Owns.DATA:  # the job may yet put a copy back

@@ -57,7 +57,7 @@ def renew_lease() -> RenewalLoop:
     """Waits and renews, without end."""
     status: LeaseStatus = yield Wait(0.0)
     while True:
-        if loop_stuck(status):
+        if is_loop_stuck(status):
             status = yield Wait(retry_interval(status.ttl))
             continue
         asked_at = status.now
@@ -69,7 +69,7 @@ def renew_lease() -> RenewalLoop:
             status = yield Wait(renewal_interval(status))
 
 
-def loop_stuck(status: LeaseStatus) -> bool:
+def is_loop_stuck(status: LeaseStatus) -> bool:
     """Returns whether this leader's loop hangs, so that its lease must not be renewed."""
     return status.leading and status.now - status.progress > status.ttl
 
@@ -88,7 +88,7 @@ def renewal_interval(status: LeaseStatus) -> float:
     return max(MIN_INTERVAL, usual, postponed)
 
 
-def due_after_cycle(status: LeaseStatus, last: LeaseStatus) -> bool:
+def is_due_after_cycle(status: LeaseStatus, last: LeaseStatus) -> bool:
     """Returns whether to renew the lease now that a cycle has ended.
 
     A lock that was acquired or reclaimed since the `last` renewal began may have the deadline of a much earlier one. The
@@ -105,7 +105,7 @@ def retry_interval(ttl: float) -> float:
     return max(MIN_INTERVAL, ttl / 16)
 
 
-def budget(status: LeaseStatus, margin: float) -> Seconds:
+def renewal_timeout(status: LeaseStatus, margin: float) -> Seconds:
     """Returns the seconds that one renewal may take. They shrink near the end, so the fence sees that the agent is alive.
 
     An unanswered renewal leaves time for another one before the shutdown, which begins two margins before the end.

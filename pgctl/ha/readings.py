@@ -44,18 +44,18 @@ even if it comes after all others, by up to these seconds."""
 
 def peers(view: View) -> AskPeers | None:
     """Returns the question for the other members' status, if it is needed. A host that seems to be lost is not asked."""
-    question = _peers(view)
+    question = _choose_peers(view)
     return question and replace(question, silent=host_loss.suspected(view))
 
 
-def _peers(view: View) -> AskPeers | None:
+def _choose_peers(view: View) -> AskPeers | None:
     """Returns whom to ask in an election, before a handover, or when the leader's server is in trouble."""
     where = situation(view)
     if not was_read(view):
         return vote.members_to_ask(view) if where is Situation.CUT else None
     if _is_candidate_in_election(view, where):
         return _election_question(view)
-    if serving.overdue(view):
+    if serving.must_act_on_failure(view):
         return AskPeers(candidates.electorate(view))
     has_stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
     has_nearly_stopped = where is Situation.JOB and server_facts.holds_lock(view) and server_facts.nearly_stopped(view)
@@ -64,7 +64,7 @@ def _peers(view: View) -> AskPeers | None:
     restarts_in_pause = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     if (where is Situation.LAME or restarts_in_pause) and own_data.may_have_lost_wal(view):
         return AskPeers(candidates.electorate(view), current=True)
-    if crash_recovery.failover_quicker_in(view) == 0:
+    if crash_recovery.time_until_failover_is_quicker(view) == 0:
         # Against a short recovery, even the backlog that a standby got since its last cycle counts.
         is_close_call = not crash_recovery.has_much_to_recover(view)
         return AskPeers(candidates.electorate(view), _members_outside_sync(view), current=is_close_call)
@@ -87,7 +87,11 @@ def _election_question(view: ReadView) -> AskPeers:
     its_key = view.cluster.member(former_leader) if former_leader else None
     # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
     may_recover = its_key is not None and not membership.is_leading(its_key)
-    may_write = vacancy.may_accept_writes(view) or vacancy.may_be_unfenced(view) or early_loss.time_to_wait(view) > 0
+    may_write = (
+        vacancy.former_leader_may_write(view)
+        or vacancy.former_leader_may_be_unfenced(view)
+        or early_loss.time_to_wait(view) > 0
+    )
     its_answer_matters = may_recover or may_write or failsafe.leader_to_ask(view)
     if former_leader and not its_answer_matters:
         grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
@@ -101,7 +105,7 @@ def _may_have_to_give_way(view: ReadView, where: Situation) -> bool:
     stays_down = where is Situation.LAME and has_failed
     starts_too_long = where is Situation.LEAD and server_facts.starting_too_long(view)
     start_job_overdue = where is Situation.JOB and server_facts.holds_lock(view) and job_facts.primary_start_overdue(view)
-    promotion_overdue = where in (Situation.LEAD, Situation.JOB) and crash_recovery.promotion_overdue(view)
+    promotion_overdue = where in (Situation.LEAD, Situation.JOB) and crash_recovery.is_promotion_overdue(view)
     backup_may_yield = where is Situation.BACKUP and (view.cluster.leader is None or (view.leads and has_failed))
     return stays_down or backup_may_yield or starts_too_long or start_job_overdue or promotion_overdue
 

@@ -34,7 +34,7 @@ def standby_conf(view: View) -> ServerConfig:
 
 def upstream_without_lock(view: ReadView) -> Upstream | None:
     """Returns the server to compare with in a pause that has no leader. None is compared during an election."""
-    is_needed = _has_no_stream(view) and not failover_requests.due(view)
+    is_needed = _has_no_stream(view) and not failover_requests.is_due(view)
     return upstreams.observe(view).upstream if is_needed else None
 
 
@@ -46,7 +46,7 @@ def _must_wait(view: ReadView, upstream: Upstream) -> bool:
         return False
     if view.server.detached:
         return view.upstream_history_read or leader is None or _operator_may_be_at_work(view)
-    return _operator_may_be_at_work(view) and not failover_requests.due(view)
+    return _operator_may_be_at_work(view) and not failover_requests.is_due(view)
 
 
 def _has_no_stream(view: View) -> bool:
@@ -60,6 +60,6 @@ def _operator_may_be_at_work(view: ReadView) -> bool:
     if view.settings.pause:
         return True
     if view.cluster.leader is None:
-        return vacancy.duration(view) > view.settings.ttl and not failsafe.promised(view)
+        return vacancy.duration(view) > view.settings.ttl and not failsafe.is_any_member_bound(view)
     leader = view.cluster.leader_member
     return leader is not None and leader.state in (State.STOPPED, State.START_FAILED)

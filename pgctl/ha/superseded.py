@@ -52,7 +52,7 @@ def observe(view: View) -> Clearance:
     return Clearance(last.at, keys_count_from)
 
 
-def contact(view: View) -> Contact:
+def partner_contact(view: View) -> Contact:
     """Returns what this agent has heard of the present partner."""
     pair = view.settings.pair
     return view.contact if pair is not None and view.contact.pair_id == pair.id else Contact()
@@ -63,7 +63,7 @@ def cleared_at(view: View) -> Instant | None:
     pair = view.settings.pair
     if pair is not None and not pair.partner_may_be_promoted:
         return view.now
-    return max((at for at in (view.recall(Clearance).at, contact(view).vouched_at) if at is not None), default=None)
+    return max((at for at in (view.recall(Clearance).at, partner_contact(view).vouched_at) if at is not None), default=None)
 
 
 def is_cleared(view: View) -> bool:
@@ -74,7 +74,7 @@ def is_cleared(view: View) -> bool:
 
 def latest_term(view: View, pair: Pair) -> Term:
     """Returns the stored term, or a higher one that the partner has reported."""
-    heard = contact(view).highest
+    heard = partner_contact(view).highest
     return heard if heard is not None and heard.rank > pair.term.rank else pair.term
 
 
@@ -121,7 +121,7 @@ def without_opening_for_writes(effects: tuple[Request[Answer], ...]) -> tuple[Re
     return tuple(effect for effect in effects if not isinstance(effect, StartJob | ClaimTimeline))
 
 
-def keeps_own_wal(view: View) -> bool:
+def may_have_abandoned_commits(view: View) -> bool:
     """Returns whether the data here may have commits that an emergency promotion of the partner has left behind.
 
     Such data are set aside, and never rewound. Timelines that the partner has opened since hold no commit of this cluster.

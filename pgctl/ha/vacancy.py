@@ -61,7 +61,7 @@ def duration(view: View) -> float:
     return view.since(view.recall(Vacancy).since)
 
 
-def may_accept_writes(view: View) -> bool:
+def former_leader_may_write(view: View) -> bool:
     """Returns whether the former leader may still accept writes because the DCS has lost its keys, or a promotion."""
     vacancy = view.recall(Vacancy)
     lease_end = vacancy.former_lease_until
@@ -74,13 +74,13 @@ def may_accept_writes(view: View) -> bool:
     return not any(peer.name == former_leader and peer.reachable and not peer.primary for peer in view.peers or ())
 
 
-def may_be_unfenced(view: View) -> bool:
+def former_leader_may_be_unfenced(view: View) -> bool:
     """Returns whether the former leader may have lost the DCS during a pause. Its key lasts at most two TTLs after that."""
     vacancy = view.recall(Vacancy)
     return vacancy.paused_at is not None and view.began(vacancy.since) - vacancy.paused_at < 2 * view.settings.ttl
 
 
-def written_lsn(view: ReadView) -> Lsn | None:
+def former_leader_lsn(view: ReadView) -> Lsn | None:
     """Returns the furthest WAL position that the former leader has reported. It may have written more.
 
     Returns None if this member was the leader itself. Even a synchronous standby may lack WAL, of commits that did not wait.

@@ -171,7 +171,9 @@ def pause_touches_nothing_without_an_order(view: View) -> None:
     cluster = view.cluster
     if situation(view) not in (Situation.PAUSED, Situation.RESTING) or cluster is None:
         return
-    ordered = view.member_request is not None or cluster.failover_request is not None or failover_requests.handing_over(view)
+    ordered = (
+        view.member_request is not None or cluster.failover_request is not None or failover_requests.is_handing_over(view)
+    )
     back = view.server.phase is Phase.DOWN and view.server.control is not None and view.server.control.state == "shut down"
     if not ordered and not back:
         assert jobs(view) == []

@@ -24,10 +24,10 @@ pytestmark = pytest.mark.sim
 
 
 def has_no_patience_with_a_slow_dcs(monkeypatch):
-    def budget(pulse, margin, budget=lease_renewal.budget):
+    def budget(pulse, margin, budget=lease_renewal.renewal_timeout):
         return budget(replace(pulse, deadline=max(pulse.deadline, pulse.now + 0.001)), margin)
 
-    monkeypatch.setattr(lease_renewal, "budget", budget)
+    monkeypatch.setattr(lease_renewal, "renewal_timeout", budget)
     monkeypatch.setattr(Driver, "_lease_lasts", lambda self, lease: lease.held)
     monkeypatch.setattr(Endpoints, "_patience", property(lambda self: {}, lambda self, value: None), raising=False)
 

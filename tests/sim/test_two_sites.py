@@ -109,7 +109,7 @@ def test_a_pair_with_two_terms_of_one_number_recovers(monkeypatch):
     ("function", "answer", "plan", "violation"),
     [
         ("is_cleared", True, LOST_SITE, "two servers accept writes"),
-        ("keeps_own_wal", False, CUT_OFF, "acknowledged commits are lost"),
+        ("may_have_abandoned_commits", False, CUT_OFF, "acknowledged commits are lost"),
     ],
 )
 def test_a_guard_that_is_broken_is_noticed(monkeypatch, function, answer, plan, violation):

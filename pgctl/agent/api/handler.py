@@ -347,7 +347,7 @@ class RequestHandler:
         """How old positions in the answer may be, in seconds; None: as the last cycle saw them."""
         if request.detailed or request.asks_members:
             return _POSITIONS_AGE_FOR_METRICS
-        is_handover_near = request.endpoint == schema.STATUS and failover_requests.handover_near(
+        is_handover_near = request.endpoint == schema.STATUS and failover_requests.is_handover_near(
             self._published_state.last_view
         )
         return _POSITIONS_AGE_FOR_HANDOVER if is_handover_near else None

@@ -125,7 +125,7 @@ def status(
         rule=snapshot.decision.rule if snapshot.decision else None,
         archive_failure=server.archive_failure,
         disk=_disk(view),
-        kept_data=tuple(irreversible.left_to_operator(view)),
+        kept_data=tuple(irreversible.copies_left_to_operator(view)),
         unmanaged_slots=wanted_slots.unmanaged(view),
         wraparound=server.wraparound,
         probe=_probe(view),
@@ -138,7 +138,7 @@ def status(
         detached=own.detached if server.phase is Phase.STANDBY else None,
         next_record_end=own.next_record_end or None,
         last_promotion=server.last_promotion if server.last_promotion.lines else None,
-        unbound=failsafe.unbound(view, snapshot.promise, now),
+        unbound=failsafe.is_surely_unbound(view, snapshot.promise, now),
         failsafe_handover=_failsafe_handover(snapshot) if view.settings.failsafe_mode else None,
         replay_delayed=bool(server.apply_delay),
         checkpointer_busy=first_checkpoint.restartpoint_is_in_the_way(view),
@@ -253,7 +253,7 @@ def promise_headers(snapshot: AgentSnapshot, now: Instant) -> dict[str, str]:
     if (lsn := snapshot.view.server.lsn) is not None:
         headers[schema.POSITION] = str(int(lsn))
     view = snapshot.decided_view
-    if view is not None and now - view.now < view.settings.ttl / 3 and (offer := failsafe_handover.offer(view)):
+    if view is not None and now - view.now < view.settings.ttl / 3 and (offer := failsafe_handover.own_offer(view)):
         headers[schema.OFFER] = write_offer(offer)
     return headers
 

@@ -122,7 +122,7 @@ def _leader_of_standby_cluster(view: View, cluster: Cluster) -> list[Member]:
 
     The list is empty unless this server is the primary, and the partner answers and is streaming.
     """
-    contact = superseded.contact(view)
+    contact = superseded.partner_contact(view)
     if view.server.phase is not Phase.PRIMARY or contact.report is None or contact.failure or not contact.report.streams:
         return []
     leader = cluster.member_of_pair(contact.report.leader)

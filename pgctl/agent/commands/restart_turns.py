@@ -104,7 +104,7 @@ def _is_next(view: ReadView, history: TurnHistory) -> bool:
     No member is next while the leader is changing.
     """
     cluster = view.cluster
-    if cluster.leader is None or failover_requests.due(view) or restarts.scheduled_turns(cluster)[:1] != (view.me,):
+    if cluster.leader is None or failover_requests.is_due(view) or restarts.scheduled_turns(cluster)[:1] != (view.me,):
         return False
     may_wait_for_replay = view.since(history.progressed_at) < restarts.REPLAY_WITHIN + view.settings.loop_wait
     return not (may_wait_for_replay and restarts.has_to_replay(cluster, view.me))

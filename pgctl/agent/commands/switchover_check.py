@@ -32,10 +32,10 @@ def fetch_statuses(
     to_ask = [member for member in cluster.members if member.api_url and member.name != view.me]
     if request.candidate and not cluster.sync.quorum:
         # A leader's answer says whether it makes the candidate synchronous, and whether it is in failsafe mode.
-        leader_matters = sync_candidate.is_pending(cluster, request) or failsafe.promised(view)
+        leader_matters = sync_candidate.is_pending(cluster, request) or failsafe.is_any_member_bound(view)
         names = (request.candidate, cluster.leader_name if leader_matters else None)
         to_ask = [member for member in to_ask if member.name in names]
-    if failsafe.promised(view):
+    if failsafe.is_any_member_bound(view):
         to_ask += [member for member in membership.possible_failsafe_leaders(cluster) if member not in to_ask]
     statuses = {status.name: status for status in client.status(to_ask, budget=budget)}
     return statuses | {view.me: candidates.own_status(view)}

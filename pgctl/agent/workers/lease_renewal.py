@@ -73,7 +73,7 @@ class LeaseRenewer(threading.Thread):
         if (
             progress.last_turn - before.last_turn > progress.settings.ttl
             or progress.settings.ttl != before.settings.ttl
-            or (ended and lease_renewal.due_after_cycle(self._status(), self._last_renewal))
+            or (ended and lease_renewal.is_due_after_cycle(self._status(), self._last_renewal))
         ):
             self._wake.set()
 
@@ -126,7 +126,7 @@ class LeaseRenewer(threading.Thread):
         token = self._lease.token()
         lasting = self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
         margin = settings_table.margin(lasting)
-        budget = lease_renewal.budget(status, margin)
+        budget = lease_renewal.renewal_timeout(status, margin)
         self._move_fence(self._lease.limit(Instant(self._clock.now() + lasting), margin))
         try:
             outcome = self._services.store.renew(Seconds(ttl), budget=budget)

@@ -52,7 +52,7 @@ def awaited_changes(
     known = frozenset(member.name for member in members)
     busy = job is not None and job.owns is not Owns.NOTHING and not job.job.makes_writable
     member_keys = (decision.wake_on_members or waiting_for_members) and not busy
-    return AwaitedChanges(since, known, member_keys, busy, view.host.name, failover_requests.handover_near(view))
+    return AwaitedChanges(since, known, member_keys, busy, view.host.name, failover_requests.is_handover_near(view))
 
 
 def matters(changed: frozenset[str], awaited: AwaitedChanges) -> bool:

@@ -132,5 +132,5 @@ def must_await_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
     pair = view.settings.pair
     if pair is None or (pair.is_primary and pair.term.forced):
         return True
-    heard_at = superseded.contact(view).heard_at
+    heard_at = superseded.partner_contact(view).heard_at
     return heard_at is None or view.since(heard_at) > _IN_CONTACT_FOR

@@ -195,7 +195,9 @@ class RepositoryChecker:
             if now - self._since < CHECK_SOON:  # they are on their way
                 return BUSY_EVERY
         unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else view.me in state.member_errors
-        partner_is_silent = view.leads and bool(superseded.contact(view).failure)  # only the repository shows what it does
+        partner_is_silent = view.leads and bool(
+            superseded.partner_contact(view).failure
+        )  # only the repository shows what it does
         symptoms = (partner_is_silent, *(self._read_symptoms(view) if primary else ()))
         interval = CHECK_SOON if unsettled or self._has_news or any(symptoms) else _CHECK_EVERY
         if now - self._checked >= (interval if symptoms == self._symptoms else _CHECKS_APART):

@@ -69,7 +69,9 @@ def recover_beside(view: ReadView) -> Plan:
         conf=upstreams.primary_conf(view),
     )
     claim = timeline_claim.claim(view, job.timeline)
-    return reconcile.add(reconcile.leading(view), *claim, StartJob(job), reason=f"to {request.to.isoformat()}")
+    return reconcile.extend_plan(
+        reconcile.leader_routine(view), *claim, StartJob(job), reason=f"to {request.to.isoformat()}"
+    )
 
 
 def finish(view: ReadView) -> Plan:
@@ -81,7 +83,7 @@ def finish(view: ReadView) -> Plan:
 
 
 def _claim_timeline_and_start(view: ReadView, job: Recover) -> Plan:
-    plan = lead_actions.start(view, job)
+    plan = lead_actions.start_job(view, job)
     return replace(plan, effects=(*timeline_claim.claim(view, job.timeline), *plan.effects))
 
 

@@ -26,7 +26,7 @@ def bootstrap(view: ReadView) -> Plan:
     claim = WriteInitialize("", view.cluster.revision("initialize"))
     conf = replace(upstreams.primary_conf(view), postgresql=_bootstrap_postgresql(view))
     job = StartJob(Bootstrap(conf=conf))
-    return Plan((claim, *reconcile.fence(view, armed=False), job), _remember_bootstrap_lock(view, True))
+    return Plan((claim, *reconcile.set_fence(view, armed=False), job), _remember_bootstrap_lock(view, True))
 
 
 def clone_remote(view: ReadView) -> Plan:

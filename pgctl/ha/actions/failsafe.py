@@ -30,10 +30,10 @@ def stay_primary(view: View) -> Plan:
     """Extends the lease, as every member has promised, and keeps the standbys' slots. All else waits for the DCS."""
     accepted = view.failsafe_answers.accepted if view.failsafe_answers is not None else ()
     positions = {slot_name(name): int(lsn) for name, lsn in accepted if lsn}
-    slot_effects = _slots(view, positions, leading=True)
+    slot_effects = _create_and_advance_slots(view, positions, leading=True)
     names = ", ".join(name for name, _ in accepted)
     return replace(
-        reconcile.quiet(view),
+        reconcile.publish_only(view),
         effects=(*failsafe.extend_lease(view), *slot_effects),
         wake_in=lead_actions.SOON,
         reason=f"agreed: {names}" if names else "no other member could take over",
@@ -43,10 +43,10 @@ def stay_primary(view: View) -> Plan:
 def advance_slots(view: View) -> Plan:
     """Advances the slots of a standby without the DCS to the positions that its leader in failsafe mode reports."""
     positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
-    return replace(lead_actions.wait_soon(view), effects=_slots(view, positions, leading=False))
+    return replace(lead_actions.wait_soon(view), effects=_create_and_advance_slots(view, positions, leading=False))
 
 
-def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
+def _create_and_advance_slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
     """Creates physical slots and advances all, by the last reading of the DCS and newer positions. Drops none."""
     last_view = as_last_read(view)
     if last_view is None:
@@ -63,7 +63,7 @@ def _slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconc
 def stay_primary_and_wait(view: View) -> Plan:
     """Extends the lease by the members' promises while the server is not ready, or a job owns it."""
     return replace(
-        reconcile.quiet(view),
+        reconcile.publish_only(view),
         effects=failsafe.extend_lease(view),
         wake_in=lead_actions.SOON,
         reason=view.recall(Retries).last_failure,
@@ -92,9 +92,9 @@ def report_promise(view: ReadView) -> Plan:
         if time_left
         else f"{', '.join(bound_peers)} says so"
     )
-    may_take_over_soon = failsafe_handover.offer(view) is not None or failsafe.release_expected(view)
+    may_take_over_soon = failsafe_handover.own_offer(view) is not None or failsafe.expects_early_release(view)
     return replace(
-        reconcile.following(view), reason=reason, wake_in=_DURING_HANDOVER if may_take_over_soon else lead_actions.SOON
+        reconcile.standby_routine(view), reason=reason, wake_in=_DURING_HANDOVER if may_take_over_soon else lead_actions.SOON
     )
 
 
@@ -105,7 +105,7 @@ def stop_for_candidate(view: View) -> Plan:
     """Prepares and stops the primary as in any switchover. This member stays the leader by promises meanwhile."""
     offer = failsafe_handover.new_offer(view)
     assert offer is not None
-    stop = switchover_actions.stop_for(view, offer.candidate, optional=not offer.accepts_losses)
+    stop = switchover_actions.handover_stop_job(view, offer.candidate, optional=not offer.accepts_losses)
     memory = view.memory.put(Handover(offer.candidate), HandoverReport(offer.request))
     return Plan((*failsafe.extend_lease(view), StartJob(stop)), memory, reason=f"for {offer.candidate}")
 
@@ -120,7 +120,7 @@ def await_last_wal(view: View) -> Plan:
 def resign(view: View) -> Plan:
     """Gives up the leadership that rests on promises, so that the candidate can take over."""
     memory = view.memory.put(view.recall(HandoverReport)._replace(resigned=True))
-    return Plan((Resign(), *reconcile.fence(view, armed=False)), memory, 0.0, f"for {view.recall(Handover).target}")
+    return Plan((Resign(), *reconcile.set_fence(view, armed=False)), memory, 0.0, f"for {view.recall(Handover).target}")
 
 
 def end_promise(view: ReadView) -> Plan:
@@ -134,7 +134,7 @@ def end_promise(view: ReadView) -> Plan:
 def close_request(view: ReadView) -> Plan:
     """Closes a request that the leader in failsafe mode cannot fulfil, on its behalf."""
     why = failsafe_handover.refusal(view) or ""
-    return reconcile.add(reconcile.quiet(view), *failover_requests.close(view, why), reason=why, wake_in=0.0)
+    return reconcile.extend_plan(reconcile.publish_only(view), *failover_requests.close(view, why), reason=why, wake_in=0.0)
 
 
 def request_switchover(view: ReadView) -> Plan:
@@ -142,4 +142,4 @@ def request_switchover(view: ReadView) -> Plan:
     request = failsafe_handover.request_to_write(view)
     assert request is not None
     written = RequestSwitchover(request, view.cluster.revision("failover"))
-    return reconcile.add(reconcile.quiet(view), written, reason=f"to {request.candidate}", wake_in=0.0)
+    return reconcile.extend_plan(reconcile.publish_only(view), written, reason=f"to {request.candidate}", wake_in=0.0)

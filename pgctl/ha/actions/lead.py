@@ -49,20 +49,20 @@ WHILE_WRITES_WAIT = 0.1
 """Seconds until the next cycle while clients cannot write until then, as when WAL is fetched from another standby."""
 
 
-def start(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
+def start_job(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
     """Starts a job that cannot make the server writable. Disarms the fence first, unless this member stays the leader."""
-    fence_effects = reconcile.arm_fence(view) if keep_fence else reconcile.fence(view, armed=False)
+    fence_effects = reconcile.arm_fence(view) if keep_fence else reconcile.set_fence(view, armed=False)
     return Plan((*fence_effects, StartJob(job)), reason=reason)
 
 
 def let_job_finish(view: View) -> Plan:
     """Keeps the fence and the member key up to date while a job runs."""
-    return Plan((*reconcile.arm_fence(view), *reconcile.publish(view)))
+    return Plan((*reconcile.arm_fence(view), *reconcile.publish_member(view)))
 
 
 def wait_soon(view: View) -> Plan:
     """Changes nothing but the member key, and runs the next cycle in a moment."""
-    return replace(reconcile.quiet(view), wake_in=SOON, wake_on_members=True)
+    return replace(reconcile.publish_only(view), wake_in=SOON, wake_on_members=True)
 
 
 def wait_for_retry(view: View) -> Plan:
@@ -70,7 +70,9 @@ def wait_for_retry(view: View) -> Plan:
     retries = view.recall(Retries)
     time_left = max(0.05, retries.retry_at - view.now)
     failure = Failure.parse(retries.last_failure).message  # the hint is among the member's problems
-    return replace(reconcile.quiet(view), wake_in=time_left, reason=f"{failure}; next try in {show_duration(time_left)}")
+    return replace(
+        reconcile.publish_only(view), wake_in=time_left, reason=f"{failure}; next try in {show_duration(time_left)}"
+    )
 
 
 # --- the leader lock ---------------------------------------------------------------------------------------------------
@@ -95,8 +97,10 @@ def take_over(view: ReadView) -> Plan:
     plan = _acquire_and_promote(view)
     last_site = view.cluster.status.current_site
     if sites.differ(last_site, view.host.site):
-        plan = reconcile.add(plan, reason=plan.reason or f"the primary moves from the site {last_site} to {view.host.site}")
-    published = () if view.cluster.member(view.me) else reconcile.publish(view)
+        plan = reconcile.extend_plan(
+            plan, reason=plan.reason or f"the primary moves from the site {last_site} to {view.host.site}"
+        )
+    published = () if view.cluster.member(view.me) else reconcile.publish_member(view)
     return replace(plan, effects=(*_disarm_after_cancelled_promotion(view), *published, *plan.effects))
 
 
@@ -107,7 +111,7 @@ def _disarm_after_cancelled_promotion(view: View) -> reconcile.Effects:
     """
     ended = view.ended
     was_cancelled = ended is not None and isinstance(ended.job, Promote) and not ended.ok and not ended.irrevocable
-    return reconcile.fence(view, armed=False) if was_cancelled else ()
+    return reconcile.set_fence(view, armed=False) if was_cancelled else ()
 
 
 def _acquire_and_promote(view: ReadView) -> Plan:
@@ -122,7 +126,7 @@ def _acquire_and_promote(view: ReadView) -> Plan:
     slot_effects: reconcile.Effects = (SetSlots(new_slots),) if new_slots != SlotPlan() else ()
     memory = view.memory._replace(fence_armed=None).put(Handover(), wanted_slots.retained(view))
     if view.settings.synchronous:
-        return reconcile.add(
+        return reconcile.extend_plan(
             sync_actions.take_over_with_sync(view, HoldLease(reconcile.election_revisions(view)), memory), *slot_effects
         )
     lock_effects = (HoldLease(reconcile.election_revisions(view)), *reconcile.close_replaced_request(view))
@@ -143,7 +147,7 @@ def adopt(view: ReadView) -> Plan:
 
 def reclaim(view: ReadView) -> Plan:
     """Reclaims the leader lock. A standby leader accepts no writes, so the fence has nothing to stop."""
-    if failsafe.renewal_expected(view):
+    if failsafe.should_await_renewal(view):
         return replace(wait_soon(view), reason="once the DCS has renewed the lease")
     is_standby_leader = view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is not None
     writable = view.server.phase is Phase.PRIMARY
@@ -153,27 +157,27 @@ def reclaim(view: ReadView) -> Plan:
 
 def release(view: ReadView) -> Plan:
     """Releases the leader lock. The server is stopped, or never was a primary of this cluster."""
-    effects = (ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
+    effects = (ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False))
     return Plan(effects, view.memory.put(Handover()), wake_in=SOON, reason=view.recall(Retries).last_failure)
 
 
 def close_failover_request(view: ReadView) -> Plan:
     """Closes a request that this leader cannot fulfil, and says why."""
     why = takeover.refusal(view) or ""
-    plan = reconcile.leading(view) if view.server.phase is Phase.PRIMARY else reconcile.quiet(view)
-    return reconcile.add(plan, *failover_requests.close(view, why), reason=why)
+    plan = reconcile.leader_routine(view) if view.server.phase is Phase.PRIMARY else reconcile.publish_only(view)
+    return reconcile.extend_plan(plan, *failover_requests.close(view, why), reason=why)
 
 
 def lead(view: ReadView) -> Plan:
     """Keeps the cluster's keys and the primary in order, and wakes when a scheduled request is due."""
-    plan = reconcile.leading(view)
+    plan = reconcile.leader_routine(view)
     return replace(plan, wake_in=min(filter(None, (failover_requests.seconds_until_due(view), plan.wake_in)), default=None))
 
 
 def lead_soon(view: ReadView) -> Plan:
     """Continues as the leader while a candidate catches up, and runs the next cycle in a moment."""
-    reason = takeover.explain(view, view.cluster.failover_request)
-    return replace(reconcile.leading(view), wake_in=SOON, reason=reason)
+    reason = takeover.explain_blockers(view, view.cluster.failover_request)
+    return replace(reconcile.leader_routine(view), wake_in=SOON, reason=reason)
 
 
 # --- stopping -------------------------------------------------------------------------------------------------------
@@ -186,12 +190,12 @@ def stop_fast(view: View) -> Plan:
     not renewed: the fence, armed only now, may not poll for a second.
     """
     mode = StopMode.FAST if view.lease.left(view.now) > view.margin / 3 else StopMode.IMMEDIATE
-    return start(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
+    return start_job(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
 
 
 def stop_now(view: View) -> Plan:
     """Stops the server without a checkpoint, as it must acknowledge nothing more."""
-    return start(view, Stop(mode=StopMode.IMMEDIATE, timeout=view.margin), keep_fence=True)
+    return start_job(view, Stop(mode=StopMode.IMMEDIATE, timeout=view.margin), keep_fence=True)
 
 
 # --- starting -------------------------------------------------------------------------------------------------------
@@ -202,10 +206,10 @@ def start_standby(view: View) -> Plan:
     if remote_primary.standby_cluster(view) is not None:
         return standby_cluster_actions.start(view)
     conf = upstreams.standby_conf(view)
-    plan = start(view, StartStandby(conf=conf))
+    plan = start_job(view, StartStandby(conf=conf))
     if sync_release.release_needed(view):
         # Commits wait for this server: the leader is notified at once that it is gone, and not by a timeout.
-        plan = replace(plan, effects=(*reconcile.publish(view), *plan.effects))
+        plan = replace(plan, effects=(*reconcile.publish_member(view), *plan.effects))
     return replace(plan, reason=f"following {conf.upstream.name}" if conf.upstream else "without an upstream")
 
 
@@ -222,15 +226,15 @@ def restart_in_place(view: ReadView) -> Plan:
 
 def start_in_recovery(view: View) -> Plan:
     """Starts the leader's server as a standby."""
-    return start(view, StartStandby(conf=upstreams.standby_conf(view)), keep_fence=True)
+    return start_job(view, StartStandby(conf=upstreams.standby_conf(view)), keep_fence=True)
 
 
 def start_primary(view: View) -> Plan:
     """Starts the primary again, and closes the request of a switchover that failed: one outage is enough."""
     close_request: reconcile.Effects = ()
-    if was_read(view) and failover_requests.handing_over(view):
+    if was_read(view) and failover_requests.is_handing_over(view):
         close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
-    preparation = (*reconcile.fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
+    preparation = (*reconcile.set_fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
     job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
     return Plan((*preparation, StartJob(job)), view.memory.put(Handover()))
 
@@ -251,7 +255,7 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     job = Restart(
         conf=conf, timeout=timeout, stop_timeout=stop_timeout, firm=timeout_is_firm, at_once=at_once, standbys=standbys
     )
-    return start(view, job, keep_fence=primary)
+    return start_job(view, job, keep_fence=primary)
 
 
 # --- giving way: the server of the leader is no primary, and waits or yields to another member ---
@@ -284,7 +288,7 @@ def yield_to_substitutes(view: ReadView) -> Plan:
     """Names the members with newer data in `/sync`, once the server here has replayed all WAL that it has."""
     plan = follow_soon(view)
     has_replayed_all = view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
-    return reconcile.add(plan, name_candidates(view, takeover.substitutes(view))) if has_replayed_all else plan
+    return reconcile.extend_plan(plan, name_candidates(view, takeover.substitutes(view))) if has_replayed_all else plan
 
 
 def release_to_newer_data(view: ReadView) -> Plan:
@@ -325,7 +329,7 @@ def end_recovery(view: ReadView) -> Plan:
 def cancel_to_give_way(view: ReadView) -> Plan:
     """Cancels a start or promotion that takes too long, so that another member can take over."""
     return replace(
-        reconcile.add(reconcile.quiet(view), CancelJob("another member can take over")),
+        reconcile.extend_plan(reconcile.publish_only(view), CancelJob("another member can take over")),
         reason=giving_way.why_give_way(view) or "",
     )
 
@@ -335,14 +339,14 @@ def cancel_to_give_way(view: ReadView) -> Plan:
 
 def cancel(view: View) -> Plan:
     """Cancels a job that would open the server for writes, because the lease is lost."""
-    return reconcile.add(reconcile.quiet(view), CancelJob("the lease is lost"))
+    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("the lease is lost"))
 
 
 def interrupt(view: View) -> Plan:
     """Cancels the running job, whose end starts the next cycle. Failsafe mode continues meanwhile."""
     all_promised = view.failsafe_answers is not None and not view.failsafe_answers.refused
     extension = failsafe.extend_lease(view) if all_promised else ()
-    return Plan((*extension, CancelJob("the server needs the agent"), *reconcile.publish(view)), wake_in=SOON)
+    return Plan((*extension, CancelJob("the server needs the agent"), *reconcile.publish_member(view)), wake_in=SOON)
 
 
 def cancel_bootstrap(view: View) -> Plan:
@@ -350,11 +354,11 @@ def cancel_bootstrap(view: View) -> Plan:
 
     This member has hung for long, or the DCS had lost everything. No fence would stop the new server here.
     """
-    return reconcile.add(reconcile.quiet(view), CancelJob("this cluster exists already"))
+    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("this cluster exists already"))
 
 
 def cancel_for_reinit(view: View) -> Plan:
-    return reconcile.add(reconcile.quiet(view), CancelJob("a forced reinitialize was requested"))
+    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("a forced reinitialize was requested"))
 
 
 def wait_ineligible(view: ReadView) -> Plan:
@@ -364,11 +368,11 @@ def wait_ineligible(view: ReadView) -> Plan:
     knows no upstream writes the configuration, once the upstream that the server has is of no more use.
     """
     blocker = candidates.own_blocker(view)
-    plan = reconcile.following(view)
+    plan = reconcile.standby_routine(view)
     leaderless_for = view.since(view.recall(Vacancy).since)
     upstream_is_gone = leaderless_for > view.settings.ttl and view.server.replication_state != "streaming"
-    conf = reconcile.conf(view, upstreams.standby_conf(view)) if upstream_is_gone and view.memory.conf is None else ()
-    return reconcile.add(plan, *conf, reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
+    conf = reconcile.write_conf(view, upstreams.standby_conf(view)) if upstream_is_gone and view.memory.conf is None else ()
+    return reconcile.extend_plan(plan, *conf, reason=f"it {blocker.text}" if blocker else "", wake_in=SOON)
 
 
 def wait_for_rivals(view: ReadView) -> Plan:
@@ -381,14 +385,14 @@ def wait_for_rivals(view: ReadView) -> Plan:
         reason = f"the DCS has lost its keys, and {missing} may have synchronous commits that are missing here"
         hint = f"start {missing}, or accept the loss with: pgctl failover --candidate {view.me}"
         view = replace(view, memory=view.memory._replace(needs_operator=f"{reason}; {hint}"))
-    return replace(reconcile.following(view), reason=reason, wake_in=SOON)
+    return replace(reconcile.standby_routine(view), reason=reason, wake_in=SOON)
 
 
 def wait_for_recovering(view: ReadView) -> Plan:
     """Stays a standby while a member that may have more WAL still recovers, and notes when that wait began."""
     vacancy = view.recall(Vacancy)
     memory = view.memory.put(vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since)))
-    plan = reconcile.following(replace(view, memory=memory))
+    plan = reconcile.standby_routine(replace(view, memory=memory))
     return replace(plan, reason=awaited.describe(view), wake_in=SOON)
 
 
@@ -397,16 +401,16 @@ def fetch_wal(view: ReadView) -> Plan:
 
     PostgreSQL connects to that source only when it has replayed all WAL that it has, so no query may hold up the replay.
     """
-    found = catch_up.source(view)
+    found = catch_up.wal_source(view)
     vacancy = view.recall(Vacancy)
     assert found is not None
     source, upstream = found
     since = view.began(vacancy.fetching_since)
     effects = (
-        *reconcile.fence(view, armed=False),
-        *reconcile.conf(view, replace(upstreams.standby_conf(view), upstream=upstream)),
+        *reconcile.set_fence(view, armed=False),
+        *reconcile.write_conf(view, replace(upstreams.standby_conf(view), upstream=upstream)),
         *((EndReplayBlockers(),) if view.server.replay_blockers else ()),
-        *reconcile.publish(view),
+        *reconcile.publish_member(view),
     )
     missing = show_bytes(lsns.lag(source.position, view.server.lsn or Lsn(0)))
     wake_in = WHILE_WRITES_WAIT if view.since(since) < view.settings.failover_catchup_timeout else SOON
@@ -415,28 +419,28 @@ def fetch_wal(view: ReadView) -> Plan:
 
 def detach(view: View) -> Plan:
     """Stops streaming from the former primary, so that the position here counts as a vote."""
-    return replace(wait_soon(view), effects=reconcile.detach(view))
+    return replace(wait_soon(view), effects=reconcile.remove_upstream(view))
 
 
 def ask_again(view: ReadView) -> Plan:
     """Runs the next cycle at once, to ask the members that have not noticed yet that the leader is gone."""
     names = ", ".join(candidates.unaware_members(view))
-    return replace(reconcile.following(view), reason=names, wake_in=0.05)
+    return replace(reconcile.standby_routine(view), reason=names, wake_in=0.05)
 
 
 def follow(view: ReadView) -> Plan:
     """Keeps the server a standby of the leader. Until it streams, cycles run more often."""
     leader = view.cluster.leader_name
     awaits_stream = view.server.replication_state != "streaming" and not view.server.delayed_by
-    plan = reconcile.following(view)
+    plan = reconcile.standby_routine(view)
     return replace(plan, reason=f"leader {leader}", wake_in=1.0 if awaits_stream else None, wake_on_members=awaits_stream)
 
 
 def unblock_replay(view: ReadView) -> Plan:
     """Ends the queries that hold up the replay."""
-    return reconcile.add(follow_soon(view), EndReplayBlockers(), reason=holdups.show(view.server.replay_blockers))
+    return reconcile.extend_plan(follow_soon(view), EndReplayBlockers(), reason=holdups.show(view.server.replay_blockers))
 
 
 def follow_soon(view: ReadView) -> Plan:
     """Keeps the server a standby, and runs the next cycle in a moment."""
-    return replace(reconcile.following(view), wake_in=SOON, wake_on_members=True)
+    return replace(reconcile.standby_routine(view), wake_in=SOON, wake_on_members=True)

@@ -25,14 +25,14 @@ def leave(view: ReadView) -> Plan:
     It still points a standby at a new leader, and applies changed settings.
     """
     if server_facts.holds_lock(view) and server_facts.primary(view):
-        return reconcile.leading(view)
+        return reconcile.leader_routine(view)
     if server_facts.holds_lock(view) and cluster_facts.has_leader_role(view):
         return standby_cluster_actions.keep(view)
     if not server_facts.standby(view):
-        return Plan((*reconcile.fence(view, armed=False), *reconcile.publish(view)))
+        return Plan((*reconcile.set_fence(view, armed=False), *reconcile.publish_member(view)))
     if divergence.upstream_was_reset(view) and view.another_leads:
         return data_actions.wait_for_operator(view)
-    plan = reconcile.following(view)
+    plan = reconcile.standby_routine(view)
     withheld = reset_guard.standby_conf(view).withheld
     if withheld is None:
         return plan
@@ -65,7 +65,7 @@ def refuse_request(view: View) -> Plan:
     """Tells the operator why a restart or reinitialization cannot be carried out."""
     why = job_facts.why_impossible(view) or ""
     plan = leave(view) if was_read(view) else lead_actions.wait_soon(view)
-    return replace(reconcile.add(plan, RefuseRequest(why)), reason=why)
+    return replace(reconcile.extend_plan(plan, RefuseRequest(why)), reason=why)
 
 
 def close_failover_request(view: ReadView) -> Plan:
@@ -79,4 +79,4 @@ def close_failover_request(view: ReadView) -> Plan:
 
 def release(view: ReadView) -> Plan:
     """Releases the leader lock, and disarms the fence."""
-    return Plan((ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False)))
+    return Plan((ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False)))

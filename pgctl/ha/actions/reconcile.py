@@ -52,11 +52,11 @@ WATCH_EVERY = 1.0
 Commits wait for synchronous standbys, and only the server knows soon that one of them is gone. Any news starts a cycle,
 which decides.
 """
-_WHILE_ALONE = 0.15
+_WHILE_AWAITING_STANDBY = 0.15
 """Seconds between two cycles of a primary that was just promoted or started, until a standby has connected."""
 
 
-def publish(view: View) -> Effects:
+def publish_member(view: View) -> Effects:
     """Writes this member's key if it differs from the one in the DCS.
 
     It is also written once after each start of the agent, because the old key is on an older lease.
@@ -70,7 +70,7 @@ def publish(view: View) -> Effects:
     return () if needs_no_write else (PublishMember(wanted),)
 
 
-def fence(view: View, *, armed: bool) -> Effects:
+def set_fence(view: View, *, armed: bool) -> Effects:
     """Arms or disarms the fence, unless it is known to be in that state."""
     return () if view.memory.fence_armed is armed else (MoveFence(armed),)
 
@@ -79,13 +79,15 @@ def arm_fence(view: View) -> Effects:
     """Arms a busy leader's fence again after a pause has disarmed it."""
     writable = view.server.phase is Phase.PRIMARY or job_facts.starting_as_primary(view)
     leave_disarmed = view.settings.pause or view.lease.left(view.now) <= 0 or not writable
-    return () if leave_disarmed else fence(view, armed=True)
+    return () if leave_disarmed else set_fence(view, armed=True)
 
 
-def conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
+def write_conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one. With `again` it is written even if it does not."""
     if was_read(view):  # not in a job's configuration, as a job may replace the data
-        wanted = replace(wanted, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.to_keep(view))
+        wanted = replace(
+            wanted, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.names_to_keep(view)
+        )
     is_current = view.memory.conf == wanted and not again and not _may_need_other_password(view, wanted)
     recovers_backup = bool(view.server.to_recover)  # by an operator's settings, which are left alone
     is_down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
@@ -108,34 +110,34 @@ def _may_need_other_password(view: View, wanted: ServerConfig) -> bool:
     return view.host.two_passwords and wanted.standby and has_leader and view.server.replication_state != "streaming"
 
 
-def leading(view: ReadView) -> Plan:
+def leader_routine(view: ReadView) -> Plan:
     """Returns the routine of a leader with a running primary: it repairs keys, keeps slots, and publishes its position."""
     sync_step = next_step.choose(view)
     synchronous = view.settings.synchronous
-    reported, memory = report(view, callbacks.PRIMARY)
+    reported, memory = report_as_leader(view, callbacks.PRIMARY)
     effects = (
-        *fence(view, armed=not view.settings.pause),
+        *set_fence(view, armed=not view.settings.pause),
         *repair_records(view),
         *close_fulfilled_request(view),
-        *topology(view),
+        *write_failsafe_key(view),
         *filter(None, (sync_step.write,)),
-        *conf(view, replace(upstreams.primary_conf(view), sync_names=sync_step.names), again=sync_step.rewrite),
+        *write_conf(view, replace(upstreams.primary_conf(view), sync_names=sync_step.names), again=sync_step.rewrite),
         *next_step.nudge_standbys(view),
-        *replication_slots(view, leading=True),
-        *history(view),
+        *update_slots(view, leading=True),
+        *write_history(view),
         *reported,
         *((RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()),
     )
     expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).measures_wait
     is_unsettled = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
-    watch_server = synchronous and not is_unsettled and only_positions(effects)
+    watch_server = synchronous and not is_unsettled and writes_only_positions(effects)
     wake_in = WATCH_EVERY if synchronous and not watch_server else None
     if sync_step.pending or expects_standby:
-        wake_in = next_step.SOON if sync_step.pending else _WHILE_ALONE
+        wake_in = next_step.SOON if sync_step.pending else _WHILE_AWAITING_STANDBY
     return Plan(effects, memory, wake_in, sync_step.reason, synchronous, sync_step.alarm, watch_server)
 
 
-def report(view: ReadView, role: str) -> tuple[Effects, Memory]:
+def report_as_leader(view: ReadView, role: str) -> tuple[Effects, Memory]:
     """Returns the last effects of a leader's cycle: `/status`, its own key, the first callback, and the event history."""
     status = member_key.status(view)
     status_write = () if status == view.cluster.status else (WriteStatus(status),)
@@ -143,20 +145,20 @@ def report(view: ReadView, role: str) -> tuple[Effects, Memory]:
     event_writes, memory = event_history.update(view, memory)
     return (
         *status_write,
-        *publish(view),
+        *publish_member(view),
         *callbacks.on_agent_start(view, role),
         *event_writes,
-        *replaced_data(view),
+        *remove_replaced_data(view),
     ), memory
 
 
-def replaced_data(view: View) -> Effects:
+def remove_replaced_data(view: View) -> Effects:
     """Removes the data that a clone has replaced, once the gate allows that."""
     removal = RemoveReplacedData()
     return (removal,) if view.server.replaced_data and irreversible.objection(view, removal) is None else ()
 
 
-def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
+def writes_only_positions(effects: tuple[Request[Answer], ...]) -> bool:
     """Returns whether these effects write nothing but WAL positions.
 
     After such a cycle it is enough to probe the server each second until the next one is due.
@@ -164,7 +166,7 @@ def only_positions(effects: tuple[Request[Answer], ...]) -> bool:
     return all(isinstance(effect, WriteStatus | PublishMember) for effect in effects)
 
 
-def unchanged(view: View, server: ServerState) -> bool:
+def is_server_unchanged(view: View, server: ServerState) -> bool:
     """Returns whether a cycle with this state of the server would do no more than the last cycle.
 
     `view` is the view of the last cycle, with the memory that it left.
@@ -195,16 +197,16 @@ def _state_without_positions(server: ServerState) -> tuple[object, ...]:
     )
 
 
-def topology(view: ReadView) -> Effects:
+def write_failsafe_key(view: ReadView) -> Effects:
     """Writes `/failsafe` while the mode is on, and once in each term as the leader in any case: see `failover.failsafe`."""
-    wanted = failsafe.topology(view)
+    wanted = failsafe.topology_to_write(view)
     is_current = view.recall(Topology).stored is not None and view.cluster.failsafe == wanted
     return (
         () if is_current or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.cluster.revision("failsafe")),)
     )
 
 
-def replication_slots(view: ReadView, *, leading: bool) -> Effects:
+def update_slots(view: ReadView, *, leading: bool) -> Effects:
     """Brings the slots here to those that are wanted."""
     return slot_effects(slot_changes.plan(view, leading=leading), logical_slots.plan(view, upstreams.leader_upstream(view)))
 
@@ -215,7 +217,7 @@ def slot_effects(physical: SlotPlan, logical: LogicalPlan) -> Effects:
     return (*effects, KeepLogicalSlots(logical)) if logical != LogicalPlan() else tuple(effects)
 
 
-def history(view: ReadView) -> Effects:
+def write_history(view: ReadView) -> Effects:
     """Brings `/history` up to the primary's timeline. Until then a member that missed the promotion may open it again.
 
     So may a later promotion of a standby cluster, which has the remote primary's history: the claim is raised as well, where
@@ -259,7 +261,7 @@ def restore_settings(view: ReadView) -> Plan:
 def close_fulfilled_request(view: ReadView) -> Effects:
     """Closes a request that is fulfilled now that this member is the leader, and notes if it named another candidate."""
     request = view.cluster.failover_request
-    if request is None or not failover_requests.fulfilled(view):
+    if request is None or not failover_requests.is_fulfilled(view):
         return ()
     names_another = request.candidate not in (None, view.me)
     return failover_requests.close(view, f"{view.me} took over, not {request.candidate}" if names_another else "")
@@ -277,47 +279,47 @@ def close_replaced_request(view: ReadView) -> Effects:
     return failover_requests.close(view, reason)
 
 
-def following(view: ReadView) -> Plan:
+def standby_routine(view: ReadView) -> Plan:
     """Returns the routine of a standby: it disarms the fence, sets the upstream, and keeps slots for the other members."""
     memory = view.memory.put(ReleaseRequest())
     view = replace(view, memory=memory)
     if view.server.phase is Phase.PRIMARY:
-        return Plan(publish(view), memory)
+        return Plan(publish_member(view), memory)
     effects: list[Request[Answer]] = []
     has_leader = view.cluster.leader is not None
     if view.server.phase in (Phase.STANDBY, Phase.DOWN):
         # A server that starts, stops or does not answer may still be a primary.
-        effects += fence(view, armed=False)
+        effects += set_fence(view, armed=False)
     if vote.must_detach(view):
-        effects += detach(view)
+        effects += remove_upstream(view)
     elif has_leader or memory.conf is not None:
         # Without a leader a new agent knows no upstream, so the server keeps the one that it has.
-        effects += conf(view, reset_guard.standby_conf(view))
+        effects += write_conf(view, reset_guard.standby_conf(view))
     if has_leader:
         # Nothing may delay an election, so missing slots are created after it.
-        effects += replication_slots(view, leading=False)
-        effects += replaced_data(view)
-    effects += publish(view)
+        effects += update_slots(view, leading=False)
+        effects += remove_replaced_data(view)
+    effects += publish_member(view)
     if view.server.phase is Phase.STANDBY:
         effects += callbacks.on_agent_start(view, callbacks.REPLICA)
     return Plan(tuple(effects), memory)
 
 
-def detach(view: View) -> Effects:
+def remove_upstream(view: View) -> Effects:
     """Takes the upstream from this standby.
 
     It is the startup process that stops the WAL receiver, and it does not while replay waits for a query.
     """
     unblocked = (EndReplayBlockers(),) if view.server.replay_blockers and not view.server.detached else ()
-    return (*conf(view, replace(upstreams.standby_conf(view), upstream=None)), *unblocked)
+    return (*write_conf(view, replace(upstreams.standby_conf(view), upstream=None)), *unblocked)
 
 
-def quiet(view: View) -> Plan:
+def publish_only(view: View) -> Plan:
     """Writes only the member key: a job is at work on the server, or there is no server."""
-    return Plan(publish(view), view.memory)
+    return Plan(publish_member(view), view.memory)
 
 
-def add(plan: Plan, *effects: Request[Answer], **changes: object) -> Plan:
+def extend_plan(plan: Plan, *effects: Request[Answer], **changes: object) -> Plan:
     """Returns the plan with further effects after its own, and with the given fields replaced."""
     return replace(plan, effects=(*plan.effects, *effects), **changes)  # type: ignore[arg-type]
 

@@ -39,7 +39,7 @@ RETRY_QUICKLY_FOR = 10.0
 def take_over_standby_cluster(view: ReadView) -> Plan:
     """Acquires the leader lock, and does nothing else."""
     acquire = HoldLease(reconcile.election_revisions(view), arm=False)
-    return Plan((*reconcile.fence(view, armed=False), acquire, *reconcile.close_replaced_request(view)), wake_in=0.0)
+    return Plan((*reconcile.set_fence(view, armed=False), acquire, *reconcile.close_replaced_request(view)), wake_in=0.0)
 
 
 def stop_primary(view: View) -> Plan:
@@ -59,7 +59,7 @@ def keep_closed(view: View, withheld: Plan, objection: str) -> Plan:
     if kept := superseded.without_opening_for_writes(withheld.effects):
         return replace(withheld, effects=kept, wake_in=0.0, reason=objection)
     waiting = replace(view, memory=view.memory._replace(needs_operator=f"it does not accept writes, because {objection}"))
-    return replace(reconcile.quiet(waiting), wake_in=1.0, reason=objection)
+    return replace(reconcile.publish_only(waiting), wake_in=1.0, reason=objection)
 
 
 def become_standby(view: ReadView) -> Plan:
@@ -76,7 +76,7 @@ def start(view: View) -> Plan:
     conf = upstreams.standby_conf(view)
     job = StartStandby(conf=conf, archive_first=divergence.was_primary(view.server.control))
     followed = f"following {conf.upstream.name}" if conf.upstream else "from the archive"
-    return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=followed)
+    return Plan((*reconcile.set_fence(view, armed=False), StartJob(job)), reason=followed)
 
 
 def clone_remote(view: View) -> Plan:
@@ -85,7 +85,7 @@ def clone_remote(view: View) -> Plan:
     why = _describe_missing_wal(view) or f"the data here has diverged from {_remote_address(view)}"
     own_wal = divergence.holds_own_wal(view)
     job = Rebuild(source=remote_primary.upstream(view, slot=True), conf=conf, why=why, own_wal=own_wal)
-    return Plan((*reconcile.fence(view, armed=False), StartJob(job)), reason=why)
+    return Plan((*reconcile.set_fence(view, armed=False), StartJob(job)), reason=why)
 
 
 def give_up(view: ReadView) -> Plan:
@@ -99,13 +99,13 @@ def give_up(view: ReadView) -> Plan:
 def close_failover_request(view: ReadView) -> Plan:
     """Closes a request that this leader cannot fulfil, and says why."""
     why = takeover.refusal(view) or ""
-    return reconcile.add(keep(view), *failover_requests.close(view, why), reason=why)
+    return reconcile.extend_plan(keep(view), *failover_requests.close(view, why), reason=why)
 
 
 def wait_for_server(view: View) -> Plan:
     """Waits for the server to come up, and warns if it needs WAL that no longer exists."""
     return replace(
-        reconcile.quiet(view), wake_in=1.0, reason=_describe_missing_wal(view) or "", alarm=bool(view.missing_wal)
+        reconcile.publish_only(view), wake_in=1.0, reason=_describe_missing_wal(view) or "", alarm=bool(view.missing_wal)
     )
 
 
@@ -140,15 +140,15 @@ def _why_not_streaming(view: View) -> str:
 
 def keep(view: ReadView) -> Plan:
     """Keeps the cluster's keys, the upstream, and the slots of cascading standbys, and wakes when a request is due."""
-    reported, memory = reconcile.report(view, callbacks.STANDBY_LEADER)
+    reported, memory = reconcile.report_as_leader(view, callbacks.STANDBY_LEADER)
     effects = (
-        *reconcile.fence(view, armed=False),
+        *reconcile.set_fence(view, armed=False),
         *reconcile.repair_records(view),
         *_drop_abandoned_timelines(view),
         *(reconcile.close_fulfilled_request(view) or _close_unanswered_request(view)),
-        *reconcile.conf(view, upstreams.standby_conf(view)),
-        *reconcile.replication_slots(view, leading=True),
-        *reconcile.topology(view),
+        *reconcile.write_conf(view, upstreams.standby_conf(view)),
+        *reconcile.update_slots(view, leading=True),
+        *reconcile.write_failsafe_key(view),
         *((WriteSync(SyncState(), view.cluster.revision("sync")),) if view.cluster.sync.active else ()),
         *reported,
     )
@@ -169,7 +169,7 @@ def _drop_abandoned_timelines(view: ReadView) -> reconcile.Effects:
 
 def _close_unanswered_request(view: ReadView) -> reconcile.Effects:
     """Closes a request for which this member released the leader lock, if no other member took it."""
-    if not failover_requests.handing_over(view):
+    if not failover_requests.is_handing_over(view):
         return ()
     who = view.recall(Handover).target or "no member"
     return failover_requests.close(view, f"{who} did not take over, and {view.me} is the leader again")

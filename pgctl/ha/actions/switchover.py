@@ -37,13 +37,13 @@ def step_aside(view: ReadView) -> Plan:
     recovery_target = request.restored_to
     candidate = takeover.chosen_candidate(view)
     stop = replace(
-        stop_for(view, candidate, optional=request.switchover and not recovery_target), keep=bool(recovery_target)
+        handover_stop_job(view, candidate, optional=request.switchover and not recovery_target), keep=bool(recovery_target)
     )
     sites = {member.site for member in view.cluster.members if member.name in (view.me, candidate)}
     stop = replace(stop, other_site=len(sites) > 1)
     if request.by == BY_AGENT_EXIT:  # a failover would follow a refusal, with the same replay
         stop = replace(stop, longest_replay=math.inf)
-    effects = (*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop))
+    effects = (*reconcile.arm_fence(view), *reconcile.write_history(view), StartJob(stop))
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
     reason = f"for {request.candidate or 'the most advanced standby'}" + (
         f", recovered to {recovery_target}" if recovery_target else ""
@@ -51,7 +51,7 @@ def step_aside(view: ReadView) -> Plan:
     return Plan(effects, view.memory.put(Handover(candidate)), reason=reason)
 
 
-def stop_for(view: View, candidate: str, *, optional: bool) -> Stop:
+def handover_stop_job(view: View, candidate: str, *, optional: bool) -> Stop:
     """Returns the job that prepares and stops the primary for that candidate."""
     settings = view.settings
     return Stop(
@@ -67,7 +67,7 @@ def stop_for(view: View, candidate: str, *, optional: bool) -> Stop:
 
 def cancel_preparation(view: ReadView) -> Plan:
     """Continues as the leader, and cancels the stop, which may still wait long for a checkpoint or for the candidate."""
-    return reconcile.add(reconcile.leading(view), CancelJob("the switchover is no longer requested"))
+    return reconcile.extend_plan(reconcile.leader_routine(view), CancelJob("the switchover is no longer requested"))
 
 
 def switch_to_preferred(view: ReadView) -> Plan:
@@ -76,7 +76,7 @@ def switch_to_preferred(view: ReadView) -> Plan:
     assert member is not None
     request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
     written = RequestSwitchover(request, view.cluster.revision("failover"))
-    return reconcile.add(reconcile.leading(view), written, wake_in=0.0, reason=f"to {member.name}")
+    return reconcile.extend_plan(reconcile.leader_routine(view), written, wake_in=0.0, reason=f"to {member.name}")
 
 
 def name_candidate(view: ReadView) -> Plan:
@@ -84,8 +84,8 @@ def name_candidate(view: ReadView) -> Plan:
     request = takeover.request_with_candidate(view)
     assert request is not None
     written = RequestSwitchover(request, view.cluster.revision("failover"))
-    plan = reconcile.leading(view) if view.server.phase is Phase.PRIMARY else reconcile.quiet(view)
-    return reconcile.add(plan, written, wake_in=0.0, reason=f"to {request.candidate}")
+    plan = reconcile.leader_routine(view) if view.server.phase is Phase.PRIMARY else reconcile.publish_only(view)
+    return reconcile.extend_plan(plan, written, wake_in=0.0, reason=f"to {request.candidate}")
 
 
 def hand_over(view: ReadView) -> Plan:
@@ -93,17 +93,25 @@ def hand_over(view: ReadView) -> Plan:
 
     Any member may acquire a free lock, so `/status` first tells those that lack WAL that they do.
     """
-    if not switchover.candidates_with_all_wal(view) and not (switchover.accepts_losses(view) and switchover.time_over(view)):
+    if not switchover.candidates_with_all_wal(view) and not (
+        switchover.accepts_losses(view) and switchover.is_wait_over(view)
+    ):
         return _await_last_wal(view)
-    effects = (*_publish_wal_end(view), ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
-    return Plan(effects, wake_in=POLL_AFTERWARDS, reason=f"for {switchover.target(view)}")
+    effects = (
+        *_publish_wal_end(view),
+        ReleaseLease(view.cluster.revision("leader")),
+        *reconcile.set_fence(view, armed=False),
+    )
+    return Plan(effects, wake_in=POLL_AFTERWARDS, reason=f"for {switchover.candidate_name(view)}")
 
 
 def _await_last_wal(view: ReadView) -> Plan:
     """Publishes where the WAL ends, which makes every member probe its server again."""
     final_status = member_key.final_status(view)
     handover = view.recall(Handover)
-    reason = f"{switchover.target(view)} has not reported yet that it has the WAL up to {lsns.show(final_status.optime)}"
+    reason = (
+        f"{switchover.candidate_name(view)} has not reported yet that it has the WAL up to {lsns.show(final_status.optime)}"
+    )
     memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))
     return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
 

@@ -60,7 +60,7 @@ def _promote(view: ReadView) -> Plan:
     warning = SlotPlan(notes=logical_slots.warning(view))
     warned: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
     preparation = (
-        *reconcile.fence(view, armed=True),
+        *reconcile.set_fence(view, armed=True),
         *reconcile.close_replaced_request(view),
         *next_step.rewrite_sync(view),
     )
@@ -78,7 +78,7 @@ def _set_sync_names(view: View, names: str) -> reconcile.Effects:
 
     It also removes the upstream, because that host may be lost, and a slot would be created there first.
     """
-    return reconcile.conf(view, replace(upstreams.standby_conf(view), sync_names=names, upstream=None))
+    return reconcile.write_conf(view, replace(upstreams.standby_conf(view), sync_names=names, upstream=None))
 
 
 def request_sync_release(view: View) -> Plan:
@@ -86,5 +86,5 @@ def request_sync_release(view: View) -> Plan:
     since = view.began(view.recall(ReleaseRequest).since)
     timeout = sync_release.release_timeout(view.settings, backup=bool(view.server.to_recover))
     time_left = max(AT_ONCE, since + timeout - view.now)
-    plan = reconcile.quiet(replace(view, memory=view.memory.put(ReleaseRequest(since=since))))
+    plan = reconcile.publish_only(replace(view, memory=view.memory.put(ReleaseRequest(since=since))))
     return replace(plan, wake_in=time_left, reason=f"for at most {time_left:.0f} s")

@@ -24,7 +24,7 @@ from pgctl.model.wal.history import TimelineClaim
 def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
     """Claims the next timeline, and promotes the server to it. Without a known timeline PostgreSQL chooses the number."""
     timeline = next_timeline(view)
-    job = Promote(timeline=timeline, lsn=view.server.lsn, former_lsn=vacancy.written_lsn(view))
+    job = Promote(timeline=timeline, lsn=view.server.lsn, former_lsn=vacancy.former_leader_lsn(view))
     # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
     abandoned_upgrade = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
     close_upgrade = () if abandoned_upgrade is None else (WriteUpgrade(abandoned_upgrade, view.cluster.revision("upgrade")),)

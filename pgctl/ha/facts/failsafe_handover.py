@@ -24,7 +24,7 @@ def ready_to_resign(view: View) -> bool:
 
 @fact("the candidate has time left to report all WAL", "the candidate's time to report all WAL is over")
 def last_wal_awaited(view: View) -> bool:
-    return not switchover.time_over(view)
+    return not switchover.is_wait_over(view)
 
 
 @fact("the leader that has this member's promise has resigned", "no leader has released this member from its promise")

@@ -33,7 +33,7 @@ def starting_as_primary(view: View) -> bool:
     "no start of a primary is overdue",
 )
 def primary_start_overdue(view: ReadView) -> bool:
-    return view.job is not None and isinstance(view.job.job, StartPrimary) and giving_way.recovery_overdue(view)
+    return view.job is not None and isinstance(view.job.job, StartPrimary) and giving_way.is_recovery_overdue(view)
 
 
 @fact("this member is creating the cluster", "this member is not creating the cluster")

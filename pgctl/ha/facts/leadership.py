@@ -53,7 +53,7 @@ def _show_timelines(view: ReadView) -> str:
 def _show_blockers(view: ReadView) -> str:
     if view.peers is None:
         return "no other member was asked"
-    return takeover.explain(view)
+    return takeover.explain_blockers(view)
 
 
 def _show_positions(view: View) -> str:
@@ -75,7 +75,7 @@ def _shown(find_blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadVi
 
 @fact("the requested switchover or failover is not possible", "no request for a switchover or failover has to be refused")
 def request_impossible(view: ReadView) -> bool:
-    return not failover_requests.fulfilled(view) and takeover.refusal(view) is not None
+    return not failover_requests.is_fulfilled(view) and takeover.refusal(view) is not None
 
 
 @fact(
@@ -100,7 +100,7 @@ def preferred_leader_due(view: ReadView) -> bool:
 def asked_to_hand_over(view: ReadView) -> bool:
     request = view.cluster.failover_request
     to_leave = request is not None and request.leader in (None, "", view.me) and request.candidate != view.me
-    return to_leave and failover_requests.due(view)
+    return to_leave and failover_requests.is_due(view)
 
 
 @fact(
@@ -110,7 +110,7 @@ def asked_to_hand_over(view: ReadView) -> bool:
 )
 def candidate_catching_up(view: ReadView) -> bool:
     request = view.cluster.failover_request
-    return request is not None and asked_to_hand_over(view) and takeover.catching_up(view, request)
+    return request is not None and asked_to_hand_over(view) and takeover.is_candidate_catching_up(view, request)
 
 
 @fact(
@@ -119,7 +119,7 @@ def candidate_catching_up(view: ReadView) -> bool:
     _show_positions,
 )
 def candidate_expected(view: ReadView) -> bool:
-    return switchover.candidate_expected(view)
+    return switchover.is_candidate_expected(view)
 
 
 @fact(
@@ -155,7 +155,7 @@ def replay_awaited(view: ReadView) -> bool:
 @fact("this member is asked to take over", "this member is not asked to take over", _show_request)
 def asked_to_lead(view: ReadView) -> bool:
     request = view.cluster.failover_request
-    return request is not None and request.candidate == view.me and failover_requests.due(view)
+    return request is not None and request.candidate == view.me and failover_requests.is_due(view)
 
 
 @fact(
@@ -167,7 +167,7 @@ def another_asked_to_lead(view: ReadView) -> bool:
     request = view.cluster.failover_request
     leaderless_since = view.recall(Vacancy).since
     within_grace = leaderless_since is not None and view.now - leaderless_since <= failover_requests.GRACE
-    if request is None or not failover_requests.due(view) or not within_grace:
+    if request is None or not failover_requests.is_due(view) or not within_grace:
         return False
     if request.candidate and request.candidate != view.me:
         peer = next((peer for peer in view.peers or () if peer.name == request.candidate), None)
@@ -214,7 +214,7 @@ def free_to_lead(view: ReadView) -> bool:
 def former_leader_may_accept_writes(view: ReadView) -> bool:
     """The DCS may have lost all of its keys, or only that lease. Only a member in the election waits for the latter."""
     is_in_election = view.peers is not None or asked_to_lead(view)
-    return vacancy.may_accept_writes(view) or (is_in_election and early_loss.time_to_wait(view) > 0)
+    return vacancy.former_leader_may_write(view) or (is_in_election and early_loss.time_to_wait(view) > 0)
 
 
 @fact("another primary still answers", "no other member answers as a primary", _show_positions)
@@ -227,7 +227,7 @@ def another_primary_answers(view: View) -> bool:
     "no member has promised a leader in failsafe mode not to take over",
 )
 def led_in_failsafe_mode(view: View) -> bool:
-    return failsafe.promised(view)
+    return failsafe.is_any_member_bound(view)
 
 
 @fact("another member reports an election that needs the vote of this one", "no election is known to need a vote from here")
@@ -251,7 +251,9 @@ def members_unaware(view: View) -> bool:
 def promotion_overdue(view: ReadView) -> bool:
     promoting = view.job is None or view.job.ended or isinstance(view.job.job, Promote)
     nothing_to_replay = {peer.name for peer in view.peers or () if not replay.backlog_steps(peer.lsn, peer.replayed)}
-    return promoting and crash_recovery.promotion_overdue(view) and bool(nothing_to_replay.intersection(_candidates(view)))
+    return (
+        promoting and crash_recovery.is_promotion_overdue(view) and bool(nothing_to_replay.intersection(_candidates(view)))
+    )
 
 
 @fact(
@@ -268,7 +270,7 @@ def recovering_member_awaited(view: ReadView) -> bool:
     _show_positions,
 )
 def wal_to_fetch(view: ReadView) -> bool:
-    return catch_up.source(view) is not None
+    return catch_up.wal_source(view) is not None
 
 
 @fact(
@@ -308,7 +310,7 @@ def _candidates(view: ReadView) -> tuple[str, ...]:
 )
 def server_stuck(view: ReadView) -> bool:
     starts_too_long = server_facts.starting_too_long(view) and candidate_available(view)
-    does_not_end = server_facts.overdue_to_end(view) and not serving.disk_stalled(view)
+    does_not_end = server_facts.overdue_to_end(view) and not serving.is_disk_stalled(view)
     return does_not_end or starts_too_long or promotion_overdue(view)
 
 

@@ -101,7 +101,7 @@ def _why_no_rewind(view: View) -> str | None:
         return outdated_dcs.describe(view)
     if divergence.upstream_was_reset(view):
         return divergence.AFTER_RESET
-    if superseded.keeps_own_wal(view):
+    if superseded.may_have_abandoned_commits(view):
         return "the data may have commits that the promoted partner never received, so it is set aside"
     if retries.rewind_failures >= REWIND_ATTEMPTS and not rewind_due(view):
         return f"it failed: {_show_last_failure(view)}"
@@ -226,7 +226,7 @@ def failed_recently(view: View) -> bool:
     show_phase,
 )
 def start_pending(view: View) -> bool:
-    may_answer_again = view.server.phase is Phase.HUNG and not view.server.lost_data and not serving.time_over(view)
+    may_answer_again = view.server.phase is Phase.HUNG and not view.server.lost_data and not serving.has_timed_out(view)
     starts_again = stopped(view) and failed_recently(view)
     return view.server.phase in (Phase.STARTING, Phase.STOPPING) or starts_again or may_answer_again
 
@@ -384,7 +384,7 @@ def rewind_due(view: View) -> bool:
     """Where nothing else helps, a failed rewind is tried again after longer and longer waits."""
     retries = view.recall(Retries)
     is_due = view.now - retries.rewind_failed_at > _wait_after(retries.rewind_failures)
-    must_be_kept = superseded.keeps_own_wal(view) or divergence.upstream_was_reset(view)
+    must_be_kept = superseded.may_have_abandoned_commits(view) or divergence.upstream_was_reset(view)
     return view.server.can_rewind and is_due and not must_be_kept
 
 
@@ -400,7 +400,7 @@ def rebuild_allowed(view: View) -> bool:
 def handing_over(view: View) -> bool:
     """This does not hold while another job, such as a restart, has stopped the server for a moment."""
     another_job_runs = view.running is not None and not isinstance(view.running.job, Stop)
-    return failover_requests.handing_over(view) and not another_job_runs
+    return failover_requests.is_handing_over(view) and not another_job_runs
 
 
 @fact(

@@ -47,7 +47,7 @@ def reported_wal_end(view: View) -> WalEnd | None:
     is_busy_otherwise = running is not None and not isinstance(running.job, StartStandby | StartPrimary | Restart)
     fails_to_start = view.recall(Retries).start_failures >= crash_recovery.MAX_STARTS
     has_given_up = view.recall(Downtime).gave_up_at is not None
-    is_ineligible = fails_to_start or has_given_up or failover_requests.handing_over(view) or server.restored_to
+    is_ineligible = fails_to_start or has_given_up or failover_requests.is_handing_over(view) or server.restored_to
     if server.phase not in (Phase.DOWN, Phase.STARTING) or is_busy_otherwise or is_ineligible:
         return None
     return server.wal_end or (UNKNOWN_END if server.control is None else None)

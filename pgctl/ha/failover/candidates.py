@@ -64,12 +64,14 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     request = view.cluster.failover_request
     is_requested = request is not None and request.candidate == member.name
     is_at_recovery_target = is_requested and request is not None and request.restored_to
-    if is_at_recovery_target or member.name == early_loss.doubted(view):
+    if is_at_recovery_target or member.name == early_loss.former_leader_to_ask(view):
         return True
     if failsafe.leader_to_ask(view) is not None:  # this member judges the candidates for that leader
         return True
     if not view.cluster.synchronous:
-        return not member.tags.nofailover or _may_donate_wal(view, member) or member.name in emptied_dcs.voters(view)
+        return (
+            not member.tags.nofailover or _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
+        )
     own_data_in_doubt = bool(view.server.to_recover) or own_data.lost_own_wal(view) or own_data.may_have_lost_wal(view)
     may_be_candidate = not member.tags.nofailover and (view.cluster.leader is not None or is_requested or own_data_in_doubt)
     return view.cluster.sync.lists(member.name) or may_be_candidate
@@ -83,7 +85,7 @@ def _may_donate_wal(view: ReadView, member: Member) -> bool:
     """
     if view.cluster.upgrade.is_upgrade_subscriber(member.name):
         return False
-    request_has_priority = failover_requests.due(view) and vacancy.duration(view) <= failover_requests.GRACE
+    request_has_priority = failover_requests.is_due(view) and vacancy.duration(view) <= failover_requests.GRACE
     return (
         bool(view.settings.failover_catchup_timeout)
         and not request_has_priority
@@ -119,10 +121,10 @@ def _automatic_election(view: ReadView) -> Election:
         view.cluster,
         leader=own_data.status(view) if view.leads else None,
         follows_switchover=switchover_is_due and leader_just_left and remote_primary.standby_cluster(view) is None,
-        failsafe_void=failsafe.topology_void(view),
+        failsafe_void=failsafe.is_topology_void(view),
         former_leader=former_leader if former_leader != view.me and view.cluster.leader is None else None,
         seen_leader=former_leader,
-        remembered_voters=emptied_dcs.voters(view),
+        remembered_voters=emptied_dcs.remembered_voters(view),
     )
 
 
@@ -146,7 +148,7 @@ def own_status(view: View) -> PeerStatus:
     return replace(
         own_data.status(view),
         withdrawn=why_withdrawn(view) or "",
-        failsafe=failsafe.promised(view),
+        failsafe=failsafe.is_any_member_bound(view),
         knows_failsafe_handover=True,
         unready_slots=logical_slots.unready(view),
         hazard=view.hazard,
@@ -205,7 +207,7 @@ def race_backoff_left(view: ReadView) -> float:
     wal_grew_at = view.recall(Progress).wal_grew_at
     backoff = view.settings.primary_race_backoff
     streams = view.server.replication_state == "streaming"
-    requested = failover_requests.due(view)
+    requested = failover_requests.is_due(view)
     if (
         backoff <= 0
         or leaderless_since is None

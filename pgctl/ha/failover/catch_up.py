@@ -16,7 +16,7 @@ from pgctl.model.server.server_config import Upstream
 from pgctl.model.server.server_state import Phase
 
 
-def source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:
+def wal_source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:
     """Returns the member to fetch WAL from now, and its server. Returns None if there is none, or the time is over."""
     standing = candidates.standing(view)
     donor = standing.source

@@ -44,7 +44,7 @@ MUCH_WAL = 64 * 1024**2
 _SLIGHT_BACKLOG = 1024**2
 DEFAULT_START_TIMEOUT = Settings().primary_start_timeout
 """A promotion has this many seconds if `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
-OTHERS_FIRST = 10.0
+REACQUIRE_DELAY = 10.0
 """Seconds that others have to acquire the leader lock that this member released, before it may acquire it again."""
 NOT_UP = (Phase.DOWN, Phase.STARTING)
 
@@ -103,13 +103,13 @@ def start_timeout(view: View) -> float:
     return min(limit, SHORT_START_TIMEOUT) if view.settings.synchronous or is_inconsistent_clone else limit
 
 
-def overdue(view: View) -> bool:
+def is_start_overdue(view: View) -> bool:
     """Returns whether the server should be up by now."""
     since = view.recall(Downtime).since
     return since is not None and view.now - since >= start_timeout(view)
 
 
-def failover_quicker_in(view: View) -> float | None:
+def time_until_failover_is_quicker(view: View) -> float | None:
     """Returns the seconds until a failover counts as quicker than the crash recovery here, or None if it never will."""
     downtime = view.recall(Downtime)
     server = view.server
@@ -135,10 +135,10 @@ def _wal_to_recover(view: View) -> int:
     return replay.backlog(server.wal_end.lsn if server.wal_end else None, server.redo_lsn)
 
 
-def promotion_overdue(view: View) -> bool:
+def is_promotion_overdue(view: View) -> bool:
     """Returns whether this member is the leader, and its promotion takes too long or has failed too often."""
     awaits_promotion = view.server.phase is Phase.STANDBY and view.recall(Downtime).since is not None
-    return awaits_promotion and (overdue(view) or view.recall(Retries).start_failures >= MAX_STARTS)
+    return awaits_promotion and (is_start_overdue(view) or view.recall(Retries).start_failures >= MAX_STARTS)
 
 
 def lets_others_lead(view: View) -> bool:
@@ -147,4 +147,4 @@ def lets_others_lead(view: View) -> bool:
     The other members see the tag nofailover meanwhile, so they do not wait for it.
     """
     gave_up_at = view.recall(Downtime).gave_up_at
-    return gave_up_at is not None and view.now - gave_up_at < OTHERS_FIRST
+    return gave_up_at is not None and view.now - gave_up_at < REACQUIRE_DELAY

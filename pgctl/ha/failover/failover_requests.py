@@ -47,7 +47,7 @@ def observe_handover(view: View) -> Handover:
     return Handover() if view.another_leads or stop_failed else view.recall(Handover)
 
 
-def handing_over(view: View) -> bool:
+def is_handing_over(view: View) -> bool:
     """Returns whether this member stops, or has stopped, its server so that another member can take over."""
     return view.recall(Handover).target is not None
 
@@ -65,22 +65,22 @@ def seconds_until_due(view: ReadView) -> float:
     return 0.0 if scheduled_at is None else max(0.0, scheduled_at.timestamp() - view.wall)
 
 
-def due(view: ReadView) -> bool:
+def is_due(view: ReadView) -> bool:
     """Returns whether there is an open request whose time has come."""
     request = view.cluster.failover_request
     return request is not None and not request.schedule_error and seconds_until_due(view) == 0
 
 
-def handover_near(view: View) -> bool:
+def is_handover_near(view: View) -> bool:
     """Returns whether another leader will hand over within `loop_wait`, and so will ask for this server's position."""
     if not was_read(view) or view.cluster.failover_request is None:
         return False
     return view.another_leads and seconds_until_due(view) <= view.settings.loop_wait
 
 
-def fulfilled(view: ReadView) -> bool:
+def is_fulfilled(view: ReadView) -> bool:
     """Returns whether a due request is fulfilled, now that this member is the leader."""
     request = view.cluster.failover_request
-    if request is None or not due(view):
+    if request is None or not is_due(view):
         return False
     return request.leader != view.me if request.leader else request.candidate == view.me

@@ -7,7 +7,7 @@ cannot be reached, the same promise is asked of every party that could take the 
 
 * Who may take the key. With `failsafe_mode` on, a member that a non-empty `/failsafe` does not name does not acquire the
   lock, and the key is taken on the revision of `/failsafe` and `/config` that this was judged by. So at any instant the
-  members that may take the key are those that `/failsafe` names at that instant. The one exception (`topology_void`): there
+  members that may take the key are those that `/failsafe` names at that instant. The one exception (`is_topology_void`): there
   was no leader for a ttl, and all that it names answer, none of them a primary and none bound by a promise. A leader whose
   leadership rests on promises is named itself and would say so; without the DCS no other member can become one. One such
   answer is enough from a member that is sure of its promises (a pgctl agent, a ttl after a boot). Any other leader has asked
@@ -22,7 +22,7 @@ cannot be reached, the same promise is asked of every party that could take the 
   no attempt is made while it stands. An attempt whose answer was lost may put the key in place later, but the member does
   not act on it: taking it over is an attempt too. The promise outlives the agent (a file in the run directory); after a
   boot, when the file proves nothing, the member does not acquire the leader lock for a ttl. It need not wait when the last
-  holder of the key that this agent has seen answers that it is no longer the leader (`former_leader_gave_up`): what was
+  holder of the key that this agent has seen answers that it is no longer the leader (`has_former_leader_given_up`): what was
   promised to others had ended before that one could take the key, its own term is over, and every later leader has asked
   this agent since it started. A leader that hands over gives that answer even if its agent is ending
   (`agent.exit_switchover`).
@@ -98,7 +98,7 @@ def after_failure(before: Topology, after: Topology) -> Topology:
     return Topology(before.stored, {**before.tried, **tried}, after.written_upon)
 
 
-def topology(view: ReadView) -> dict[str, str]:
+def topology_to_write(view: ReadView) -> dict[str, str]:
     """Returns `/failsafe` as the leader should write it, with itself and every member that has an API URL."""
     members = view.cluster.members
     named: dict[str, str] = {member.name: member.api_url for member in members if member.api_url}
@@ -107,10 +107,10 @@ def topology(view: ReadView) -> dict[str, str]:
 
 def is_needed(view: View) -> bool:
     """Returns whether this member is the leader, cannot read the DCS, and may continue by the members' promises."""
-    return view.lease.held and view.cluster is None and not view.settings.pause and usable(view)
+    return view.lease.held and view.cluster is None and not view.settings.pause and is_usable(view)
 
 
-def due(view: View, lease_left: float) -> bool:
+def is_time_to_ask(view: View, lease_left: float) -> bool:
     """Returns whether it is time to ask the members, if so many seconds are left of the lease."""
     settings = view.settings
     if view.recall(HandoverReport).is_under_way:  # the answers say whether the candidate is ready
@@ -119,7 +119,7 @@ def due(view: View, lease_left: float) -> bool:
     return 0 < lease_left < threshold
 
 
-def usable(view: View) -> bool:
+def is_usable(view: View) -> bool:
     """Returns whether failsafe mode is on, and `/failsafe` names this leader.
 
     The leader of a standby cluster accepts no writes, so it needs no promises.
@@ -150,7 +150,7 @@ def extend_lease(view: View) -> tuple[ExtendLease, ...]:
     return (ExtendLease(Instant(answers.sent + view.settings.ttl)),)
 
 
-def renewal_expected(view: View) -> bool:
+def should_await_renewal(view: View) -> bool:
     """Returns whether the leader should wait for the next renewal before it reclaims the leader lock.
 
     That is so if the DCS is back and the promises still last, but the lease in the DCS ends soon. A lock that is reclaimed
@@ -163,7 +163,7 @@ def renewal_expected(view: View) -> bool:
     return dcs_lease_end < earliest_safe_end + view.settings.ttl / 4
 
 
-def topology_void(view: ReadView) -> bool:
+def is_topology_void(view: ReadView) -> bool:
     """Returns whether no member can still be the leader in failsafe mode, so that an unlisted member may take over.
 
     That is proven if every member in `/failsafe` answers that it is neither a primary nor bound by a promise, or if one of
@@ -181,19 +181,19 @@ def topology_void(view: ReadView) -> bool:
     )
 
 
-def unbound(view: View, promise: Promise | None, now: Instant) -> bool:
+def is_surely_unbound(view: View, promise: Promise | None, now: Instant) -> bool:
     """Returns whether this member has seen that there is no leader, and is sure that it is bound by no promise `now`."""
     leaderless = view.cluster is not None and view.cluster.leader is None
     return leaderless and view.settings.failsafe_mode and promise is not None and promise.end(view.settings) <= now
 
 
-def promised(view: View) -> bool:
+def is_any_member_bound(view: View) -> bool:
     """Returns whether this member, or another that answers, has promised a leader in failsafe mode not to take over."""
     others_are_bound = any(peer.reachable and peer.failsafe is True for peer in view.peers or ())
-    return promise_left(view) > 0 or (others_are_bound and not just_released(view))
+    return promise_left(view) > 0 or (others_are_bound and not was_just_released(view))
 
 
-def just_released(view: View) -> bool:
+def was_just_released(view: View) -> bool:
     """Returns whether this member's promise has ended by a resignation, of which other members may not know."""
     promise = view.promise
     return promise is not None and promise.released and view.since(promise.until) < view.settings.ttl
@@ -205,10 +205,10 @@ def leader_to_ask(view: ReadView) -> str | None:
     if promise is None or promise.ping is None or view.cluster.leader is not None:
         return None
     may_hand_over = view.cluster.failover_request is not None or view.host.registers_service
-    return promise.ping.name if may_hand_over and (view.now < promise.until or just_released(view)) else None
+    return promise.ping.name if may_hand_over and (view.now < promise.until or was_just_released(view)) else None
 
 
-def promised_leader(view: View) -> PeerStatus | None:
+def promised_leader_status(view: View) -> PeerStatus | None:
     """Returns the answer of the leader that has this member's latest promise, if it was asked."""
     ping = view.promise.ping if view.promise is not None else None
     return next((peer for peer in view.peers or () if ping is not None and peer.name == ping.name), None)
@@ -217,18 +217,18 @@ def promised_leader(view: View) -> PeerStatus | None:
 def promise_left(view: View) -> float:
     """Returns the seconds for which this member has promised not to take over, or may have before its agent started."""
     promise = view.promise
-    if promise is None or (promise.ping is None and former_leader_gave_up(view)):
+    if promise is None or (promise.ping is None and has_former_leader_given_up(view)):
         return 0.0
     return max(0.0, promise.end(view.settings) - view.now)
 
 
-def release_expected(view: View) -> bool:
+def expects_early_release(view: View) -> bool:
     """Returns whether this member waits out a boot, and the last leader may answer in a moment that it has given up."""
     has_booted = view.promise is not None and view.promise.ping is None
     return has_booted and vacancy.duration(view) < _ANSWERS_WITHIN
 
 
-def former_leader_gave_up(view: View) -> bool:
+def has_former_leader_given_up(view: View) -> bool:
     """Returns whether the former leader answers that it is no longer the leader, not even in failsafe mode."""
     former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
     return former is not None and former.has_probed and not former.primary and former.failsafe is not True

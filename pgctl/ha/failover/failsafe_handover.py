@@ -45,7 +45,7 @@ def observe(view: View) -> HandoverReport:
         return report
     if view.ended is not None and isinstance(view.ended.job, Stop) and not view.ended.ok:
         return report._replace(failure=view.ended.message or f"{view.me} could not stop its server")
-    if not failover_requests.handing_over(view):
+    if not failover_requests.is_handing_over(view):
         return report._replace(failure=f"the candidate did not confirm that it has all WAL, so {view.me} stays the primary")
     return report
 
@@ -76,20 +76,20 @@ def may_resign(view: View) -> bool:
         return False
     position = dict(view.failsafe_answers.accepted).get(offer.candidate) or 0
     has_all_wal = control.cleanly_stopped and position >= control.checkpoint_lsn
-    return has_all_wal or (offer.accepts_losses and switchover.time_over(view))
+    return has_all_wal or (offer.accepts_losses and switchover.is_wait_over(view))
 
 
 # --- the standbys -----------------------------------------------------------------------------------------------------
 
 
-def offer(view: View) -> Offer | None:
+def own_offer(view: View) -> Offer | None:
     """Returns what this member adds to its next promise: an offer, if it is the candidate of a possible request."""
     if not was_read(view) or (request := _due_request(view)) is None or request.candidate != view.me:
         return None
     if view.promise is None or view.promise.to_others_until > view.now or takeover.is_too_late(view, request):
         return None
     assume = Assume.CATCHES_UP if _leader_report(view).is_under_way else Assume.NOTHING
-    if not _eligible(view, request, assume):
+    if not _eligible_members(view, request, assume):
         return None
     return Offer(view.me, view.cluster.revision("failover"), accepts_losses=not request.switchover)
 
@@ -102,7 +102,7 @@ def request_to_write(view: ReadView) -> FailoverRequest | None:
     if request.site is not None:
         named = sites.with_candidate(_cluster_with_failsafe_leader(view), request, _statuses(view))
         return named if named.candidate else None
-    eligible = _eligible(view, request)
+    eligible = _eligible_members(view, request)
     best = next((name for name in eligible if view.cluster.sync.lists(name)), None) or next(iter(eligible), None)
     return request._replace(candidate=best) if best else None
 
@@ -111,7 +111,7 @@ def refusal(view: ReadView) -> str | None:
     """Returns why the due request cannot be carried out, or None if it can, or may in a moment."""
     request = _due_request(view)
     report = _leader_report(view)
-    leader = failsafe.promised_leader(view)
+    leader = failsafe.promised_leader_status(view)
     if request is None or leader is None or report.is_under_way:
         return None
     if report.failure:
@@ -119,7 +119,7 @@ def refusal(view: ReadView) -> str | None:
     if takeover.is_too_late(view, request):
         return "its time has passed"
     waited = min(view.since(view.recall(DueRequest).since), vacancy.duration(view))
-    if not leader.primary or waited <= election.CATCH_UP_WITHIN or _eligible(view, request):
+    if not leader.primary or waited <= election.CATCH_UP_WITHIN or _eligible_members(view, request):
         return None
     statuses = _statuses(view)
     reasons = election.explain(
@@ -130,7 +130,7 @@ def refusal(view: ReadView) -> str | None:
 
 def promise_is_void(view: ReadView) -> bool:
     """Returns whether the leader has resigned. Other members stay bound while its request is open, so the candidate wins."""
-    leader = failsafe.promised_leader(view)
+    leader = failsafe.promised_leader_status(view)
     report = leader.report.failsafe_handover if leader is not None else None
     if report is None or not report.resigned or view.promise is None or view.promise.released:
         return False
@@ -168,7 +168,7 @@ def _switchover_for_catalog(view: ReadView) -> FailoverRequest | None:
 
 def _failsafe_leader(view: ReadView) -> PeerStatus | None:
     """Returns the answer of the leader that continues by this member's promise, and without the leader lock."""
-    leader = failsafe.promised_leader(view)
+    leader = failsafe.promised_leader_status(view)
     is_bound = view.cluster.leader is None and failsafe.promise_left(view) > 0 and not view.settings.pause
     return leader if is_bound and leader is not None and leader.failsafe is True else None
 
@@ -177,19 +177,19 @@ def _due_request(view: ReadView) -> FailoverRequest | None:
     """Returns the request that such a leader would act on if it could read the DCS."""
     leader = _failsafe_leader(view)
     request = view.cluster.failover_request
-    if leader is None or request is None or request.restored_to or not failover_requests.due(view):
+    if leader is None or request is None or request.restored_to or not failover_requests.is_due(view):
         return None
     return request if request.leader in (None, "", leader.name) else None
 
 
 def _leader_report(view: ReadView) -> HandoverReport:
     """Returns what the leader says of the open request."""
-    leader = failsafe.promised_leader(view)
+    leader = failsafe.promised_leader_status(view)
     report = leader.report.failsafe_handover if leader is not None else None
     return report if report is not None and report.request == view.cluster.revision("failover") else HandoverReport()
 
 
-def _eligible(view: ReadView, request: FailoverRequest, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+def _eligible_members(view: ReadView, request: FailoverRequest, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """Returns the members that could take over from the leader in failsafe mode on that request, best first."""
     statuses = _statuses(view)
     return election.eligible(
@@ -199,7 +199,7 @@ def _eligible(view: ReadView, request: FailoverRequest, assume: Assume = Assume.
 
 def _cluster_with_failsafe_leader(view: ReadView) -> Cluster:
     """Returns the cluster as it would be if the leader in failsafe mode still held the leader lock."""
-    leader = failsafe.promised_leader(view)
+    leader = failsafe.promised_leader_status(view)
     assert leader is not None
     return election.with_leader(view.cluster, leader.name)
 

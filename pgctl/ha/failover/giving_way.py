@@ -22,7 +22,12 @@ from pgctl.primitives.units import show_duration
 def failover_is_better(view: ReadView) -> bool:
     """Returns whether a failover is quicker than the crash recovery here, and is known to do no harm."""
     cluster = view.cluster
-    if crash_recovery.failover_quicker_in(view) != 0 or cluster.upgrade.open or cluster.upgrade.keeper or cluster.alarms:
+    if (
+        crash_recovery.time_until_failover_is_quicker(view) != 0
+        or cluster.upgrade.open
+        or cluster.upgrade.keeper
+        or cluster.alarms
+    ):
         return False
     if not view.server.can_rewind:  # WAL that no standby has received would cost this member a clone
         return False
@@ -34,9 +39,9 @@ def failover_is_better(view: ReadView) -> bool:
     return is_ready and _former_primary_is_back(view) and not _crashes_follow_primary(view)
 
 
-def recovery_overdue(view: ReadView) -> bool:
+def is_recovery_overdue(view: ReadView) -> bool:
     """Returns whether the server should be up by now."""
-    return crash_recovery.overdue(view) and view.since(view.recall(Downtime).since) >= _start_timeout(view)
+    return crash_recovery.is_start_overdue(view) and view.since(view.recall(Downtime).since) >= _start_timeout(view)
 
 
 def why_give_way(view: ReadView) -> str | None:
@@ -48,7 +53,7 @@ def why_give_way(view: ReadView) -> str | None:
         return f"it failed to start {retries.start_failures} times: {retries.last_failure}"
     if len(crashes) >= MAX_CRASHES and not _should_stay_despite_crashes(view):
         return f"it crashed {len(crashes)} times within {show_duration(view.now - crashes[0])}"
-    if recovery_overdue(view):
+    if is_recovery_overdue(view):
         return f"it is not up within {show_duration(_start_timeout(view))}"
     if failover_is_better(view):
         return "it crashed, and a failover is quicker than its recovery"
@@ -80,10 +85,10 @@ def _failover_does_harm(view: ReadView) -> bool:
         return False
     primary = view.recall(LastPrimary).report
     losses = promotion_losses.of_failover(primary, winner, keeps_commits=takeover.outcome(view).lossless)
-    return any(loss.survives_crash_recovery for loss in losses) or not _commits_continue(view, winner)
+    return any(loss.survives_crash_recovery for loss in losses) or not _can_commit_without_this_member(view, winner)
 
 
-def _commits_continue(view: ReadView, winner: PeerStatus) -> bool:
+def _can_commit_without_this_member(view: ReadView, winner: PeerStatus) -> bool:
     """Returns whether the winner could commit without this member, which first needs its crash recovery and a rewind."""
 
     def could_confirm(peer: PeerStatus) -> bool:

@@ -95,7 +95,7 @@ def why_not_now(view: ReadView) -> str | None:
         return "another request is open"
     if view.cluster.upgrade.keeper:
         return f"the cluster could not roll back to PostgreSQL {view.cluster.upgrade.former} then"
-    if _chosen_by_operator(view):
+    if _was_chosen_by_operator(view):
         return f"an operator has chosen {view.me}"
     return (
         f"it was tried {MAX_ATTEMPTS_A_DAY} times within a day"
@@ -104,7 +104,7 @@ def why_not_now(view: ReadView) -> str | None:
     )
 
 
-def _chosen_by_operator(view: ReadView) -> bool:
+def _was_chosen_by_operator(view: ReadView) -> bool:
     """Returns whether an operator requested the last switchover, to this member. That choice wins over the tag."""
     events = view.cluster.event_history.events
     leader_changes = (EventKind.SWITCHOVER, EventKind.FAILOVER, EventKind.PROMOTION)

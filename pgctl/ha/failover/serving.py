@@ -105,17 +105,17 @@ def time_left(view: View) -> float:
     return view.settings.primary_probe_timeout - view.since(failing_since)
 
 
-def time_over(view: View) -> bool:
+def has_timed_out(view: View) -> bool:
     """Returns whether the server has not served for all of `primary_probe_timeout`."""
     return failure(view) is not None and time_left(view) <= 0
 
 
-def overdue(view: ReadView) -> bool:
+def must_act_on_failure(view: ReadView) -> bool:
     """Returns whether this member must act on the failure now. It never does in a pause, or without a leader."""
-    return view.cluster.leader is not None and not view.settings.pause and time_over(view)
+    return view.cluster.leader is not None and not view.settings.pause and has_timed_out(view)
 
 
-def disk_stalled(view: View) -> bool:
+def is_disk_stalled(view: View) -> bool:
     """Returns whether the server does not serve because its disk hangs.
 
     If it were stopped now it could not start again, and its start would hang where nothing can end it.
@@ -124,7 +124,7 @@ def disk_stalled(view: View) -> bool:
     return found is not None and found.cause is Cause.DISK
 
 
-def restarted_recently(view: View) -> bool:
+def was_restarted_recently(view: View) -> bool:
     """Returns whether this member has killed its server within RECENT_WINDOW, to start it again."""
     restarted_at = view.recall(Serving).restarted_at
     return restarted_at is not None and view.since(restarted_at) < RECENT_WINDOW
@@ -139,7 +139,7 @@ def why_no_restart(view: View) -> str | None:
         return "the server would hang on the same disk"
     if also_failing := [peer.name for peer in view.peers or () if peer.probe_failure == found.cause]:
         return f"new sessions also fail on {', '.join(also_failing)}"
-    return "it was tried a short while ago" if restarted_recently(view) else None
+    return "it was tried a short while ago" if was_restarted_recently(view) else None
 
 
 def recent_failovers(view: ReadView) -> int:

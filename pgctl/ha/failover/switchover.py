@@ -38,12 +38,12 @@ def candidates_with_all_wal(view: ReadView) -> tuple[str, ...]:
     control = view.server.control
     if control is None:
         return ()
-    eligible_names = takeover.eligible(view, request, Assume.CATCHES_UP)
+    eligible_names = takeover.eligible_members(view, request, Assume.CATCHES_UP)
     eligible = [peer for peer in view.peers or () if peer.name in eligible_names]
     is_point_in_time_recovery = request is not None and bool(request.restored_to)
     with_all_wal = [peer for peer in eligible if is_point_in_time_recovery or peer.position >= control.checkpoint_lsn]
     chosen = next((peer for peer in eligible if peer.name == view.recall(Handover).target), None)
-    if chosen is not None and chosen not in with_all_wal and not time_over(view):
+    if chosen is not None and chosen not in with_all_wal and not is_wait_over(view):
         # Wait a moment for the chosen member, if the others have more to replay.
         with_all_wal = [peer for peer in with_all_wal if _replay_backlog(peer) <= _replay_backlog(chosen)]
     return tuple(peer.name for peer in with_all_wal)
@@ -60,14 +60,14 @@ def accepts_losses(view: ReadView) -> bool:
     return request is not None and not request.switchover
 
 
-def time_over(view: View) -> bool:
+def is_wait_over(view: View) -> bool:
     """Returns whether the members have had their time to report that they have all WAL."""
     return view.since(view.recall(Handover).offered) >= ANSWER_WITHIN
 
 
-def candidate_expected(view: ReadView) -> bool:
+def is_candidate_expected(view: ReadView) -> bool:
     """Returns whether the leader lock can go to another member, now or in a moment."""
-    return accepts_losses(view) or not time_over(view) or bool(candidates_with_all_wal(view))
+    return accepts_losses(view) or not is_wait_over(view) or bool(candidates_with_all_wal(view))
 
 
 def why_failed(view: View) -> str:
@@ -75,9 +75,9 @@ def why_failed(view: View) -> str:
     control = view.server.control
     if control is None or not control.cleanly_stopped:
         return f"{view.me} did not stop cleanly in time"
-    return f"{target(view)} did not get the last of the WAL from {view.me} in time"
+    return f"{candidate_name(view)} did not get the last of the WAL from {view.me} in time"
 
 
-def target(view: View) -> str:
+def candidate_name(view: View) -> str:
     """Returns the name of the member that is to take over, for messages."""
     return view.recall(Handover).target or "the candidate"

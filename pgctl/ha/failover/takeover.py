@@ -34,7 +34,9 @@ SYNCHRONOUS_WITHIN = 60.0
 """Seconds that a candidate which streams has to become synchronous. Clients write meanwhile, and load can make it slow."""
 
 
-def eligible(view: ReadView, request: FailoverRequest | None = None, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
+def eligible_members(
+    view: ReadView, request: FailoverRequest | None = None, assume: Assume = Assume.NOTHING
+) -> tuple[str, ...]:
     """Returns the members to which this leader could hand over now, best first."""
     return election.eligible(_election(view, request), view.peers or (), assume)
 
@@ -44,7 +46,7 @@ def outcome(view: ReadView) -> Outcome:
     return failover_outcome.outcome(_election(view), view.peers or ())
 
 
-def explain(view: ReadView, request: FailoverRequest | None = None) -> str:
+def explain_blockers(view: ReadView, request: FailoverRequest | None = None) -> str:
     """Returns why each member could not take over on that request, or in an automatic failover if there is none."""
     if request is None:
         reasons = tuple(f"{name} {each.text}" for name, each in outcome(view).blockers.items() if each)
@@ -67,20 +69,20 @@ def _election(view: ReadView, request: FailoverRequest | None = None) -> Electio
 def chosen_candidate(view: ReadView) -> str:
     """Returns the member that the open request names, or else the best eligible one. It is empty if there is none."""
     request = view.cluster.failover_request
-    return (request.candidate if request else None) or next(iter(eligible(view, request)), "")
+    return (request.candidate if request else None) or next(iter(eligible_members(view, request)), "")
 
 
 def request_with_candidate(view: ReadView) -> FailoverRequest | None:
     """Returns the due switchover to a site with the best standby there as its candidate, or None if there is none."""
     request = view.cluster.failover_request
-    if request is None or request.site is None or request.leader != view.me or not failover_requests.due(view):
+    if request is None or request.site is None or request.leader != view.me or not failover_requests.is_due(view):
         return None
     statuses = {peer.name: peer for peer in view.peers or ()} | {view.me: own_data.status(view)}
     named = sites.with_candidate(view.cluster, request, statuses)
     return named if named.candidate else None
 
 
-def catching_up(view: ReadView, request: FailoverRequest) -> bool:
+def is_candidate_catching_up(view: ReadView, request: FailoverRequest) -> bool:
     """Returns whether no member is eligible yet, but the leader should wait for one that needs only a moment.
 
     Standbys need that after a restart or a failover, or to be made synchronous. A request wakes them all, so their answers
@@ -95,7 +97,9 @@ def catching_up(view: ReadView, request: FailoverRequest) -> bool:
         or view.server.phase is not Phase.PRIMARY
     ):
         return False
-    return not eligible(view, request) and bool(election.eligible(later_election, view.peers or (), Assume.CATCHES_UP))
+    return not eligible_members(view, request) and bool(
+        election.eligible(later_election, view.peers or (), Assume.CATCHES_UP)
+    )
 
 
 def _catch_up_timeout(view: ReadView, request: FailoverRequest, later_election: Election) -> float:
@@ -103,14 +107,14 @@ def _catch_up_timeout(view: ReadView, request: FailoverRequest, later_election: 
 
     A promise ends within a ttl, and so does the key of a lost member that keeps another from becoming synchronous.
     """
-    if _being_made_synchronous(view, request):
+    if _is_being_made_synchronous(view, request):
         return SYNCHRONOUS_WITHIN
     if request.by == BY_AGENT_EXIT and election.eligible(later_election, view.peers or ()):
         return min(view.settings.ttl + election.CATCH_UP_WITHIN, SYNCHRONOUS_WITHIN)
     return election.CATCH_UP_WITHIN
 
 
-def _being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool:
+def _is_being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool:
     """Returns whether the candidate streams from this primary, and only its entry in `/sync` is missing."""
     return sync_candidate.is_pending(view.cluster, request) and request.candidate in evidence.streaming(view)
 
@@ -144,12 +148,12 @@ def refusal(view: ReadView) -> str | None:
         return "in pause it must name a candidate"
     if request.site is not None:  # a rule before this one has named a candidate if there was any
         return f"the site {request.site} has no standby"
-    if view.peers is None or eligible(view, request) or catching_up(view, request):
+    if view.peers is None or eligible_members(view, request) or is_candidate_catching_up(view, request):
         return None
-    if _being_made_synchronous(view, request):
+    if _is_being_made_synchronous(view, request):
         waited = view.since(view.recall(DueRequest).since)
         return f"{request.candidate} has not caught up with the primary's WAL within {show_duration(waited)}"
-    return f"no candidate is eligible: {explain(view, request)}"
+    return f"no candidate is eligible: {explain_blockers(view, request)}"
 
 
 def _why_stop_was_refused(view: View, request: FailoverRequest) -> str | None:
@@ -192,7 +196,7 @@ def _eligible_but_for_sync(view: ReadView) -> dict[str, WalEnd]:
     The callers compare that with the data here, and not with the last leader's position.
     """
     ends = {peer.name: WalEnd(peer.timeline or 0, peer.position) for peer in view.peers or ()}
-    return {name: ends[name] for name in eligible(view, assume=Assume.ENOUGH_WAL)}
+    return {name: ends[name] for name in eligible_members(view, assume=Assume.ENOUGH_WAL)}
 
 
 def _most_advanced(ends: Mapping[str, WalEnd]) -> tuple[str, ...]:

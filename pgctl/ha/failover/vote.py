@@ -25,14 +25,14 @@ def must_detach(view: View) -> bool:
         return False
     if not was_read(view):
         # Patroni's positions are final whether there is a leader or not.
-        return _votes_count(cluster) and any(peer.final and not peer.patroni for peer in peers)
+        return _needs_votes(cluster) and any(peer.final and not peer.patroni for peer in peers)
     if (
         cluster.leader is not None
         or candidates.race_backoff_left(view) > 0
         or failover_outcome.is_primary_retired(cluster, peers)
     ):
         return False
-    return _votes_count(cluster) or election.is_wal_donor(candidates.election_for(view), candidates.own_status(view))
+    return _needs_votes(cluster) or election.is_wal_donor(candidates.election_for(view), candidates.own_status(view))
 
 
 def members_to_ask(view: View) -> AskPeers | None:
@@ -43,7 +43,7 @@ def members_to_ask(view: View) -> AskPeers | None:
     last_cluster = view.memory.cluster
     if view.cluster is not None or last_cluster is None or view.server.detached:
         return None
-    if not _votes_count(last_cluster) or not _may_confirm(view, last_cluster):
+    if not _needs_votes(last_cluster) or not _may_confirm(view, last_cluster):
         return None
     others = tuple((each.name, each.api_url) for each in last_cluster.members if each.api_url and each.name != view.me)
     return AskPeers(others, frozenset(name for name, _ in others if last_cluster.sync.leads(name)))
@@ -55,9 +55,9 @@ def _may_confirm(view: View, cluster: Cluster) -> bool:
     It is not free under a leader in failsafe mode, which needs its standbys, or in a pause, which leaves the server alone.
     """
     listed = cluster.synchronous and cluster.sync.is_standby(view.me) and view.server.phase is Phase.STANDBY
-    return listed and not cluster.settings.pause and not failsafe.promised(view)
+    return listed and not cluster.settings.pause and not failsafe.is_any_member_bound(view)
 
 
-def _votes_count(cluster: Cluster) -> bool:
+def _needs_votes(cluster: Cluster) -> bool:
     """Returns whether commits wait for a quorum, so that a candidate needs the votes of other standbys."""
     return cluster.sync.quorum > 0 or cluster.settings.synchronous_mode is SyncMode.QUORUM

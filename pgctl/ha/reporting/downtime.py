@@ -181,7 +181,9 @@ def _others_may_accept_writes(view: View) -> bool:
     remote cluster of a standby cluster.
     """
     primary_may_run_without_lock = (
-        view.settings.pause or failsafe.promised(view) or view.now < (view.recall(Vacancy).former_lease_until or 0)
+        view.settings.pause
+        or failsafe.is_any_member_bound(view)
+        or view.now < (view.recall(Vacancy).former_lease_until or 0)
     )
     return (
         view.another_leads or view.settings.standby_cluster is not None or (primary_may_run_without_lock and not view.leads)

@@ -90,10 +90,10 @@ def with_best_lower_bound(view: View, refused: WriteDowntime | None, end: Instan
 def _observe_free_lock(view: View, cluster: Cluster, loss: LeaderLoss) -> LeaderLoss:
     """Returns `loss` with the cause of the free leader lock, and with whether this member has every acknowledged commit."""
     if loss.noticed_at is None:
-        request = cluster.failover_request if was_read(view) and failover_requests.due(view) else None
+        request = cluster.failover_request if was_read(view) and failover_requests.is_due(view) else None
         loss = loss._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
         loss = loss._replace(cause=_cause(view, cluster, loss), failed=_has_failed(view, cluster, loss))
-    if failsafe.just_released(view):  # it has outlived its keys, and handed over
+    if failsafe.was_just_released(view):  # it has outlived its keys, and handed over
         loss = loss._replace(cause="", failed=False)
     sync = cluster.sync
     requested = cluster.failover_request is not None

@@ -189,7 +189,7 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
 
 def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None:
     """Returns why the request was not carried out, or None if the event of a change of leader tells how it ended."""
-    if not failover_requests.fulfilled(view):
+    if not failover_requests.is_fulfilled(view):
         return closed.reason or None
     event_history = view.cluster.event_history
     due_at = closed.request.scheduled_at
@@ -215,7 +215,7 @@ def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
 def _with_request(view: View, event: Event) -> Event:
     """Adds the request that has led to a change of leader, if one has."""
     loss = view.recall(LeaderLoss)
-    request = view.cluster.failover_request if was_read(view) and failover_requests.due(view) else loss.switchover
+    request = view.cluster.failover_request if was_read(view) and failover_requests.is_due(view) else loss.switchover
     if request is None:
         return event
     leader_has_failed = bool(loss.leader) and loss.leader == event.source and loss.failed
@@ -236,7 +236,7 @@ def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
     )
     event = Event("", what, view.me, by=member_request.by if member_request else job.by)
     request = view.cluster.failover_request if was_read(view) else None
-    request_is_due = was_read(view) and failover_requests.due(view)
+    request_is_due = was_read(view) and failover_requests.is_due(view)
     match job:
         case Promote():
             loss = view.recall(LeaderLoss)

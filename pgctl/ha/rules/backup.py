@@ -34,14 +34,14 @@ def recover(view: ReadView) -> Plan:
     conf = replace(upstreams.primary_conf(view), timelines=upstreams.known_timelines(view))
     job = RecoverBackup(timeline=timeline, conf=conf)
     claim = timeline_claim.claim(view, timeline)
-    return Plan((*claim, *reconcile.fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
+    return Plan((*claim, *reconcile.set_fence(view, armed=True), StartJob(job)), reason=f"to {view.server.to_recover}")
 
 
 def yield_to_others(view: ReadView) -> Plan:
     """Waits for a member with newer data to take over, and names such members in `/sync` if they are not listed."""
     substitutes = takeover.substitutes_for_backup(view)
     are_listed = all(view.cluster.sync.lists(name) for name in substitutes)
-    return wait(view) if are_listed else reconcile.add(wait(view), lead.name_candidates(view, substitutes))
+    return wait(view) if are_listed else reconcile.extend_plan(wait(view), lead.name_candidates(view, substitutes))
 
 
 def wait(view: ReadView) -> Plan:

@@ -8,7 +8,14 @@ log say why it failed.
 from pgctl.ha.actions import data, lead, reconcile
 from pgctl.ha.facts import backup, cluster, server
 from pgctl.ha.rules import common
-from pgctl.ha.types.rule import rule
+from pgctl.ha.types.rule import Plan, rule
+from pgctl.ha.types.view import View
+
+
+def quiet(view: View) -> Plan:
+    """Leaves the data directory alone, and only keeps the member key up to date."""
+    return reconcile.publish_only(view)
+
 
 DOWN = (
     common.finish_bootstrap("down.05"),
@@ -58,5 +65,5 @@ DOWN = (
         lead.start_standby,
     ),
     rule("down.70", "the server is down: start it as a standby", [server.server_down], lead.start_standby),
-    rule("down.90", "the data directory cannot be used: wait for an operator", [], reconcile.quiet),
+    rule("down.90", "the data directory cannot be used: wait for an operator", [], quiet),
 )

@@ -51,10 +51,10 @@ def stop_deposed(view: View) -> Plan:
     if not cluster.alien_data(view):
         return lead.stop_now(view)
     stop = Stop(mode=StopMode.FAST, timeout=view.settings.stop_timeout)
-    return lead.start(view, stop, cluster.show_identifiers(view), keep_fence=True)
+    return lead.start_job(view, stop, cluster.show_identifiers(view), keep_fence=True)
 
 
-def _why_useless(view: ReadView) -> str | None:
+def _why_data_cannot_serve(view: ReadView) -> str | None:
     """Returns why the data here cannot serve the cluster, or None if it can."""
     if cluster.foreign_data(view) and not view.cluster.upgrade.awaits_commit(view.server.system_identifier):
         return cluster.show_identifiers(view)
@@ -72,12 +72,12 @@ def _why_useless(view: ReadView) -> str | None:
 
 @fact("the data here cannot serve the cluster", "the data here can serve the cluster")
 def useless_data(view: ReadView) -> bool:
-    return _why_useless(view) is not None
+    return _why_data_cannot_serve(view) is not None
 
 
 def release_for_data(view: ReadView) -> Plan:
     """Releases the leader lock, and says what is wrong with the data here."""
-    return reconcile.add(lead.release(view), reason=_why_useless(view))
+    return reconcile.extend_plan(lead.release(view), reason=_why_data_cannot_serve(view))
 
 
 @fact("the primary here is refused the leader lock again and again", "no primary here keeps being refused the leader lock")
@@ -89,7 +89,7 @@ def lock_refused(view: ReadView) -> bool:
 
 def stop_refused(view: View) -> Plan:
     """Shuts the primary down, and says why the leader lock was refused."""
-    return reconcile.add(lead.stop_fast(view), reason=view.recall(LockRefusals).reason)
+    return reconcile.extend_plan(lead.stop_fast(view), reason=view.recall(LockRefusals).reason)
 
 
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)

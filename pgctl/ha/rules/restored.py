@@ -19,12 +19,16 @@ from pgctl.model.server.server_config import ServerConfig
 
 def start(view: View) -> Plan:
     """Starts the server, which stays at its recovery target."""
-    return lead.start(view, StartStandby(conf=conf(view)), view.server.restored_to)
+    return lead.start_job(view, StartStandby(conf=conf(view)), view.server.restored_to)
 
 
 def keep(view: View) -> Plan:
     """Leaves the server at its recovery target for reading, and keeps its configuration up to date."""
-    effects = (*reconcile.fence(view, armed=False), *reconcile.conf(view, conf(view)), *reconcile.publish(view))
+    effects = (
+        *reconcile.set_fence(view, armed=False),
+        *reconcile.write_conf(view, conf(view)),
+        *reconcile.publish_member(view),
+    )
     return Plan(effects, reason=view.server.restored_to)
 
 

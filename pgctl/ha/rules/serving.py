@@ -27,7 +27,7 @@ def not_serving(view: View) -> bool:
 @fact("the server has not served for primary_probe_timeout", "no failure of the probe calls for action")
 def probe_overdue(view: ReadView) -> bool:
     """A server that takes no part in the cluster, such as one at a recovery target, is left to whoever uses it."""
-    return serving.overdue(view) and (view.leads or situation(view) is Situation.FOLLOW)
+    return serving.must_act_on_failure(view) and (view.leads or situation(view) is Situation.FOLLOW)
 
 
 @fact("a restart can help", "a restart cannot help", serving.why_no_restart)
@@ -38,7 +38,7 @@ def restart_can_help(view: View) -> bool:
 @fact("a restart is yet to be tried", "a restart cannot help, or was tried")
 def restart_goes_first(view: View) -> bool:
     """A restart is tried before a failover, because it loses no commit."""
-    return restart_can_help(view) and not serving.restarted_recently(view)
+    return restart_can_help(view) and not serving.was_restarted_recently(view)
 
 
 @fact("a kill leaves no server here", "a job may start the server, or its postmaster is not known")

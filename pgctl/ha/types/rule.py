@@ -73,7 +73,7 @@ class Plan:
     alarm: bool = False
     """The reason deserves a warning."""
     watch_server: bool = False
-    """The server is probed briefly and more often until the next cycle (`actions.reconcile.unchanged`)."""
+    """The server is probed briefly and more often until the next cycle (`actions.reconcile.is_server_unchanged`)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -326,7 +326,7 @@ class Decision:
     wake_on_members: bool = False
     alarm: bool = False
     watch_server: bool = False
-    """The server is probed every second until `wake_at`, and a change there starts a cycle (`reconcile.unchanged`)."""
+    """The server is probed every second until `wake_at`, and a change there starts a cycle (`reconcile.is_server_unchanged`)."""
 
 
 class ShowView(Request[None]):

@@ -84,7 +84,7 @@ def observe(view: View) -> StepProgress:
 
 def fresh_report(view: View) -> Report | None:
     """Returns the partner's last report, or None if that is older than `IN_CONTACT_FOR`."""
-    contact = superseded.contact(view)
+    contact = superseded.partner_contact(view)
     return contact.report if view.since(contact.heard_at) <= IN_CONTACT_FOR else None
 
 
@@ -143,7 +143,7 @@ def _after_higher_term(view: ReadView, pair: Pair, term: Term) -> Pair:
         return _enter_term(pair, term, Step.TAKING_OVER)
     if view.leads and not view.settings.pause and superseded.has_handed_over_wal(view, term):
         return _enter_term(pair, term, Step.TAKING_OVER)
-    if view.another_leads or view.since(superseded.contact(view).highest_at) < ACCEPT_WITHIN:
+    if view.another_leads or view.since(superseded.partner_contact(view).highest_at) < ACCEPT_WITHIN:
         return pair
     declining_term = Term(term.number + 1, term.timeline, term.lsn, declined=_why_declined(view, term), since=view.wall)
     return _enter_term(pair, declining_term, Step.HANDED_OVER)
@@ -189,7 +189,7 @@ def why_withdraw(view: ReadView, pair: Pair) -> str | None:
 
 def _next_step(view: ReadView, pair: Pair) -> Step:
     """Returns the step that follows within the stored term, as the leader sees it."""
-    partner_term = superseded.contact(view).highest
+    partner_term = superseded.partner_contact(view).highest
     if pair.step is Step.HANDED_OVER and partner_term == pair.term:
         return Step.SETTLED
     if pair.step is Step.FENCING and not awaits_fencing(view) and not last_wal.is_pending(view):
@@ -205,7 +205,7 @@ def awaits_fencing(view: View) -> bool:
     It waits `ANSWER_WITHIN` for any agent of the partner to answer. If one does, it waits until that reports the primary as
     stopped, but for at most twice the ttl: if the primary's agent is dead, the fence there stops the server within a lease.
     """
-    contact = superseded.contact(view)
+    contact = superseded.partner_contact(view)
     step_began_at = view.began(view.recall(StepProgress).since)
     if contact.report is None or contact.heard_at is None or contact.heard_at < step_began_at:
         return view.now - step_began_at < ANSWER_WITHIN
@@ -248,7 +248,7 @@ def with_emergency_promotion(view: View, pair: Pair) -> Pair:
 
 def with_promotion_withdrawn(view: View, cluster: Cluster, pair: Pair) -> Pair | None:
     """Returns the record after an operator has withdrawn this cluster's emergency promotion, or None if it is too late."""
-    partner_term = superseded.contact(view).highest
+    partner_term = superseded.partner_contact(view).highest
     if not pair.revocable or (partner_term is not None and partner_term.rank >= pair.term.rank):
         return None
     term = pair.term._replace(number=pair.term.number + 1, declined="its promotion was withdrawn", since=view.wall)

@@ -94,7 +94,7 @@ def stop_for_partner(view: ReadView) -> Plan:
         timeout=view.settings.stop_timeout,
         firm=bool(view.settings.primary_stop_timeout),
     )
-    return Plan((*reconcile.arm_fence(view), *reconcile.history(view), StartJob(stop)), reason=f"for {pair.partner}")
+    return Plan((*reconcile.arm_fence(view), *reconcile.write_history(view), StartJob(stop)), reason=f"for {pair.partner}")
 
 
 @fact("an emergency promotion has yet to ask the backup repositories", "no promotion has to ask the backup repositories now")
@@ -128,7 +128,7 @@ def await_partner(view: ReadView) -> Plan:
 
 @fact("the data here may have commits that the promoted partner lacks", "no emergency promotion has left the data behind")
 def left_behind(view: ReadView) -> bool:
-    return superseded.keeps_own_wal(view)
+    return superseded.may_have_abandoned_commits(view)
 
 
 EXTENSION = Extension(

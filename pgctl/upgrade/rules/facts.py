@@ -129,7 +129,7 @@ def upgrade_needs_a_step(view: ReadView) -> bool:
     needs_cleanup = (
         upgrade.open or rollback.is_over(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
     )
-    return needs_cleanup and not failover_requests.due(view)
+    return needs_cleanup and not failover_requests.is_due(view)
 
 
 @fact("the job under way is for an upgrade that no longer needs it", "no job of an upgrade has become needless", show_plan)

@@ -47,7 +47,7 @@ def blocker(view: ReadView) -> str | None:
         return "a member with the same version may still take over; try again in some seconds"
     if not is_new_version_lost(view):
         return f"{view.me} does not have the data of the former version"
-    return f"{upgrade.new_primary} still accepts writes in failsafe mode" if failsafe.promised(view) else None
+    return f"{upgrade.new_primary} still accepts writes in failsafe mode" if failsafe.is_any_member_bound(view) else None
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
@@ -74,4 +74,4 @@ def claim(view: ReadView) -> Plan:
     if server_facts.failed_recently(view):
         return lead_actions.wait_for_retry(view)
     conf = replace(upstreams.primary_conf(view), closed=True, archive=False, sync_names="")
-    return lead_actions.start(view, FallBack(conf=conf), upgrade.fault)
+    return lead_actions.start_job(view, FallBack(conf=conf), upgrade.fault)

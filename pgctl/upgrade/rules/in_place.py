@@ -112,7 +112,7 @@ def _write_given_up(view: ReadView, why: str) -> tuple[WriteUpgrade, ...]:
 def give_up(view: ReadView) -> Plan:
     """Gives up the upgrade while the server runs."""
     why = blocker(view) or ""
-    return reconcile.add(reconcile.leading(view), *_write_given_up(view, why), reason=why, alarm=True)
+    return reconcile.extend_plan(reconcile.leader_routine(view), *_write_given_up(view, why), reason=why, alarm=True)
 
 
 def give_up_and_start(view: ReadView) -> Plan:
@@ -133,23 +133,23 @@ def take_next_step(view: ReadView) -> Plan:
     if not prepared_identifier:
         return _prepare(view)
     if why := reason_to_wait(view):
-        return replace(reconcile.leading(view), wake_in=lead_actions.SOON, reason=f"it waits: {why}")
+        return replace(reconcile.leader_routine(view), wake_in=lead_actions.SOON, reason=f"it waits: {why}")
     is_recorded = upgrade.step == Step.UPGRADING and upgrade.new == prepared_identifier
     return _upgrade(view) if is_recorded else _record_new_identifier(view)
 
 
 def _prepare(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
-    return reconcile.add(
-        reconcile.leading(view), StartJob(PrepareUpgrade(to=upgrade.to)), reason=f"to PostgreSQL {upgrade.to}"
+    return reconcile.extend_plan(
+        reconcile.leader_routine(view), StartJob(PrepareUpgrade(to=upgrade.to)), reason=f"to PostgreSQL {upgrade.to}"
     )
 
 
 def _record_new_identifier(view: ReadView) -> Plan:
     """Writes into the plan which data will be authoritative, before anything stops."""
     upgrading = view.cluster.upgrade._replace(step=Step.UPGRADING, new=view.server.prepared_upgrade)
-    return reconcile.add(
-        reconcile.leading(view), write_plan(view, upgrading), wake_in=0.0, reason="its data directory is prepared"
+    return reconcile.extend_plan(
+        reconcile.leader_routine(view), write_plan(view, upgrading), wake_in=0.0, reason="its data directory is prepared"
     )
 
 
@@ -157,7 +157,7 @@ def _upgrade(view: ReadView) -> Plan:
     """Runs pg_upgrade, and keeps the lease meanwhile."""
     timeout = view.settings.stop_timeout
     job = UpgradeData(by=view.cluster.upgrade.by, timeline=timeline_claim.next_timeline(view), timeout=timeout)
-    return replace(lead_actions.start(view, job, keep_fence=True), reason=f"to PostgreSQL {view.cluster.upgrade.to}")
+    return replace(lead_actions.start_job(view, job, keep_fence=True), reason=f"to PostgreSQL {view.cluster.upgrade.to}")
 
 
 def write_upgraded(view: ReadView) -> WriteUpgrade:
@@ -180,7 +180,9 @@ def has_unused_prepared_data(view: ReadView) -> bool:
 
 
 def drop_prepared(view: ReadView) -> Plan:
-    return reconcile.add(reconcile.leading(view), StartJob(DropUpgradeCopy()), reason="a data directory is left of it")
+    return reconcile.extend_plan(
+        reconcile.leader_routine(view), StartJob(DropUpgradeCopy()), reason="a data directory is left of it"
+    )
 
 
 def close(view: ReadView) -> Plan:
@@ -188,8 +190,8 @@ def close(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
     is_initialize_outdated = view.cluster.initialize != upgrade.new
     writes = (WriteInitialize(upgrade.new, view.cluster.revision("initialize")),) if is_initialize_outdated else ()
-    return reconcile.add(
-        reconcile.leading(view),
+    return reconcile.extend_plan(
+        reconcile.leader_routine(view),
         *writes,
         write_plan(view, upgrade._replace(step=Step.DONE)),
         wake_in=0.0,
@@ -282,5 +284,5 @@ def clone_leader(view: ReadView) -> Plan:
         identifier=identifier,
         former=is_handed_over,
     )
-    job = irreversible.with_safe_source(view, data_actions.as_requested(view, job))
-    return replace(lead_actions.start(view, job), reason=f"from {source.name}" if source else "")
+    job = irreversible.with_safe_source(view, data_actions.with_request_options(view, job))
+    return replace(lead_actions.start_job(view, job), reason=f"from {source.name}" if source else "")

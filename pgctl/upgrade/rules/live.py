@@ -156,7 +156,7 @@ def why_job_is_needless(view: ReadView) -> str | None:
             return in_place.general_blocker(view, upgrade) if upgrade.revocable else upgrade_is_over
         case PublishUpgrade() | HandOverUpgrade() if not view.busy:
             return (upgrade.fault or blocker(view)) if upgrade.revocable else upgrade_is_over
-        case UnpublishUpgrade() if failover_requests.due(view):
+        case UnpublishUpgrade() if failover_requests.is_due(view):
             return "another leader is requested, which can do that too"
         case BuildUpgrade() | FollowUpgrade() if not is_subscriber and in_place.leader_serves(view):
             return upgrade_is_over
@@ -207,22 +207,24 @@ def write_error(view: ReadView, why: str) -> WriteUpgrade:
 
 def next_step(view: ReadView) -> Plan:
     """Takes the leader's next step of the upgrade, beside its reconciliation."""
-    plan = reconcile.leading(view)
+    plan = reconcile.leader_routine(view)
     upgrade = view.cluster.upgrade
     if upgrade.step == Step.UPGRADED:
         return in_place.close(view)
     why = None if upgrade.fault else blocker(view)
     if why:
-        return reconcile.add(plan, write_error(view, why), wake_in=0.0, reason=why, alarm=True)
+        return reconcile.extend_plan(plan, write_error(view, why), wake_in=0.0, reason=why, alarm=True)
     if upgrade.fault and has_succeeded(view, UnpublishUpgrade):
-        return reconcile.add(plan, in_place.write_plan(view, upgrade._replace(step=Step.GIVEN_UP)), reason=upgrade.fault)
+        return reconcile.extend_plan(
+            plan, in_place.write_plan(view, upgrade._replace(step=Step.GIVEN_UP)), reason=upgrade.fault
+        )
     if upgrade.step == Step.ORDERED and has_succeeded(view, PublishUpgrade):
-        return reconcile.add(plan, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
+        return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
     job = next_job(view)
     if job is None or job_failure(view):
         waits_for = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
         return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {upgrade.to}")
-    return reconcile.add(plan, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
+    return reconcile.extend_plan(plan, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
 
 
 def hand_over(view: ReadView) -> Plan:
@@ -234,7 +236,7 @@ def hand_over(view: ReadView) -> Plan:
     ]
     if view.settings.synchronous:
         writes.append(WriteSync(SyncState(upgrade.new_primary), view.cluster.revision("sync")))
-    release = (ReleaseLease(view.cluster.revision("leader")), *reconcile.fence(view, armed=False))
+    release = (ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False))
     return Plan((*writes, *release), reason=f"to {upgrade.new_primary}")
 
 
@@ -247,7 +249,7 @@ def build(view: ReadView) -> Plan:
     if leader is None:
         return lead_actions.follow_soon(view)
     job = BuildUpgrade(to=view.cluster.upgrade.to, source=leader, conf=upstreams.standby_conf(view))
-    return replace(lead_actions.start(view, job), reason=f"to PostgreSQL {job.to}")
+    return replace(lead_actions.start_job(view, job), reason=f"to PostgreSQL {job.to}")
 
 
 def follow(view: ReadView) -> Plan:
@@ -256,13 +258,13 @@ def follow(view: ReadView) -> Plan:
     leader = upstreams.leader_upstream(view)
     if upgrade.step == Step.PUBLISHED and has_succeeded(view, FollowUpgrade):
         following = upgrade._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
-        return reconcile.add(reconcile.quiet(view), in_place.write_plan(view, following))
+        return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following))
     is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
     if is_following:
-        return reconcile.add(lead_actions.wait_soon(view), *start_watching(view))
+        return reconcile.extend_plan(lead_actions.wait_soon(view), *start_watching(view))
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
-    return lead_actions.start(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
+    return lead_actions.start_job(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
 
 
 def start_watching(view: ReadView) -> tuple[StartJob, ...]:
@@ -274,7 +276,7 @@ def cancel_job(view: ReadView) -> Plan:
     """Cancels the job. A leader continues its reconciliation, which opens the new version to clients."""
     why = why_job_is_needless(view) or ""
     is_serving_leader = view.leads and view.server.phase is Phase.PRIMARY and not view.busy
-    plan = reconcile.leading(view) if is_serving_leader else reconcile.quiet(view)
+    plan = reconcile.leader_routine(view) if is_serving_leader else reconcile.publish_only(view)
     return replace(plan, effects=(CancelJob(why), *plan.effects), reason=why)
 
 
@@ -287,33 +289,39 @@ def give_up(view: ReadView) -> Plan:
 def reconcile_clone(view: ReadView) -> Plan:
     """Makes the clone, removes it, or gives the upgrade up because it could not be made."""
     if clone_left_over(view):
-        return reconcile.add(reconcile.following(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade")
+        return reconcile.extend_plan(
+            reconcile.standby_routine(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade"
+        )
     return give_up(view) if job_failure(view) else _clone_and_record(view)
 
 
 def _clone_and_record(view: ReadView) -> Plan:
     """Clones the new primary while the local server keeps running. Notes in the plan whether the clone exists."""
     upgrade = view.cluster.upgrade
-    plan = reconcile.following(view)
+    plan = reconcile.standby_routine(view)
     clone_exists = has_clone(view)
     is_recorded = view.me in upgrade.copied
     if clone_exists != is_recorded:
         others = tuple(name for name in upgrade.copied if name != view.me)
         recorded = upgrade._replace(copied=(*others, view.me) if clone_exists else others)
-        return reconcile.add(plan, in_place.write_plan(view, recorded), wake_in=0.0)
+        return reconcile.extend_plan(plan, in_place.write_plan(view, recorded), wake_in=0.0)
     member = view.cluster.member(upgrade.new_primary)
     new_primary = upstreams.upstream_of(view, member) if member is not None else None
     if new_primary is None:
         return lead_actions.follow_soon(view)
     # The clone gets a slot even in a cluster that uses none. It retains the WAL that is written until the handover.
     source = replace(new_primary, slot=slot_name(view.me))
-    return reconcile.add(plan, StartJob(CopyUpgrade(to=upgrade.to, source=source)), reason=f"from {new_primary.name}")
+    return reconcile.extend_plan(
+        plan, StartJob(CopyUpgrade(to=upgrade.to, source=source)), reason=f"from {new_primary.name}"
+    )
 
 
 def stop_cloning(view: View) -> Plan:
-    return reconcile.add(reconcile.quiet(view), CancelJob("the upgrade no longer needs it, or there is no leader"))
+    return reconcile.extend_plan(
+        reconcile.publish_only(view), CancelJob("the upgrade no longer needs it, or there is no leader")
+    )
 
 
 def change_over(view: View) -> Plan:
     """Changes over to the clone. The leader sends what was written since."""
-    return lead_actions.start(view, ChangeOver(conf=upstreams.standby_conf(view)))
+    return lead_actions.start_job(view, ChangeOver(conf=upstreams.standby_conf(view)))

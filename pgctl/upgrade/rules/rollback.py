@@ -101,22 +101,22 @@ def keep(view: ReadView) -> Plan:
     if why := live.job_failure(view):
         writes = () if upgrade.fault == why else (in_place.write_plan(view, upgrade._replace(rollback_step="", fault=why)),)
         with_retry = replace(view, memory=view.memory.put(retries._replace(retry_at=Instant(view.now + RETRY_AFTER))))
-        return reconcile.add(reconcile.quiet(with_retry), *writes, reason=why, alarm=True)
+        return reconcile.extend_plan(reconcile.publish_only(with_retry), *writes, reason=why, alarm=True)
     if live.has_succeeded(view, FollowUpgrade) and (upgrade.rollback_step != Step.FOLLOWING or upgrade.fault):
-        return reconcile.add(
-            reconcile.quiet(view), in_place.write_plan(view, upgrade._replace(rollback_step=Step.FOLLOWING, fault=""))
+        return reconcile.extend_plan(
+            reconcile.publish_only(view), in_place.write_plan(view, upgrade._replace(rollback_step=Step.FOLLOWING, fault=""))
         )
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
-        return lead_actions.start(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
+        return lead_actions.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
-        return reconcile.add(reconcile.quiet(view), *_drop_slots(view), *live.start_watching(view))
+        return reconcile.extend_plan(reconcile.publish_only(view), *_drop_slots(view), *live.start_watching(view))
     if view.now < retries.retry_at:
-        return reconcile.quiet(view)
+        return reconcile.publish_only(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return lead_actions.wait_soon(view)
     conf = replace(live.following_conf(view), discard_log=True)
     job = FollowUpgrade(source=leader, conf=conf, former=True, timeline=_timeline_to_begin(view))
-    return lead_actions.start(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
+    return lead_actions.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
 
 
 def _drop_slots(view: ReadView) -> tuple[SetSlots, ...]:
@@ -148,20 +148,20 @@ def doubt(view: ReadView) -> Plan:
     """Has the leader note in the plan that the former version has stalled. Its member then checks itself."""
     upgrade = view.cluster.upgrade
     why = "it has made no progress for a minute"
-    return reconcile.add(
-        reconcile.leading(view), in_place.write_plan(view, upgrade._replace(rollback_step="", fault=why)), reason=why
+    return reconcile.extend_plan(
+        reconcile.leader_routine(view), in_place.write_plan(view, upgrade._replace(rollback_step="", fault=why)), reason=why
     )
 
 
 def end(view: ReadView) -> Plan:
     """Has the leader end the rollback, beside its reconciliation. It records the reason, and then removes what it kept."""
-    plan = reconcile.leading(view)
+    plan = reconcile.leader_routine(view)
     upgrade = view.cluster.upgrade
     if why := blocker(view):
         ended = upgrade._replace(rollback_step=Step.GIVEN_UP, fault=why)
-        return reconcile.add(plan, in_place.write_plan(view, ended), wake_in=0.0, reason=why, alarm=True)
+        return reconcile.extend_plan(plan, in_place.write_plan(view, ended), wake_in=0.0, reason=why, alarm=True)
     if live.has_succeeded(view, UnpublishUpgrade):
-        return reconcile.add(plan, in_place.write_plan(view, upgrade._replace(rollback_member="")))
+        return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(rollback_member="")))
     if live.job_failure(view):
         return replace(plan, wake_in=lead_actions.SOON)
-    return reconcile.add(plan, StartJob(UnpublishUpgrade()))
+    return reconcile.extend_plan(plan, StartJob(UnpublishUpgrade()))

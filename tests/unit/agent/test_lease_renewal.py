@@ -49,10 +49,10 @@ def test_where_readings_help_it_waits_for_the_end_of_a_cycle(leading: bool, leas
     status = LeaseStatus(Instant(100), 30, leading, after_readings=True)
     assert lease_renewal.renewal_interval(status) == latest
     long_ago, lately = (replace(status, now=Instant(100 - ago)) for ago in (least, least - 0.5))
-    assert lease_renewal.due_after_cycle(status, long_ago)
-    assert not lease_renewal.due_after_cycle(status, lately)
-    assert lease_renewal.due_after_cycle(status, replace(lately, term=-1)) is leading
-    assert not lease_renewal.due_after_cycle(replace(status, after_readings=False), long_ago)
+    assert lease_renewal.is_due_after_cycle(status, long_ago)
+    assert not lease_renewal.is_due_after_cycle(status, lately)
+    assert lease_renewal.is_due_after_cycle(status, replace(lately, term=-1)) is leading
+    assert not lease_renewal.is_due_after_cycle(replace(status, after_readings=False), long_ago)
 
 
 @pytest.mark.parametrize("leading", [True, False])
@@ -61,7 +61,7 @@ def test_with_the_settings_of_new_clusters_each_cycle_is_followed_by_one_renewal
     ttl, loop_wait = (settings_table.NEW_CLUSTER[name] for name in ("ttl", "loop_wait"))
     status = LeaseStatus(Instant(100), ttl, leading, after_readings=True)
     assert lease_renewal.renewal_interval(status) > loop_wait + 0.25
-    assert lease_renewal.due_after_cycle(status, replace(status, now=Instant(100.2 - loop_wait)))
+    assert lease_renewal.is_due_after_cycle(status, replace(status, now=Instant(100.2 - loop_wait)))
 
 
 @pytest.mark.parametrize(("ttl", "pause"), [(30.0, 1.875), (5.0, 0.3125), (1.0, 0.25)])
@@ -97,7 +97,7 @@ def test_a_follower_is_renewed_whatever_its_loop_does() -> None:
 
 def test_the_budget_shrinks_as_the_lease_runs_out() -> None:
     def budget(left: float, leading: bool = True) -> float:
-        return lease_renewal.budget(LeaseStatus(Instant(100), 30, leading, Instant(100 + left), Instant(100)), 5.0)
+        return lease_renewal.renewal_timeout(LeaseStatus(Instant(100), 30, leading, Instant(100 + left), Instant(100)), 5.0)
 
     assert budget(22) == 6 and budget(20) == 5
     assert budget(9) == 2.5 and budget(0.1) == 2.5
@@ -291,6 +291,6 @@ def test_after_a_slow_renewal_the_next_one_begins_earlier_and_gets_longer():
     quick = LeaseStatus(Instant(100), 9, True, Instant(104.5), Instant(100), after_readings=True)
     slow = replace(quick, took=0.45)
     assert lease_renewal.renewal_interval(quick) - lease_renewal.renewal_interval(slow) == pytest.approx(4 * 0.45)
-    assert lease_renewal.budget(quick, 1.5) < 0.9 < lease_renewal.budget(slow, 1.5) < 1.5, (
+    assert lease_renewal.renewal_timeout(quick, 1.5) < 0.9 < lease_renewal.renewal_timeout(slow, 1.5) < 1.5, (
         "the fence needs a tick in each margin"
     )

@@ -95,9 +95,9 @@ def test_the_time_to_come_up(settings: Settings, seconds: float) -> None:
     """Counted from the first look that found it away, through starts and failures, and ended by a primary."""
     life = Life(settings)
     life.look(Phase.PRIMARY)
-    assert crash_recovery.overdue(life.look(Phase.DOWN)) is (seconds == 0)
-    assert crash_recovery.overdue(life.look(Phase.STARTING, seconds, StartPrimary()))
-    assert not crash_recovery.overdue(life.look(Phase.PRIMARY))
+    assert crash_recovery.is_start_overdue(life.look(Phase.DOWN)) is (seconds == 0)
+    assert crash_recovery.is_start_overdue(life.look(Phase.STARTING, seconds, StartPrimary()))
+    assert not crash_recovery.is_start_overdue(life.look(Phase.PRIMARY))
 
 
 @pytest.mark.parametrize(
@@ -135,12 +135,12 @@ def test_no_time_runs_in_a_pause() -> None:
 def test_a_promotion_has_its_time(limit: int, patience: int, mode: SyncMode) -> None:
     life = Life(Settings(primary_start_timeout=limit, synchronous_mode=mode))
     life.look(Phase.STANDBY)
-    assert not crash_recovery.promotion_overdue(life.look(Phase.STANDBY, patience - 1))
-    assert crash_recovery.promotion_overdue(life.look(Phase.STANDBY, 1))
-    assert not crash_recovery.promotion_overdue(life.look(Phase.PRIMARY))
+    assert not crash_recovery.is_promotion_overdue(life.look(Phase.STANDBY, patience - 1))
+    assert crash_recovery.is_promotion_overdue(life.look(Phase.STANDBY, 1))
+    assert not crash_recovery.is_promotion_overdue(life.look(Phase.PRIMARY))
 
 
 def test_a_standby_of_another_leader_is_not_to_be_promoted() -> None:
     life = Life(leader="b")
     life.look(Phase.STANDBY)
-    assert not crash_recovery.promotion_overdue(life.look(Phase.STANDBY, 9000))
+    assert not crash_recovery.is_promotion_overdue(life.look(Phase.STANDBY, 9000))

@@ -16,4 +16,4 @@ def test_only_a_server_that_stays_in_recovery_gets_a_standbys_configuration(stay
     server = ServerState(Phase.STARTING, standby_signal=stays_in_recovery)
     memory = Memory(conf=ServerConfig(standby=False, sync_names='"b"'))
     view = View(100.0, 100.0, snapshots.host(), server, snapshots.cluster(None), memory=memory)
-    assert any(isinstance(effect, WriteConf) for effect in reconcile.following(view).effects) is stays_in_recovery
+    assert any(isinstance(effect, WriteConf) for effect in reconcile.standby_routine(view).effects) is stays_in_recovery

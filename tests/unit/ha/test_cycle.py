@@ -55,4 +55,4 @@ def test_the_members_are_asked_by_what_a_read_that_hung_has_left_of_the_lease(re
 
 @pytest.mark.parametrize(("names", "named"), [('2 ("A","b")', True), ("b", False), ("*", False), ("", False), (None, True)])
 def test_a_standby_counts_as_named_by_a_leader_that_does_not_answer(names, named) -> None:
-    assert irreversible.may_name(names, "a") is named
+    assert irreversible.may_be_in_sync_names(names, "a") is named

@@ -117,10 +117,10 @@ def test_a_promotion_knows_how_far_the_former_leader_had_written():
     """Also in synchronous mode, where a session may commit without waiting."""
     seen = view(members=(Member(MemberName("a"), xlog_location=Lsn(700), timeline=2), Member(MemberName("b"))))
     seen = replace(seen, memory=Memory().put(Vacancy(former_leader="a")))
-    assert vacancy.written_lsn(seen) == 700
+    assert vacancy.former_leader_lsn(seen) == 700
     status = seen.cluster._replace(status=Status(optime=Lsn(900)))
-    assert vacancy.written_lsn(replace(seen, cluster=status)) == 900
-    assert vacancy.written_lsn(replace(seen, cluster=status._replace(sync=SyncState("a", ("b",))))) == 900
+    assert vacancy.former_leader_lsn(replace(seen, cluster=status)) == 900
+    assert vacancy.former_leader_lsn(replace(seen, cluster=status._replace(sync=SyncState("a", ("b",))))) == 900
 
 
 def replace_leader(wanted: FailoverRequest) -> FailoverRequest:

@@ -75,7 +75,7 @@ def test_members_that_have_promised_get_the_positions_once_in_a_loop_wait() -> N
     view = replace(view, memory=view.memory._replace(settings=Settings(failsafe_mode=True, ttl=30, loop_wait=2)))
 
     def due(left: float, *, promised: bool) -> bool:
-        return failsafe.due(replace(view, lease=Lease(True, Instant(view.now + left), failsafe=promised)), left)
+        return failsafe.is_time_to_ask(replace(view, lease=Lease(True, Instant(view.now + left), failsafe=promised)), left)
 
     assert due(27, promised=True) and not due(29, promised=True)
     assert due(19, promised=False) and not due(27, promised=False)

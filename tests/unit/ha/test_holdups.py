@@ -29,13 +29,15 @@ PROMOTION = History((HistoryLine(1, Lsn(0x1000000), "", leader="b"),), True)
 
 def test_a_probe_between_cycles_notices_a_standby_that_commits_wait_for() -> None:
     before = seen(LEADER)
-    assert not reconcile.unchanged(before, seen(LEADER, "commits wait").server)
-    assert reconcile.unchanged(before, seen(LEADER).server)
-    assert reconcile.unchanged(before, seen(LEADER.replace("0/60", "0/90").replace("0/10", "0/60"), "commits wait").server)
+    assert not reconcile.is_server_unchanged(before, seen(LEADER, "commits wait").server)
+    assert reconcile.is_server_unchanged(before, seen(LEADER).server)
+    assert reconcile.is_server_unchanged(
+        before, seen(LEADER.replace("0/60", "0/90").replace("0/10", "0/60"), "commits wait").server
+    )
 
 
 def test_a_probe_notices_it_also_if_it_was_slow_before_but_not_if_others_confirm() -> None:
-    assert not reconcile.unchanged(seen(LEADER, "was-slow b for 60"), seen(LEADER, "commits wait").server)
+    assert not reconcile.is_server_unchanged(seen(LEADER, "was-slow b for 60"), seen(LEADER, "commits wait").server)
     quorum = (LEADER.replace("'\"b\"'", '\'ANY 1 ("b","c")\''), "member c; walsender c lsn 0/60 quorum")
     assert not slow.suspected(seen(*quorum), seen(*quorum, "commits wait").server)
 
@@ -128,9 +130,9 @@ def test_a_damaged_file_counts_as_none_and_is_replaced(tmp_path: Path, text: byt
 def test_the_names_in_the_dcs_are_kept_until_it_has_others() -> None:
     led, kept = "cluster optime 0/60", "server standby; kept-names members a,c"
     slots = "permanent feed; permanent gone; permanent new; status-slots feed 0/50 b 0/50; lost-slots gone"
-    assert emptied_dcs.to_keep(seen(led, "sync on published b,a", slots, kept)) == (("a", "b"), ("feed", "gone"))
-    assert emptied_dcs.to_keep(seen(led, kept)) == KeptNames(), "replication is asynchronous now"
-    assert emptied_dcs.to_keep(seen("cluster noconfig; sync on", kept)) is None
+    assert emptied_dcs.names_to_keep(seen(led, "sync on published b,a", slots, kept)) == (("a", "b"), ("feed", "gone"))
+    assert emptied_dcs.names_to_keep(seen(led, kept)) == KeptNames(), "replication is asynchronous now"
+    assert emptied_dcs.names_to_keep(seen("cluster noconfig; sync on", kept)) is None
 
 
 def test_the_file_of_names_counts_only_in_its_own_cluster(tmp_path: Path) -> None:

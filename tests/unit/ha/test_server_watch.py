@@ -40,8 +40,8 @@ def test_after_a_cycle_that_did_something_the_next_one_comes_soon() -> None:
     view = seen()
     decision = decide.decide(view, CORE)
     assert not decision.watch_server and decision.wake_at == view.now + reconcile.WATCH_EVERY
-    assert not reconcile.only_positions(decision.effects)
-    assert reconcile.only_positions((WriteStatus(Status()),))
+    assert not reconcile.writes_only_positions(decision.effects)
+    assert reconcile.writes_only_positions((WriteStatus(Status()),))
 
 
 @pytest.mark.parametrize(
@@ -54,11 +54,11 @@ def test_after_a_cycle_that_did_something_the_next_one_comes_soon() -> None:
     ],
 )
 def test_what_calls_for_a_cycle(change: tuple[str, str]) -> None:
-    assert not reconcile.unchanged(seen(), seen(change).server)
+    assert not reconcile.is_server_unchanged(seen(), seen(change).server)
 
 
 def test_positions_alone_do_not() -> None:
-    assert reconcile.unchanged(seen(), seen(("0/5000060", "0/6000000")).server)
+    assert reconcile.is_server_unchanged(seen(), seen(("0/5000060", "0/6000000")).server)
 
 
 def test_a_standby_too_far_behind_does() -> None:
@@ -66,5 +66,5 @@ def test_a_standby_too_far_behind_does() -> None:
     assert view.cluster is not None
     strict = view.cluster._replace(settings=view.settings._replace(maximum_lag_on_syncnode=1))
     late = seen(("walsender c lsn 0/5000060", "walsender c lsn 0/6000000"))
-    assert reconcile.unchanged(view, late.server)
-    assert not reconcile.unchanged(replace(view, cluster=strict), late.server)
+    assert reconcile.is_server_unchanged(view, late.server)
+    assert not reconcile.is_server_unchanged(replace(view, cluster=strict), late.server)

@@ -76,7 +76,7 @@ def test_the_claim_comes_before_the_promotion_and_compares() -> None:
 def test_a_leader_raises_a_claim_that_its_timeline_has_passed(claimed: int, raised: bool) -> None:
     """PostgreSQL skips numbers that its archive has."""
     seen = view(claimed=TimelineClaim(claimed, "me"))
-    effects = reconcile.history(replace(seen, server=replace(seen.server, phase=Phase.PRIMARY, timeline=3)))
+    effects = reconcile.write_history(replace(seen, server=replace(seen.server, phase=Phase.PRIMARY, timeline=3)))
     assert (effects[0] == ClaimTimeline(TimelineClaim(3, "me"), Revision(8))) is raised
     assert isinstance(effects[-1], WriteHistory)
 

@@ -36,14 +36,14 @@ def after(cluster, at=100.0):
 
 
 def test_a_leader_whose_lease_ended_is_not_waited_for():
-    assert not vacancy.may_accept_writes(after(LED._replace(leader=None)))
+    assert not vacancy.former_leader_may_write(after(LED._replace(leader=None)))
 
 
 def test_a_store_that_lost_its_keys_says_nothing_of_the_lease():
     lost = after(Cluster("demo", initialize="7000000000000000001"))
-    assert vacancy.may_accept_writes(lost)
-    assert vacancy.may_accept_writes(replace(lost, now=Instant(119.9)))
-    assert not vacancy.may_accept_writes(replace(lost, now=Instant(120.0)))
+    assert vacancy.former_leader_may_write(lost)
+    assert vacancy.former_leader_may_write(replace(lost, now=Instant(119.9)))
+    assert not vacancy.former_leader_may_write(replace(lost, now=Instant(120.0)))
 
 
 def test_its_answer_is_waited_for_and_counts():
@@ -51,8 +51,8 @@ def test_its_answer_is_waited_for_and_counts():
     asked = readings.peers(lost)
     assert asked is not None and [name for name, _ in asked.members] == ["a"] and not asked.optional
     heard = PeerStatus("a", reachable=True, lsn=Lsn(700))
-    assert not vacancy.may_accept_writes(replace(lost, peers=(heard,)))
-    assert vacancy.may_accept_writes(replace(lost, peers=(replace(heard, primary=True),)))
+    assert not vacancy.former_leader_may_write(replace(lost, peers=(heard,)))
+    assert vacancy.former_leader_may_write(replace(lost, peers=(replace(heard, primary=True),)))
 
 
 def test_a_leader_that_is_seen_again_ends_the_wait():
