@@ -6,7 +6,7 @@ from datetime import datetime
 from pgctl.backup.rules import catalog, served
 from pgctl.backup.rules.jobs import Recover, RecoverBeside, RecoverRequest
 from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile, timeline_claim
+from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.facts import server
 from pgctl.ha.failover import candidates
 from pgctl.ha.replication import upstreams
@@ -83,7 +83,7 @@ def finish(view: ReadView) -> Plan:
 
 
 def _claim_timeline_and_start(view: ReadView, job: Recover) -> Plan:
-    plan = lead_actions.start_job(view, job)
+    plan = server_jobs.start_job(view, job)
     return replace(plan, effects=(*timeline_claim.claim(view, job.timeline), *plan.effects))
 
 
@@ -111,7 +111,7 @@ RULES = (
         "restored.58",
         "the recovery must claim a timeline, and the DCS cannot be read: wait",
         [recovery_pending],
-        lead_actions.wait_soon,
+        waiting.wait_soon,
     ),
     # The last member cannot step out of the cluster as in restored.30, so it serves until the data is restored.
     rule(

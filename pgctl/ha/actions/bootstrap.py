@@ -3,8 +3,7 @@
 from dataclasses import replace
 
 from pgctl.ha.actions import data as data_actions
-from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile
+from pgctl.ha.actions import reconcile, standby, waiting
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import creation as creation_facts
 from pgctl.ha.facts import server as server_facts
@@ -52,7 +51,7 @@ def drop_bootstrap_lock(view: ReadView) -> Plan:
     return Plan(
         (dropped,),
         _remember_bootstrap_lock(view, False),
-        wake_in=lead_actions.SOON,
+        wake_in=waiting.SOON,
         reason=view.recall(Retries).last_failure,
     )
 
@@ -62,7 +61,7 @@ def wait_for_source(view: ReadView) -> Plan:
     never_created = view.cluster.initialize is None
     why = creation_facts.why_no_bootstrap(view)
     return replace(
-        lead_actions.wait_soon(view),
+        waiting.wait_soon(view),
         reason=f"the DCS does not know the cluster, and this member may not create it: {why}" if never_created else "",
     )
 
@@ -74,7 +73,7 @@ def await_record(view: ReadView) -> Plan:
     """
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):
-        return lead_actions.follow_soon(view)
+        return standby.follow_soon(view)
     written = WriteInitialize(identifier, view.cluster.revision("initialize"))
     why = "there was no primary for two leases, so the identifier of the data here becomes the cluster's"
     return Plan((written,), wake_in=0.0, reason=why)

@@ -6,8 +6,7 @@ Each action is a function from a view to a plan. `decide` passes each plan throu
 from dataclasses import replace
 
 from pgctl.ha import irreversible
-from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile
+from pgctl.ha.actions import reconcile, server_jobs, waiting
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.irreversible import Withheld
 from pgctl.ha.replication import divergence, upstreams
@@ -23,27 +22,27 @@ def copy_slots(view: ReadView) -> Plan:
     """Restarts the server, as this version of PostgreSQL reads logical slots only when it starts."""
     timeout = view.settings.primary_start_timeout or 300
     job = CopySlots(conf=upstreams.standby_conf(view), timeout=timeout)
-    return lead_actions.start_job(view, job, ", ".join(logical_slots.to_copy(view)))
+    return server_jobs.start_job(view, job, ", ".join(logical_slots.to_copy(view)))
 
 
 def clone(view: ReadView) -> Plan:
     """Fills the empty data directory with a clone."""
     source = upstreams.clone_source(view)
     job = Clone(source=source, conf=upstreams.standby_conf(view))
-    return lead_actions.start_job(view, job, f"from {source.name}" if source else "")
+    return server_jobs.start_job(view, job, f"from {source.name}" if source else "")
 
 
 def rewind(view: ReadView) -> Plan:
     """Rewinds data that has diverged from the upstream's."""
     source = upstreams.rewind_source(view)
     job = Rewind(source=source, conf=upstreams.standby_conf(view))
-    return lead_actions.start_job(view, job, f"with {source.name}" if source else "")
+    return server_jobs.start_job(view, job, f"with {source.name}" if source else "")
 
 
 def rebuild(view: ReadView) -> Plan:
     """Replaces the data by a new clone, and says why."""
     job = rebuild_job(view)
-    return lead_actions.start_job(view, job, f"{job.why}; from {job.source.name}" if job.source else job.why)
+    return server_jobs.start_job(view, job, f"{job.why}; from {job.source.name}" if job.source else job.why)
 
 
 def rebuild_job(view: ReadView) -> Rebuild:
@@ -83,7 +82,7 @@ def withhold(view: View, objection: str) -> Plan:
     may_follow = view.follows and not server_facts.diverged(view)
     plan = reconcile.standby_routine(view) if was_read(view) and may_follow else reconcile.publish_only(view)
     alarm = irreversible.problem(view) is not None
-    return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=objection, alarm=alarm)
+    return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=objection, alarm=alarm)
 
 
 def recover_alone(view: View) -> Plan:
@@ -92,7 +91,7 @@ def recover_alone(view: View) -> Plan:
     WAL from an upstream or an archive could be of another branch of history, and a record of it could fit by chance.
     """
     conf = replace(upstreams.standby_conf(view), upstream=None, restore_command="")
-    return lead_actions.start_job(view, StartStandby(conf=conf))
+    return server_jobs.start_job(view, StartStandby(conf=conf))
 
 
 def wait_for_operator(view: ReadView) -> Plan:
@@ -111,7 +110,7 @@ def wait_for_operator(view: ReadView) -> Plan:
     view_with_message = replace(view, memory=view.memory._replace(needs_operator=message))
     needs_conf = view.missing_wal or divergence.upstream_was_reset(view)
     plan = reconcile.standby_routine(view_with_message) if needs_conf else reconcile.publish_only(view_with_message)
-    return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=why, alarm=True)
+    return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=why, alarm=True)
 
 
 def _choice_after_reset(view: ReadView) -> str:

@@ -6,8 +6,7 @@
 from collections.abc import Mapping
 from dataclasses import replace
 
-from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile
+from pgctl.ha.actions import reconcile, server_jobs, waiting
 from pgctl.ha.actions import switchover as switchover_actions
 from pgctl.ha.failover import failover_requests, failsafe, failsafe_handover
 from pgctl.ha.failover.failover_requests import Handover
@@ -35,7 +34,7 @@ def stay_primary(view: View) -> Plan:
     return replace(
         reconcile.publish_only(view),
         effects=(*failsafe.extend_lease(view), *slot_effects),
-        wake_in=lead_actions.SOON,
+        wake_in=waiting.SOON,
         reason=f"agreed: {names}" if names else "no other member could take over",
     )
 
@@ -43,7 +42,7 @@ def stay_primary(view: View) -> Plan:
 def advance_slots(view: View) -> Plan:
     """Advances the slots of a standby without the DCS to the positions that its leader in failsafe mode reports."""
     positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
-    return replace(lead_actions.wait_soon(view), effects=_create_and_advance_slots(view, positions, leading=False))
+    return replace(waiting.wait_soon(view), effects=_create_and_advance_slots(view, positions, leading=False))
 
 
 def _create_and_advance_slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
@@ -65,21 +64,21 @@ def stay_primary_and_wait(view: View) -> Plan:
     return replace(
         reconcile.publish_only(view),
         effects=failsafe.extend_lease(view),
-        wake_in=lead_actions.SOON,
+        wake_in=waiting.SOON,
         reason=view.recall(Retries).last_failure,
     )
 
 
 def restart_primary(view: View) -> Plan:
     """Starts the primary again in failsafe mode. If the last reading shows that it has lost WAL, it starts as a standby."""
-    plan = lead_actions.start_in_recovery(view) if own_data.lost_own_wal(view) else lead_actions.start_primary(view)
+    plan = server_jobs.start_in_recovery(view) if own_data.lost_own_wal(view) else server_jobs.start_primary(view)
     return replace(plan, effects=(*failsafe.extend_lease(view), *plan.effects))
 
 
 def report_refusals(view: View) -> Plan:
     """Waits, and reports why members have refused their promise, if they were asked."""
     refused = view.failsafe_answers.refused if view.failsafe_answers is not None else ()
-    return replace(lead_actions.wait_soon(view), reason="; ".join(f"{name}: {why}" for name, why in refused))
+    return replace(waiting.wait_soon(view), reason="; ".join(f"{name}: {why}" for name, why in refused))
 
 
 def report_promise(view: ReadView) -> Plan:
@@ -94,7 +93,7 @@ def report_promise(view: ReadView) -> Plan:
     )
     may_take_over_soon = failsafe_handover.own_offer(view) is not None or failsafe.expects_early_release(view)
     return replace(
-        reconcile.standby_routine(view), reason=reason, wake_in=_DURING_HANDOVER if may_take_over_soon else lead_actions.SOON
+        reconcile.standby_routine(view), reason=reason, wake_in=_DURING_HANDOVER if may_take_over_soon else waiting.SOON
     )
 
 

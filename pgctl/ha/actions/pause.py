@@ -4,8 +4,7 @@ from dataclasses import replace
 
 from pgctl.ha import reset_guard
 from pgctl.ha.actions import data as data_actions
-from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile
+from pgctl.ha.actions import reconcile, server_jobs, waiting
 from pgctl.ha.actions import standby_cluster as standby_cluster_actions
 from pgctl.ha.facts import cluster as cluster_facts
 from pgctl.ha.facts import jobs as job_facts
@@ -37,7 +36,7 @@ def leave(view: ReadView) -> Plan:
     if withheld is None:
         return plan
     reason = f"it connects to {withheld.name} once that server has answered"
-    return replace(plan, wake_in=lead_actions.SOON, wake_on_members=True, reason=reason)
+    return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=reason)
 
 
 def leave_soon(view: ReadView) -> Plan:
@@ -57,14 +56,14 @@ def start_again(view: View) -> Plan:
     """Starts the leader's server as a primary, all others as standbys."""
     leads = server_facts.holds_lock(view) and not cluster_facts.standby_cluster(view)
     primary = leads and divergence.was_primary(view.server.control)
-    plan = lead_actions.restart_as(view, primary=primary, at_once=True)
+    plan = server_jobs.restart_as(view, primary=primary, at_once=True)
     return replace(plan, effects=(*next_step.rewrite_sync(view), *plan.effects)) if primary else plan
 
 
 def refuse_request(view: View) -> Plan:
     """Tells the operator why a restart or reinitialization cannot be carried out."""
     why = job_facts.why_impossible(view) or ""
-    plan = leave(view) if was_read(view) else lead_actions.wait_soon(view)
+    plan = leave(view) if was_read(view) else waiting.wait_soon(view)
     return replace(reconcile.extend_plan(plan, RefuseRequest(why)), reason=why)
 
 

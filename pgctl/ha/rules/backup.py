@@ -8,7 +8,7 @@ lacks WAL. Without a target another member takes over then, if one can. Otherwis
 
 from dataclasses import replace
 
-from pgctl.ha.actions import lead, reconcile, timeline_claim
+from pgctl.ha.actions import lead, reconcile, timeline_claim, waiting
 from pgctl.ha.facts import backup as backup_facts
 from pgctl.ha.facts import leadership, server
 from pgctl.ha.failover import takeover
@@ -47,7 +47,7 @@ def yield_to_others(view: ReadView) -> Plan:
 def wait(view: ReadView) -> Plan:
     """Waits, and notes when another member was last seen that could not take over yet."""
     memory = view.memory.put(view.recall(Vacancy)._replace(others_unready_at=backup_facts.others_unready_at(view)))
-    return replace(lead.wait_soon(view), memory=memory, reason=str(view.server.to_recover))
+    return replace(waiting.wait_soon(view), memory=memory, reason=str(view.server.to_recover))
 
 
 BACKUP = (
@@ -76,7 +76,7 @@ BACKUP = (
         "backup.35",
         "the lease is about to end: wait until it is renewed or lost",
         [server.holds_lock, server.lease_nearly_out],
-        lead.wait_soon,
+        waiting.wait_soon,
     ),
     rule(
         "backup.40",

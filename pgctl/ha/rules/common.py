@@ -1,12 +1,12 @@
 """Rules that several tables have in common, each with an id of its own there."""
 
-from pgctl.ha.actions import bootstrap, data, lead, switchover, sync
+from pgctl.ha.actions import bootstrap, data, lead, server_jobs, switchover, sync, waiting
 from pgctl.ha.facts import backup, cluster, creation, jobs, leadership, server
 from pgctl.ha.types.rule import Rule, local_rule, rule
 
 
 def wait_after_failure(id: str) -> Rule:
-    return local_rule(id, "the last attempt just failed: wait", [server.failed_recently], lead.wait_for_retry)
+    return local_rule(id, "the last attempt just failed: wait", [server.failed_recently], waiting.wait_for_retry)
 
 
 def release_from_commits(id: str) -> Rule:
@@ -25,7 +25,9 @@ def reinitialize(id: str) -> Rule:
 
 
 def restart(id: str) -> Rule:
-    return local_rule(id, "a restart is requested: restart the server", [jobs.restart_requested, server.up], lead.restart)
+    return local_rule(
+        id, "a restart is requested: restart the server", [jobs.restart_requested, server.up], server_jobs.restart
+    )
 
 
 def finish_bootstrap(id: str) -> Rule:

@@ -4,7 +4,7 @@ No member is promoted. A guard shuts the primary down before its lease ends, as 
 unless `failsafe_mode` lets it continue. Standbys stay up for reading.
 """
 
-from pgctl.ha.actions import failsafe, lead, pause
+from pgctl.ha.actions import failsafe, pause, server_jobs, standby, waiting
 from pgctl.ha.facts import backup, cluster, failsafe_handover, jobs, leadership, server
 from pgctl.ha.types.rule import local_rule
 
@@ -14,7 +14,7 @@ CUT = (
         "cut.05",
         "a restart of the standby here is requested: restart the server",
         [jobs.restart_requested, server.standby, ~jobs.data_in_doubt],
-        lead.restart,
+        server_jobs.restart,
     ),
     local_rule(
         "cut.07",
@@ -39,14 +39,14 @@ CUT = (
         "cut.09",
         "the candidate no longer offers to take over: cancel the preparation of the handover",
         [server.members_agree, failsafe_handover.offer_withdrawn],
-        lead.interrupt,
+        server_jobs.interrupt,
     ),
     # Before the rows that start a server: in a pause none is started unless an operator asks.
     local_rule(
         "cut.10",
         "the cluster was paused when the DCS was last read: leave everything as it is",
         [cluster.paused],
-        lead.wait_soon,
+        waiting.wait_soon,
     ),
     # Before cut.30: only the rows with `members_agree` extend the lease, by the members' promises.
     local_rule(
@@ -83,20 +83,20 @@ CUT = (
         "cut.40",
         "the last attempt just failed: wait",
         [server.stopped, server.failed_recently],
-        lead.wait_for_retry,
+        waiting.wait_for_retry,
     ),
     # Another member may be the primary by now, so even a former primary comes up read-only.
     local_rule(
         "cut.50",
         "the lease is lost or about to end, and the server is down: start it as a standby for reading",
         [server.lease_nearly_out, server.server_down, ~cluster.foreign_data, ~backup.restored],
-        lead.start_standby,
+        server_jobs.start_standby,
     ),
     local_rule(
         "cut.55",
         "another member reports an election that needs the vote of this one: stop receiving from the former primary",
         [leadership.vote_needed],
-        lead.detach,
+        standby.detach,
     ),
     local_rule(
         "cut.60",
@@ -104,5 +104,5 @@ CUT = (
         [server.standby, server.bound_by_promise],
         failsafe.advance_slots,
     ),
-    local_rule("cut.90", "nothing to do until the DCS can be read", [], lead.wait_soon),
+    local_rule("cut.90", "nothing to do until the DCS can be read", [], waiting.wait_soon),
 )

@@ -5,7 +5,7 @@ server does not start, the agent keeps its data and tries again, after longer an
 log say why it failed.
 """
 
-from pgctl.ha.actions import data, lead, reconcile
+from pgctl.ha.actions import data, reconcile, server_jobs, waiting
 from pgctl.ha.facts import backup, cluster, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import Plan, rule
@@ -34,7 +34,7 @@ DOWN = (
         "down.40",
         "this member has just handed over: wait for the new leader",
         [server.handed_over_recently],
-        lead.wait_soon,
+        waiting.wait_soon,
     ),
     # The cheapest repair first: rewind, then find out whether any is needed, then a new clone.
     common.rewind("down.50"),
@@ -62,8 +62,8 @@ DOWN = (
         "down.67",
         "a backup was restored here, and there is another leader: start it as a standby, without the configured recovery",
         [server.server_down, backup.restored],
-        lead.start_standby,
+        server_jobs.start_standby,
     ),
-    rule("down.70", "the server is down: start it as a standby", [server.server_down], lead.start_standby),
+    rule("down.70", "the server is down: start it as a standby", [server.server_down], server_jobs.start_standby),
     rule("down.90", "the data directory cannot be used: wait for an operator", [], quiet),
 )

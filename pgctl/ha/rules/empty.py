@@ -4,7 +4,7 @@ It creates a cluster only if no member ever has, and if its configuration has a 
 the data may be on a member whose agent does not run: start that one first.
 """
 
-from pgctl.ha.actions import bootstrap, data, lead
+from pgctl.ha.actions import bootstrap, data, waiting
 from pgctl.ha.facts import cluster, creation, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
@@ -47,7 +47,7 @@ EMPTY = (
         "empty.50",
         "another member is creating this cluster: wait for a leader",
         [creation.bootstrap_under_way],
-        lead.wait_soon,
+        waiting.wait_soon,
     ),
     rule(
         "empty.55",
@@ -65,7 +65,7 @@ EMPTY = (
         "empty.60",
         "the leader cannot be cloned yet: wait for it",
         [server.another_leads],
-        lead.wait_soon,
+        waiting.wait_soon,
     ),
     rule("empty.90", "there is nothing to clone: wait for a leader", [], bootstrap.wait_for_source),
 )

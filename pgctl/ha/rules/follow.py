@@ -4,13 +4,13 @@ A healthy standby is always here. The agent points it at the leader, and carries
 reinitialization. It rewinds or replaces data that can no longer follow. An operator only has to act if a rule says so.
 """
 
-from pgctl.ha.actions import data, lead
+from pgctl.ha.actions import data, server_jobs, standby
 from pgctl.ha.facts import cluster, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 FOLLOW = (
-    rule("follow.15", "the server is overdue to end: stop it", [server.overdue_to_end], lead.stop_now),
+    rule("follow.15", "the server is overdue to end: stop it", [server.overdue_to_end], server_jobs.stop_now),
     # Before the rows that stop the server: commits on the primary would hang meanwhile.
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),
@@ -34,7 +34,7 @@ FOLLOW = (
         "follow.70",
         "replay waits for a restart with the primary's higher setting: restart the server",
         [server.replay_needs_restart],
-        lead.restart,
+        server_jobs.restart,
     ),
     rule(
         "follow.80",
@@ -46,7 +46,7 @@ FOLLOW = (
         "follow.82",
         "replay waits for a query, and commits or a switchover wait for replay: end the query",
         [server.replay_blocked, leadership.replay_awaited],
-        lead.unblock_replay,
+        standby.unblock_replay,
     ),
-    rule("follow.90", "another member is the leader: follow it", [], lead.follow),
+    rule("follow.90", "another member is the leader: follow it", [], standby.follow),
 )

@@ -8,7 +8,7 @@ A guard reports under the id of the present situation, if it has one for it, and
 """
 
 from pgctl.ha import superseded
-from pgctl.ha.actions import lead, reconcile, standby_cluster, sync
+from pgctl.ha.actions import lead, reconcile, server_jobs, standby_cluster, sync
 from pgctl.ha.facts import backup, cluster, jobs, leadership, server
 from pgctl.ha.replication import outdated_dcs
 from pgctl.ha.retries import MAX_LOCK_REFUSALS, LockRefusals, Retries
@@ -49,9 +49,9 @@ def stop_deposed(view: View) -> Plan:
     A server with another cluster's data is shut down cleanly instead, because its commits do no harm to this cluster.
     """
     if not cluster.alien_data(view):
-        return lead.stop_now(view)
+        return server_jobs.stop_now(view)
     stop = Stop(mode=StopMode.FAST, timeout=view.settings.stop_timeout)
-    return lead.start_job(view, stop, cluster.show_identifiers(view), keep_fence=True)
+    return server_jobs.start_job(view, stop, cluster.show_identifiers(view), keep_fence=True)
 
 
 def _why_data_cannot_serve(view: ReadView) -> str | None:
@@ -89,7 +89,7 @@ def lock_refused(view: ReadView) -> bool:
 
 def stop_refused(view: View) -> Plan:
     """Shuts the primary down, and says why the leader lock was refused."""
-    return reconcile.extend_plan(lead.stop_fast(view), reason=view.recall(LockRefusals).reason)
+    return reconcile.extend_plan(server_jobs.stop_fast(view), reason=view.recall(LockRefusals).reason)
 
 
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
@@ -162,7 +162,7 @@ GUARDS = (
         "lame.03",
         "the leader lock is an earlier agent's, and the standby here may have stale data: stop it, and ask the others",
         [server.unverified_standby, ~cluster.paused, ~jobs.busy],
-        lead.stop_now,
+        server_jobs.stop_now,
     ),
     # This comes before the rules that ask for the lock again. After a pause the fence is not armed, so nothing else would
     # stop this primary.
@@ -183,7 +183,7 @@ GUARDS = (
         "lead.20 cut.20",
         "the lease could not be renewed, and is about to end: shut the primary down",
         [accepts_writes, server.lease_nearly_out, ~server.members_agree, ~server.leaderless, ~cluster.paused, ~jobs.busy],
-        lead.stop_fast,
+        server_jobs.stop_fast,
     ),
     *serving.GUARDS,
     rule(
@@ -197,7 +197,7 @@ GUARDS = (
         "race.15",
         "the server is a primary, and another member was promoted meanwhile: stop it",
         [primary_without_leader, leadership.cluster_moved_on],
-        lead.stop_now,
+        server_jobs.stop_now,
     ),
     rule(
         "race.17",

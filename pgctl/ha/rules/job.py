@@ -11,7 +11,7 @@ A job that gives up the data here, by a rewind or a new clone, needs evidence th
 then it is held back (`job.45`), and `pgctl status` says what it waits for.
 """
 
-from pgctl.ha.actions import failsafe, lead, switchover
+from pgctl.ha.actions import failsafe, lead, server_jobs, standby, switchover, waiting
 from pgctl.ha.facts import creation, jobs, leadership, server
 from pgctl.ha.types.rule import local_rule, rule
 
@@ -27,25 +27,25 @@ JOB = (
         "job.10",
         "the lease is lost, and the promotion is not final yet: cancel it",
         [jobs.promotion_revocable, server.lease_lost],
-        lead.cancel,
+        server_jobs.cancel,
     ),
     local_rule(
         "job.20",
         "the lease is lost, and the server is starting as a primary: cancel the start",
         [jobs.starting_as_primary, server.lease_lost],
-        lead.cancel,
+        server_jobs.cancel,
     ),
     rule(
         "job.22",
         "another member has created the cluster meanwhile: stop creating it here",
         [jobs.bootstrapping, creation.initialized],
-        lead.cancel_bootstrap,
+        server_jobs.cancel_bootstrap,
     ),
     rule(
         "job.23",
         "another member has data, so the cluster exists: stop creating it here",
         [jobs.bootstrapping, creation.data_elsewhere],
-        lead.cancel_bootstrap,
+        server_jobs.cancel_bootstrap,
     ),
     rule(
         "job.25",
@@ -75,7 +75,7 @@ JOB = (
         "job.30",
         "a forced reinitialize is requested: interrupt the job",
         [jobs.reinit_forced, jobs.job_interruptible],
-        lead.cancel_for_reinit,
+        server_jobs.cancel_for_reinit,
     ),
     rule(
         "job.37",
@@ -94,20 +94,25 @@ JOB = (
         "job.87",
         "a job runs beside the standby: continue to follow the leader",
         [~jobs.busy, server.another_leads, server.standby],
-        lead.follow,
+        standby.follow,
     ),
-    local_rule("job.90", "a job is under way: let it finish", [], lead.let_job_finish),
+    local_rule("job.90", "a job is under way: let it finish", [], server_jobs.let_job_finish),
 )
 
-INTERRUPTION = local_rule("job.40", "another rule needs to start a job: interrupt the one under way", [], lead.interrupt)
+INTERRUPTION = local_rule(
+    "job.40", "another rule needs to start a job: interrupt the one under way", [], server_jobs.interrupt
+)
 """In the place of a rule that would start a job while another one runs. That rule applies again afterwards."""
 
 WITHHOLDING = local_rule(
-    "job.45", "another rule would give up data that no other member is known to have: wait for evidence", [], lead.wait_soon
+    "job.45",
+    "another rule would give up data that no other member is known to have: wait for evidence",
+    [],
+    waiting.wait_soon,
 )
 """In the place of a rule whose effects the gate `irreversible` objects to. `decide` makes the plan from the objection."""
 
 KEEPING_CLOSED = local_rule(
-    "job.47", "another rule would open the server for writes, and the partner may accept them: wait", [], lead.wait_soon
+    "job.47", "another rule would open the server for writes, and the partner may accept them: wait", [], waiting.wait_soon
 )
 """In the place of a rule to whose effects `ha.superseded` objects. `decide` makes the plan from the objection."""

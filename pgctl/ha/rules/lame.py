@@ -5,7 +5,7 @@ time](../reference/failover.md#a-primary-that-crashes), another member takes ove
 goes to a member that has all WAL. Before that, a guard releases the leader lock if the data here cannot serve the cluster.
 """
 
-from pgctl.ha.actions import data, lead, standby_cluster
+from pgctl.ha.actions import data, lead, server_jobs, standby_cluster, waiting
 from pgctl.ha.facts import cluster, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
@@ -57,7 +57,7 @@ LAME = (
         "lame.80",
         "the lease is about to end: wait until it is renewed or lost",
         [server.lease_nearly_out],
-        lead.wait_soon,
+        waiting.wait_soon,
     ),
-    rule("lame.90", "this member holds the leader lock, and its server is down: start it", [], lead.restart_in_place),
+    rule("lame.90", "this member holds the leader lock, and its server is down: start it", [], server_jobs.restart_in_place),
 )

@@ -4,7 +4,7 @@ A healthy primary is always here. The agent renews the lease, keeps the cluster'
 request. If it cannot renew the lease, a guard shuts the primary down.
 """
 
-from pgctl.ha.actions import lead, switchover, sync
+from pgctl.ha.actions import lead, server_jobs, switchover, sync, waiting
 from pgctl.ha.facts import jobs, leadership, server
 from pgctl.ha.rules import common, serving
 from pgctl.ha.types.rule import rule
@@ -40,7 +40,7 @@ LEAD = (
         "lead.50",
         "the server is not ready, or the last attempt just failed: wait",
         [~server.primary],
-        lead.wait_for_server,
+        waiting.wait_for_server,
     ),
     common.name_candidate("lead.53"),
     # Before the handover, so that the primary stops only for a request that can be fulfilled.
@@ -57,7 +57,7 @@ LEAD = (
         [leadership.asked_to_hand_over],
         switchover.step_aside,
     ),
-    rule("lead.80", "a restart is requested: restart the server", [jobs.restart_requested], lead.restart),
+    rule("lead.80", "a restart is requested: restart the server", [jobs.restart_requested], server_jobs.restart),
     serving.REPORT,
     # Last: it is never urgent.
     rule(

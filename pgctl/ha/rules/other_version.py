@@ -4,7 +4,7 @@ One write to the DCS makes the upgraded data the cluster's. Standbys with a clon
 the leader, also a member that was down during the upgrade. All rules here but the last are those of `pgctl.upgrade`.
 """
 
-from pgctl.ha.actions import lead as lead_actions
+from pgctl.ha.actions import waiting
 from pgctl.ha.types.rule import rule
 
-UPGRADE = (rule("upgrade.90", "the cluster has data of another version: wait for its leader", [], lead_actions.wait_soon),)
+UPGRADE = (rule("upgrade.90", "the cluster has data of another version: wait for its leader", [], waiting.wait_soon),)

@@ -5,7 +5,7 @@ takes longer, `pgctl explain` says what holds each member back. `pgctl failover`
 loss of what it lacks. If the server here is still a primary, the guards decide.
 """
 
-from pgctl.ha.actions import failsafe, lead
+from pgctl.ha.actions import failsafe, lead, standby
 from pgctl.ha.facts import leadership, server
 from pgctl.ha.types.rule import rule
 
@@ -21,13 +21,13 @@ RACE = (
         "race.27",
         "the DCS has lost the leader lock early, and the former leader may still accept writes: wait until its lease ends",
         [leadership.former_leader_may_accept_writes],
-        lead.follow_soon,
+        standby.follow_soon,
     ),
     rule(
         "race.30",
         "another member is asked to take over, and still has time: wait",
         [leadership.another_asked_to_lead],
-        lead.follow_soon,
+        standby.follow_soon,
     ),
     # Before the automatic election: a request has its own conditions, and names the winner.
     rule(
@@ -41,45 +41,45 @@ RACE = (
         "race.45",
         "a member that may not be promoted has more WAL than any candidate: stream from it first",
         [leadership.wal_to_fetch],
-        lead.fetch_wal,
+        standby.fetch_wal,
     ),
     # The acceptance suite looks for the words "may not take" in the log.
     rule(
         "race.50",
         "this member is not eligible, so it may not take the leader lock: wait",
         [server.standby, ~leadership.eligible],
-        lead.wait_ineligible,
+        standby.wait_ineligible,
     ),
     rule(
         "race.60",
         "another primary still answers: wait for it to stop",
         [server.standby, leadership.another_primary_answers],
-        lead.follow_soon,
+        standby.follow_soon,
     ),
     # A position that was read while WAL still arrived says nothing about who is ahead.
     rule(
         "race.70",
         "a member has not yet noticed that the leader is gone: ask again",
         [server.standby, leadership.members_unaware],
-        lead.ask_again,
+        standby.ask_again,
     ),
     rule(
         "race.75",
         "a member that is not up yet may have more WAL: wait for it",
         [server.standby, leadership.recovering_member_awaited],
-        lead.wait_for_recovering,
+        standby.wait_for_recovering,
     ),
     rule(
         "race.77",
         "the data here is stale, and a member that `/sync` does not name has more WAL: let it take over",
         [leadership.substitute_unlisted],
-        lead.yield_to_substitutes,
+        standby.yield_to_substitutes,
     ),
     rule(
         "race.80",
         "another member is ahead, or votes are missing: wait",
         [server.standby, leadership.outvoted],
-        lead.wait_for_rivals,
+        standby.wait_for_rivals,
     ),
     rule(
         "race.85",
@@ -87,5 +87,5 @@ RACE = (
         [server.standby],
         lead.take_over,
     ),
-    rule("race.90", "the server is not ready: wait", [], lead.follow_soon),
+    rule("race.90", "the server is not ready: wait", [], standby.follow_soon),
 )

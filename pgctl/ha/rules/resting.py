@@ -5,7 +5,7 @@ down and rewinds data, a reinitialization, or a failover to this member. Without
 leader lock.
 """
 
-from pgctl.ha.actions import data, lead, pause
+from pgctl.ha.actions import data, lead, pause, server_jobs
 from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
@@ -47,7 +47,7 @@ RESTING = (
         "resting.75",
         "a restart is requested: restart the server",
         [jobs.restart_requested, server.up, ~jobs.data_in_doubt],
-        lead.restart,
+        server_jobs.restart,
     ),
     rule(
         "resting.77",
@@ -78,7 +78,7 @@ RESTING = (
         "resting.85",
         "the primary here was stopped, and another member has taken over: start it as a standby",
         [server.another_leads, server.cleanly_stopped, ~cluster.foreign_data, ~server.failed_recently],
-        lead.start_standby,
+        server_jobs.start_standby,
     ),
     # After every row that could fulfil the request: otherwise it would wait until the pause ends.
     rule(

@@ -7,7 +7,7 @@ continues from there. The rules that start or finish such a recovery are those o
 
 from dataclasses import replace
 
-from pgctl.ha.actions import lead, reconcile
+from pgctl.ha.actions import reconcile, server_jobs
 from pgctl.ha.facts import server
 from pgctl.ha.replication import upstreams
 from pgctl.ha.rules import common
@@ -19,7 +19,7 @@ from pgctl.model.server.server_config import ServerConfig
 
 def start(view: View) -> Plan:
     """Starts the server, which stays at its recovery target."""
-    return lead.start_job(view, StartStandby(conf=conf(view)), view.server.restored_to)
+    return server_jobs.start_job(view, StartStandby(conf=conf(view)), view.server.restored_to)
 
 
 def keep(view: View) -> Plan:

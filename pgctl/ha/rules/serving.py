@@ -6,7 +6,7 @@ hangs in the kernel may stay, but it never runs again, and acknowledges nothing.
 
 from dataclasses import replace
 
-from pgctl.ha.actions import lead
+from pgctl.ha.actions import lead, waiting
 from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.failover import serving
 from pgctl.ha.failover.crash_recovery import Downtime
@@ -68,7 +68,7 @@ def kill_and_give_way(view: ReadView) -> Plan:
 def kill_to_restart(view: View) -> Plan:
     """Kills the server. The next cycle finds it crashed, and the usual rules start it again."""
     memory = view.memory.put(view.recall(Serving)._replace(restarted_at=view.now))
-    return Plan(_kill(view), memory, wake_in=lead.SOON, reason=str(serving.failure(view)), alarm=True)
+    return Plan(_kill(view), memory, wake_in=waiting.SOON, reason=str(serving.failure(view)), alarm=True)
 
 
 def lead_and_report(view: ReadView) -> Plan:

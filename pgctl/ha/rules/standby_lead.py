@@ -3,7 +3,7 @@
 The cluster's other members follow this one. If the remote primary sends nothing, the server stays up for reading.
 """
 
-from pgctl.ha.actions import data, lead, standby_cluster
+from pgctl.ha.actions import data, server_jobs, standby_cluster, waiting
 from pgctl.ha.facts import cluster, jobs, leadership, server
 from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
@@ -15,12 +15,12 @@ STANDBY_LEAD = (
         [server.primary],
         standby_cluster.stop_primary,
     ),
-    rule("standby_lead.30", "the server is overdue to end: stop it", [server.overdue_to_end], lead.stop_now),
+    rule("standby_lead.30", "the server is overdue to end: stop it", [server.overdue_to_end], server_jobs.stop_now),
     rule(
         "standby_lead.35",
         "the last attempt just failed: wait",
         [server.standby, server.failed_recently],
-        lead.wait_for_retry,
+        waiting.wait_for_retry,
     ),
     rule(
         "standby_lead.40",
@@ -49,12 +49,12 @@ STANDBY_LEAD = (
         [leadership.asked_to_hand_over],
         standby_cluster.give_up,
     ),
-    rule("standby_lead.75", "a restart is requested: restart the server", [jobs.restart_requested], lead.restart),
+    rule("standby_lead.75", "a restart is requested: restart the server", [jobs.restart_requested], server_jobs.restart),
     rule(
         "standby_lead.80",
         "replay waits for a restart with the remote primary's higher setting: restart the server",
         [server.replay_needs_restart],
-        lead.restart,
+        server_jobs.restart,
     ),
     rule(
         "standby_lead.85",

@@ -11,7 +11,7 @@ authoritative in one write. The other members then leave the promotion to the fo
 from dataclasses import replace
 
 from pgctl.ha import vacancy
-from pgctl.ha.actions import lead as lead_actions
+from pgctl.ha.actions import server_jobs, waiting
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.failover import failsafe
 from pgctl.ha.replication import upstreams
@@ -60,7 +60,7 @@ def begin(view: ReadView) -> Plan:
         why = f"{upgrade.new_primary} did not take over with PostgreSQL {upgrade.to}, and has accepted no write"
         return Plan((in_place.write_plan(view, upgrade.fallen_back(AUTOMATIC, why)),), view.memory, 0.0, why, alarm=True)
     how = f"`pgctl upgrade {view.cluster.scope} --back` falls back to PostgreSQL {upgrade.former}, and loses them"
-    return replace(lead_actions.wait_soon(view), reason=f"{upgrade.new_primary} may have accepted writes: {how}", alarm=True)
+    return replace(waiting.wait_soon(view), reason=f"{upgrade.new_primary} may have accepted writes: {how}", alarm=True)
 
 
 def claim(view: ReadView) -> Plan:
@@ -72,6 +72,6 @@ def claim(view: ReadView) -> Plan:
     if not upgrade.fallback or live.has_succeeded(view, FallBack):
         return Plan((in_place.write_plan(view, upgrade._replace(claimed=True)),), view.memory, wake_in=0.0)
     if server_facts.failed_recently(view):
-        return lead_actions.wait_for_retry(view)
+        return waiting.wait_for_retry(view)
     conf = replace(upstreams.primary_conf(view), closed=True, archive=False, sync_names="")
-    return lead_actions.start_job(view, FallBack(conf=conf), upgrade.fault)
+    return server_jobs.start_job(view, FallBack(conf=conf), upgrade.fault)

@@ -13,8 +13,7 @@ from dataclasses import replace
 
 from pgctl.ha import irreversible
 from pgctl.ha.actions import data as data_actions
-from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile, timeline_claim
+from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.facts import server as server_facts
 from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.retries import Retries
@@ -133,7 +132,7 @@ def take_next_step(view: ReadView) -> Plan:
     if not prepared_identifier:
         return _prepare(view)
     if why := reason_to_wait(view):
-        return replace(reconcile.leader_routine(view), wake_in=lead_actions.SOON, reason=f"it waits: {why}")
+        return replace(reconcile.leader_routine(view), wake_in=waiting.SOON, reason=f"it waits: {why}")
     is_recorded = upgrade.step == Step.UPGRADING and upgrade.new == prepared_identifier
     return _upgrade(view) if is_recorded else _record_new_identifier(view)
 
@@ -157,7 +156,7 @@ def _upgrade(view: ReadView) -> Plan:
     """Runs pg_upgrade, and keeps the lease meanwhile."""
     timeout = view.settings.stop_timeout
     job = UpgradeData(by=view.cluster.upgrade.by, timeline=timeline_claim.next_timeline(view), timeout=timeout)
-    return replace(lead_actions.start_job(view, job, keep_fence=True), reason=f"to PostgreSQL {view.cluster.upgrade.to}")
+    return replace(server_jobs.start_job(view, job, keep_fence=True), reason=f"to PostgreSQL {view.cluster.upgrade.to}")
 
 
 def write_upgraded(view: ReadView) -> WriteUpgrade:
@@ -285,4 +284,4 @@ def clone_leader(view: ReadView) -> Plan:
         former=is_handed_over,
     )
     job = irreversible.with_safe_source(view, data_actions.with_request_options(view, job))
-    return replace(lead_actions.start_job(view, job), reason=f"from {source.name}" if source else "")
+    return replace(server_jobs.start_job(view, job), reason=f"from {source.name}" if source else "")

@@ -19,8 +19,7 @@ and from its local data where to continue.
 
 from dataclasses import replace
 
-from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile
+from pgctl.ha.actions import reconcile, server_jobs, standby, waiting
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.replication import upstreams
 from pgctl.ha.types.effects import (
@@ -223,7 +222,7 @@ def next_step(view: ReadView) -> Plan:
     job = next_job(view)
     if job is None or job_failure(view):
         waits_for = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
-        return replace(plan, wake_in=lead_actions.SOON, reason=f"{waits_for} PostgreSQL {upgrade.to}")
+        return replace(plan, wake_in=waiting.SOON, reason=f"{waits_for} PostgreSQL {upgrade.to}")
     return reconcile.extend_plan(plan, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
 
 
@@ -247,9 +246,9 @@ def build(view: ReadView) -> Plan:
     """Makes this standby a server of the new version."""
     leader = upstreams.leader_upstream(view)
     if leader is None:
-        return lead_actions.follow_soon(view)
+        return standby.follow_soon(view)
     job = BuildUpgrade(to=view.cluster.upgrade.to, source=leader, conf=upstreams.standby_conf(view))
-    return replace(lead_actions.start_job(view, job), reason=f"to PostgreSQL {job.to}")
+    return replace(server_jobs.start_job(view, job), reason=f"to PostgreSQL {job.to}")
 
 
 def follow(view: ReadView) -> Plan:
@@ -261,10 +260,10 @@ def follow(view: ReadView) -> Plan:
         return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following))
     is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
     if is_following:
-        return reconcile.extend_plan(lead_actions.wait_soon(view), *start_watching(view))
+        return reconcile.extend_plan(waiting.wait_soon(view), *start_watching(view))
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
-        return lead_actions.wait_soon(view)
-    return lead_actions.start_job(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
+        return waiting.wait_soon(view)
+    return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
 
 
 def start_watching(view: ReadView) -> tuple[StartJob, ...]:
@@ -308,7 +307,7 @@ def _clone_and_record(view: ReadView) -> Plan:
     member = view.cluster.member(upgrade.new_primary)
     new_primary = upstreams.upstream_of(view, member) if member is not None else None
     if new_primary is None:
-        return lead_actions.follow_soon(view)
+        return standby.follow_soon(view)
     # The clone gets a slot even in a cluster that uses none. It retains the WAL that is written until the handover.
     source = replace(new_primary, slot=slot_name(view.me))
     return reconcile.extend_plan(
@@ -324,4 +323,4 @@ def stop_cloning(view: View) -> Plan:
 
 def change_over(view: View) -> Plan:
     """Changes over to the clone. The leader sends what was written since."""
-    return lead_actions.start_job(view, ChangeOver(conf=upstreams.standby_conf(view)))
+    return server_jobs.start_job(view, ChangeOver(conf=upstreams.standby_conf(view)))

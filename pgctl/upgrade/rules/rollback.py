@@ -16,8 +16,7 @@ own, and the leader hands over only then.
 from dataclasses import replace
 from typing import NamedTuple
 
-from pgctl.ha.actions import lead as lead_actions
-from pgctl.ha.actions import reconcile, timeline_claim
+from pgctl.ha.actions import reconcile, server_jobs, timeline_claim, waiting
 from pgctl.ha.replication import upstreams
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import slot_changes
@@ -107,16 +106,16 @@ def keep(view: ReadView) -> Plan:
             reconcile.publish_only(view), in_place.write_plan(view, upgrade._replace(rollback_step=Step.FOLLOWING, fault=""))
         )
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
-        return lead_actions.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
+        return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
         return reconcile.extend_plan(reconcile.publish_only(view), *_drop_slots(view), *live.start_watching(view))
     if view.now < retries.retry_at:
         return reconcile.publish_only(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
-        return lead_actions.wait_soon(view)
+        return waiting.wait_soon(view)
     conf = replace(live.following_conf(view), discard_log=True)
     job = FollowUpgrade(source=leader, conf=conf, former=True, timeline=_timeline_to_begin(view))
-    return lead_actions.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
+    return server_jobs.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
 
 
 def _drop_slots(view: ReadView) -> tuple[SetSlots, ...]:
@@ -163,5 +162,5 @@ def end(view: ReadView) -> Plan:
     if live.has_succeeded(view, UnpublishUpgrade):
         return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(rollback_member="")))
     if live.job_failure(view):
-        return replace(plan, wake_in=lead_actions.SOON)
+        return replace(plan, wake_in=waiting.SOON)
     return reconcile.extend_plan(plan, StartJob(UnpublishUpgrade()))

@@ -1,6 +1,6 @@
 """The rules of major upgrades. Each joins the table that its id names, at the place of its number."""
 
-from pgctl.ha.actions import lead
+from pgctl.ha.actions import lead, standby, waiting
 from pgctl.ha.facts import server
 from pgctl.ha.rules import common
 from pgctl.ha.rules.tables import Extension
@@ -116,7 +116,7 @@ RULES = (
         "race.42",
         "the cluster falls back to its former major version: wait for the former leader",
         [facts.fallback_awaited],
-        lead.follow_soon,
+        standby.follow_soon,
     ),
     # Before the requests: a switchover gives the upgrade up first, and a restart waits for its end.
     rule(
@@ -130,7 +130,7 @@ RULES = (
         "follow.05",
         "the server here has the new major version, and the former leader is releasing the leader lock: wait",
         [facts.about_to_lead_new_version],
-        lead.wait_soon,
+        waiting.wait_soon,
     ),
     rule(
         "follow.85",

@@ -1,0 +1,141 @@
+"""These actions begin the jobs that start, stop and restart the server, and cancel a job that runs.
+
+The agent may end after any effect, and that must be safe. So the fence is armed before a server can accept writes, and
+disarmed only when it cannot.
+"""
+
+from dataclasses import replace
+
+from pgctl.ha import reset_guard
+from pgctl.ha.actions import reconcile, waiting
+from pgctl.ha.actions import standby_cluster as standby_cluster_actions
+from pgctl.ha.failover import failover_requests, failsafe, switchover
+from pgctl.ha.failover.failover_requests import Handover
+from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
+from pgctl.ha.sync import next_step
+from pgctl.ha.sync import release as sync_release
+from pgctl.ha.types.effects import (
+    CancelJob,
+    StartJob,
+)
+from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
+from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.view import ReadView, RestartRequest, View, was_read
+from pgctl.model.server.server_config import StopMode
+from pgctl.model.server.server_state import Phase
+
+
+def start_job(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
+    """Starts a job that cannot make the server writable. Disarms the fence first, unless this member stays the leader."""
+    fence_effects = reconcile.arm_fence(view) if keep_fence else reconcile.set_fence(view, armed=False)
+    return Plan((*fence_effects, StartJob(job)), reason=reason)
+
+
+def let_job_finish(view: View) -> Plan:
+    """Keeps the fence and the member key up to date while a job runs."""
+    return Plan((*reconcile.arm_fence(view), *reconcile.publish_member(view)))
+
+
+# --- stopping -----------------------------------------------------------------------------------------------------------
+
+
+def stop_fast(view: View) -> Plan:
+    """Shuts the server down while the lease still lasts. The fence stays armed, and kills the server if this takes too long.
+
+    If the fence would kill it by now, the server is stopped immediately. That happens when a pause ends and the lease was
+    not renewed: the fence, armed only now, may not poll for a second.
+    """
+    mode = StopMode.FAST if view.lease.left(view.now) > view.margin / 3 else StopMode.IMMEDIATE
+    return start_job(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
+
+
+def stop_now(view: View) -> Plan:
+    """Stops the server without a checkpoint, as it must acknowledge nothing more."""
+    return start_job(view, Stop(mode=StopMode.IMMEDIATE, timeout=view.margin), keep_fence=True)
+
+
+# --- starting -----------------------------------------------------------------------------------------------------------
+
+
+def start_standby(view: View) -> Plan:
+    """Starts the server as a standby, of the leader if there is one."""
+    if remote_primary.standby_cluster(view) is not None:
+        return standby_cluster_actions.start(view)
+    conf = upstreams.standby_conf(view)
+    plan = start_job(view, StartStandby(conf=conf))
+    if sync_release.release_needed(view):
+        # Commits wait for this server: the leader is notified at once that it is gone, and not by a timeout.
+        plan = replace(plan, effects=(*reconcile.publish_member(view), *plan.effects))
+    return replace(plan, reason=f"following {conf.upstream.name}" if conf.upstream else "without an upstream")
+
+
+def restart_in_place(view: ReadView) -> Plan:
+    """Starts the leader's server again. A former primary starts as a primary.
+
+    A standby's data starts in recovery, and a later cycle promotes it. So does data that may be stale, because it then gets
+    the WAL that the archive still has, and a timeline of its own.
+    """
+    if divergence.was_primary(view.server.control) and not own_data.needs_new_timeline(view):
+        return start_primary(view)
+    return start_in_recovery(view)
+
+
+def start_in_recovery(view: View) -> Plan:
+    """Starts the leader's server as a standby."""
+    return start_job(view, StartStandby(conf=upstreams.standby_conf(view)), keep_fence=True)
+
+
+def start_primary(view: View) -> Plan:
+    """Starts the primary again, and closes the request of a switchover that failed: one outage is enough."""
+    close_request: reconcile.Effects = ()
+    if was_read(view) and failover_requests.is_handing_over(view):
+        close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
+    preparation = (*reconcile.set_fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
+    job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
+    return Plan((*preparation, StartJob(job)), view.memory.put(Handover()))
+
+
+def restart(view: View) -> Plan:
+    """Restarts the server in the role that it has."""
+    return restart_as(view, primary=view.server.phase is Phase.PRIMARY)
+
+
+def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
+    """Restarts the server as a primary or as a standby. `at_once` stops a server without clients immediately."""
+    request = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
+    conf = upstreams.primary_conf(view) if primary else reset_guard.standby_conf(view)
+    timeout = request.timeout or view.settings.primary_start_timeout or 300
+    stop_timeout = view.settings.stop_timeout if primary else timeout
+    timeout_is_firm = bool(request.timeout or (primary and view.settings.primary_stop_timeout))
+    standbys = view.cluster.sync.standbys if primary and not request.timeout and was_read(view) else ()
+    job = Restart(
+        conf=conf, timeout=timeout, stop_timeout=stop_timeout, firm=timeout_is_firm, at_once=at_once, standbys=standbys
+    )
+    return start_job(view, job, keep_fence=primary)
+
+
+# --- cancelling the running job -----------------------------------------------------------------------------------------
+
+
+def cancel(view: View) -> Plan:
+    """Cancels a job that would open the server for writes, because the lease is lost."""
+    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("the lease is lost"))
+
+
+def interrupt(view: View) -> Plan:
+    """Cancels the running job, whose end starts the next cycle. Failsafe mode continues meanwhile."""
+    all_promised = view.failsafe_answers is not None and not view.failsafe_answers.refused
+    extension = failsafe.extend_lease(view) if all_promised else ()
+    return Plan((*extension, CancelJob("the server needs the agent"), *reconcile.publish_member(view)), wake_in=waiting.SOON)
+
+
+def cancel_bootstrap(view: View) -> Plan:
+    """Cancels the creation of a cluster that exists already.
+
+    This member has hung for long, or the DCS had lost everything. No fence would stop the new server here.
+    """
+    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("this cluster exists already"))
+
+
+def cancel_for_reinit(view: View) -> Plan:
+    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("a forced reinitialize was requested"))

@@ -1,0 +1,116 @@
+"""These are the actions of a standby: it waits for the result of an election, or follows the leader.
+
+`failover.candidates` decides whether this member may take over, and `lead` has the actions with which it does.
+"""
+
+from dataclasses import replace
+
+from pgctl.ha.actions import lead, reconcile, waiting
+from pgctl.ha.failover import awaited, candidates, catch_up, takeover
+from pgctl.ha.replication import upstreams
+from pgctl.ha.replication.progress import Progress
+from pgctl.ha.types.effects import (
+    EndReplayBlockers,
+)
+from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.vacancy import Vacancy
+from pgctl.model.failover import holdups
+from pgctl.model.wal import lsns
+from pgctl.model.wal.lsns import Lsn
+from pgctl.primitives.units import show_bytes
+
+
+def yield_to_substitutes(view: ReadView) -> Plan:
+    """Names the members with newer data in `/sync`, once the server here has replayed all WAL that it has."""
+    plan = follow_soon(view)
+    has_replayed_all = view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
+    return reconcile.extend_plan(plan, lead.name_candidates(view, takeover.substitutes(view))) if has_replayed_all else plan
+
+
+def wait_ineligible(view: ReadView) -> Plan:
+    """Stays a standby, and reports why this member may not take over.
+
+    The wait may be long, and a changed setting may end it, such as a removed recovery_min_apply_delay. So even an agent that
+    knows no upstream writes the configuration, once the upstream that the server has is of no more use.
+    """
+    blocker = candidates.own_blocker(view)
+    plan = reconcile.standby_routine(view)
+    leaderless_for = view.since(view.recall(Vacancy).since)
+    upstream_is_gone = leaderless_for > view.settings.ttl and view.server.replication_state != "streaming"
+    conf = reconcile.write_conf(view, upstreams.standby_conf(view)) if upstream_is_gone and view.memory.conf is None else ()
+    return reconcile.extend_plan(plan, *conf, reason=f"it {blocker.text}" if blocker else "", wake_in=waiting.SOON)
+
+
+def wait_for_rivals(view: ReadView) -> Plan:
+    """Stays a standby, and reports which members go first, or which votes are missing."""
+    rivals = ", ".join(candidates.rivals(view))
+    sync = view.cluster.sync
+    standing = candidates.standing(view)
+    reason = f"{rivals} should take over instead" if rivals else f"{max(0, standing.votes)} of {sync.quorum} votes"
+    if not rivals and (missing := ", ".join(standing.missing_voters)):
+        reason = f"the DCS has lost its keys, and {missing} may have synchronous commits that are missing here"
+        hint = f"start {missing}, or accept the loss with: pgctl failover --candidate {view.me}"
+        view = replace(view, memory=view.memory._replace(needs_operator=f"{reason}; {hint}"))
+    return replace(reconcile.standby_routine(view), reason=reason, wake_in=waiting.SOON)
+
+
+def wait_for_recovering(view: ReadView) -> Plan:
+    """Stays a standby while a member that may have more WAL still recovers, and notes when that wait began."""
+    vacancy = view.recall(Vacancy)
+    memory = view.memory.put(vacancy._replace(awaiting_since=view.began(vacancy.awaiting_since)))
+    plan = reconcile.standby_routine(replace(view, memory=memory))
+    return replace(plan, reason=awaited.describe(view), wake_in=waiting.SOON)
+
+
+def fetch_wal(view: ReadView) -> Plan:
+    """Streams the missing WAL from a member that may not be promoted.
+
+    PostgreSQL connects to that source only when it has replayed all WAL that it has, so no query may hold up the replay.
+    """
+    found = catch_up.wal_source(view)
+    vacancy = view.recall(Vacancy)
+    assert found is not None
+    source, upstream = found
+    since = view.began(vacancy.fetching_since)
+    effects = (
+        *reconcile.set_fence(view, armed=False),
+        *reconcile.write_conf(view, replace(upstreams.standby_conf(view), upstream=upstream)),
+        *((EndReplayBlockers(),) if view.server.replay_blockers else ()),
+        *reconcile.publish_member(view),
+    )
+    missing = show_bytes(lsns.lag(source.position, view.server.lsn or Lsn(0)))
+    wake_in = waiting.WHILE_WRITES_WAIT if view.since(since) < view.settings.failover_catchup_timeout else waiting.SOON
+    return Plan(effects, view.memory.put(vacancy._replace(fetching_since=since)), wake_in, f"{missing} from {source.name}")
+
+
+def detach(view: View) -> Plan:
+    """Stops streaming from the former primary, so that the position here counts as a vote."""
+    return replace(waiting.wait_soon(view), effects=reconcile.remove_upstream(view))
+
+
+def ask_again(view: ReadView) -> Plan:
+    """Runs the next cycle at once, to ask the members that have not noticed yet that the leader is gone."""
+    names = ", ".join(candidates.unaware_members(view))
+    return replace(reconcile.standby_routine(view), reason=names, wake_in=0.05)
+
+
+# --- following a leader -------------------------------------------------------------------------------------------------
+
+
+def follow(view: ReadView) -> Plan:
+    """Keeps the server a standby of the leader. Until it streams, cycles run more often."""
+    leader = view.cluster.leader_name
+    awaits_stream = view.server.replication_state != "streaming" and not view.server.delayed_by
+    plan = reconcile.standby_routine(view)
+    return replace(plan, reason=f"leader {leader}", wake_in=1.0 if awaits_stream else None, wake_on_members=awaits_stream)
+
+
+def unblock_replay(view: ReadView) -> Plan:
+    """Ends the queries that hold up the replay."""
+    return reconcile.extend_plan(follow_soon(view), EndReplayBlockers(), reason=holdups.show(view.server.replay_blockers))
+
+
+def follow_soon(view: ReadView) -> Plan:
+    """Keeps the server a standby, and runs the next cycle in a moment."""
+    return replace(reconcile.standby_routine(view), wake_in=waiting.SOON, wake_on_members=True)

@@ -1,0 +1,39 @@
+"""These actions only wait: they keep the member key up to date, and say when the next cycle is due."""
+
+from dataclasses import replace
+
+from pgctl.ha.actions import reconcile
+from pgctl.ha.retries import Retries
+from pgctl.ha.types.rule import Plan
+from pgctl.ha.types.view import View
+from pgctl.model.server.server_state import Phase
+from pgctl.primitives.errors import Failure
+from pgctl.primitives.units import show_duration
+
+SOON = 0.5
+"""Seconds until the next cycle while the agent waits for something that sends no event."""
+
+
+WHILE_WRITES_WAIT = 0.1
+"""Seconds until the next cycle while clients cannot write until then, as when WAL is fetched from another standby."""
+
+
+def wait_soon(view: View) -> Plan:
+    """Changes nothing but the member key, and runs the next cycle in a moment."""
+    return replace(reconcile.publish_only(view), wake_in=SOON, wake_on_members=True)
+
+
+def wait_for_retry(view: View) -> Plan:
+    """Waits until the job that has failed may be tried again."""
+    retries = view.recall(Retries)
+    time_left = max(0.05, retries.retry_at - view.now)
+    failure = Failure.parse(retries.last_failure).message  # the hint is among the member's problems
+    return replace(
+        reconcile.publish_only(view), wake_in=time_left, reason=f"{failure}; next try in {show_duration(time_left)}"
+    )
+
+
+def wait_for_server(view: View) -> Plan:
+    """Waits for the leader's server to come up, or for the next attempt to promote it."""
+    promotion_just_failed = view.server.phase is Phase.STANDBY and view.now < view.recall(Retries).retry_at
+    return wait_for_retry(view) if promotion_just_failed else wait_soon(view)
