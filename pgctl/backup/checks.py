@@ -1,4 +1,7 @@
-"""The checks of the backups, for the verdict on a cluster and so for `pgctl doctor`. Pure."""
+"""Finds the problems of a cluster's backups and their fixes, for the verdict and so for `pgctl doctor`. Pure.
+
+A cluster either has repositories that pgctl manages, or an archive that the user fills with their own archive_command.
+"""
 
 import shlex
 from collections.abc import Iterator
@@ -12,10 +15,10 @@ from pgctl.verdict.checks import Check, Impact, needing_dcs
 from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
-_UNCHECKED_FOR = 3600.0
+_CHECK_OVERDUE_AFTER = 3600.0
 _KEY_URGENT_WITHIN = 3 * 86400
 """Seconds. A user delegation signature lasts a week at most. One that is renewed in time must not degrade the cluster."""
-_TAKE_ONE = "take a backup with `pgctl backup now {scope}{second}`"
+_DEFAULT_REMEDY = "take a backup with `pgctl backup now {scope}{second}`"
 _REMEDIES = {
     "archiving": "fix the repository, and archiving resumes. The server's log says why it fails. Check it with `{listing}`",
     "backup": "fix the cause, and then run `pgctl backup now {scope}{second}`",
@@ -23,37 +26,39 @@ _REMEDIES = {
     "`pgctl backup verify {scope}{second}`",
     "overdue": "run `{listing}`, and read in the agents' logs what it waits for. A restore test needs a streaming standby",
 }
-_CATCHES_UP = (
+_SECOND_LAGS_REMEDY = (
     "check the repository with `{listing}`. It catches up by itself once it answers, and the primary is not affected"
 )
-_UNUSABLE = (
+_UNUSABLE_REMEDY = (
     "mount or fix the repository, and check it with `{listing}`. If it was emptied or has new keys, backups resume with "
     "`pgctl backup enable {location} {scope}{second}` and your other options"
 )
-_DISPLACED = (
+_DISPLACED_REMEDY = (
     "if this cluster is the service, run `pgctl backup enable{second} --take-over` with the repository. Otherwise enable "
     "another path, or run `pgctl backup disable {scope}{second}`"
 )
-_PARTNER_OWNS = "the partner was promoted, and `pgctl status {scope}` says what to do"
+_PARTNER_OWNS_REMEDY = "the partner was promoted, and `pgctl status {scope}` says what to do"
 
 
 def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports the archive's problems, as `list --check` does: first the leader's own, then those of the repositories."""
     evidence = f"{cluster.leader_name} reports this" if cluster.leader_name else "the last leader has reported this"
     leader = cluster.leader_member
-    for place, text in enumerate(leader.archive_problems if leader is not None else ()):
+    for index, text in enumerate(leader.archive_problems if leader is not None else ()):
         # A failing archiver is the leader's first problem, and no backup helps until it is fixed.
-        is_archiver = _archiver_fails(cluster, reading) if place == 0 else False
+        # The value is None if the leader does not report the state of its archiver.
+        is_archiver_failure = _archiver_fails(cluster, reading) if index == 0 else False
         if repository.location_in_use(cluster.settings):
-            yield _finding(Problem("" if is_archiver is False else "archiving", text), evidence, cluster)
+            kind = "" if is_archiver_failure is False else "archiving"
+            yield _finding(Problem(kind, text), evidence, cluster)
         else:
-            yield Finding(text, evidence, _own_archive_remedy(cluster, reading, is_archiver))
+            yield Finding(text, evidence, _unmanaged_archive_remedy(cluster, reading, is_archiver_failure))
     for problem in cluster.backup.problems:
         yield _finding(problem, evidence, cluster)
 
 
 def _finding(problem: Problem, evidence: str, cluster: Cluster) -> Finding:
-    # To take the repository back from a promoted partner would resolve nothing.
+    # If the paired cluster was promoted, this problem is only a consequence. Taking the repository back would fix nothing.
     follows = (("pair-promoted", ""),) if cluster.backup.of(problem.ordinal).partner_term else ()
     return Finding(problem.text, evidence, _remedy(problem, cluster), follows=follows)
 
@@ -70,23 +75,30 @@ def _archiver_fails(cluster: Cluster, reading: Reading) -> bool | None:
     return None if failure is None else bool(failure)
 
 
-def _own_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool | None) -> str:
-    show = reading.command("query", "-r", "leader", "-c", "SHOW archive_command")
+def _unmanaged_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails: bool | None) -> str:
+    """Returns the fix for a problem of the user's own archive. `archiver_fails` is None if that is unknown."""
+    show_command = reading.command("query", "-r", "leader", "-c", "SHOW archive_command")
     if archiver_fails:
-        return f"fix archive_command. To see it, run `{show}`"
-    backup = f"make a base backup: {_base_backup(cluster, reading)}"
-    return backup if archiver_fails is False else f"make sure that archive_command works (`{show}` shows it). Then {backup}"
+        return f"fix archive_command. To see it, run `{show_command}`"
+    take_backup = f"make a base backup: {_base_backup_command(cluster, reading)}"
+    return (
+        take_backup
+        if archiver_fails is False
+        else f"make sure that archive_command works (`{show_command}` shows it). Then {take_backup}"
+    )
 
 
 def _remedy(problem: Problem, cluster: Cluster) -> str:
     scope = shlex.quote(cluster.scope)
     is_second = problem.ordinal is Ordinal.SECOND
-    remedy = _CATCHES_UP if is_second and problem.kind == "archiving" else _REMEDIES.get(problem.kind, _TAKE_ONE)
+    remedy = (
+        _SECOND_LAGS_REMEDY if is_second and problem.kind == "archiving" else _REMEDIES.get(problem.kind, _DEFAULT_REMEDY)
+    )
     state = cluster.backup.of(problem.ordinal)
     if state.displaced_by:
-        remedy = _PARTNER_OWNS if state.partner_term else _DISPLACED
+        remedy = _PARTNER_OWNS_REMEDY if state.partner_term else _DISPLACED_REMEDY
     elif state.repository_error or problem.kind == "repository":
-        remedy = _UNUSABLE
+        remedy = _UNUSABLE_REMEDY
     second = " --second" if is_second else ""
     return remedy.format(
         scope=scope, second=second, listing=f"pgctl backup list {scope}", location=shlex.quote(state.repository)
@@ -94,7 +106,11 @@ def _remedy(problem: Problem, cluster: Cluster) -> str:
 
 
 def restore_risks(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
-    """Reports what does not keep the cluster from being restored as it is now."""
+    """Reports the problems that allow a restore of the present data, but may make another restore fail.
+
+    These are old holes in the WAL, misleading defaults of pgBackRest, a standby that cannot use the repository, and a leader
+    that does not check it.
+    """
     listing = f"pgctl backup list {shlex.quote(cluster.scope)}"
     for ordinal in Ordinal:
         state = cluster.backup.of(ordinal)
@@ -103,17 +119,17 @@ def restore_risks(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
             remedy = f"wait until it expires by {repository.RETENTIONS[ordinal]}. `{listing}` shows what can be restored"
             yield Finding(ordinal.about(gap), evidence, remedy)
         if state.restore_options and not (state.displaced_by or state.repository_error):
-            yield _plain_restore(state, ordinal)
-        for name, why in state.member_errors.items():
+            yield _plain_restore_finding(state, ordinal)
+        for name, error in state.member_errors.items():
             remedy = "fix that on its host. Otherwise it cannot archive WAL when it becomes the leader"
-            yield Finding(ordinal.about(f"{name} cannot use the repository"), why, remedy, name)
-        unchecked = reading.now.timestamp() - state.checked_at
-        is_expected = repository.location_in_use(cluster.settings, ordinal) and cluster.leader_member is not None
-        if is_expected and state.checked_at and unchecked > _UNCHECKED_FOR:
+            yield Finding(ordinal.about(f"{name} cannot use the repository"), error, remedy, name)
+        unchecked_s = reading.now.timestamp() - state.checked_at
+        leader_should_check = repository.location_in_use(cluster.settings, ordinal) and cluster.leader_member is not None
+        if leader_should_check and state.checked_at and unchecked_s > _CHECK_OVERDUE_AFTER:
             text = ordinal.about("the leader does not check the repository")
             yield Finding(
                 text,
-                f"the last check was {show_duration(unchecked)} ago",
+                f"the last check was {show_duration(unchecked_s)} ago",
                 "update the leader's agent, because only pgctl's agent takes backups",
             )
 
@@ -122,16 +138,21 @@ def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGEN
     """Reports each shared access signature that expires within so many seconds."""
     for ordinal in Ordinal:
         state = cluster.backup.of(ordinal)
-        left = state.key_expires_at - reading.now.timestamp()
-        if repository.location_in_use(cluster.settings, ordinal) and state.key_expires_at and left < within:
-            when = f"expires in {show_duration(left)}" if left > 0 else f"expired {show_duration(-left)} ago"
+        remaining_s = state.key_expires_at - reading.now.timestamp()
+        if repository.location_in_use(cluster.settings, ordinal) and state.key_expires_at and remaining_s < within:
+            when = (
+                f"expires in {show_duration(remaining_s)}"
+                if remaining_s > 0
+                else f"expired {show_duration(-remaining_s)} ago"
+            )
             second = " --second" if ordinal is Ordinal.SECOND else ""
             command = f"pgctl backup enable {shlex.join([state.repository, cluster.scope])}{second}"
             remedy = f"create a new signature, and run `{command}` with it, the passphrase and your other options"
             yield Finding(f"the shared access signature for {state.repository} {when}", "the signature says so", remedy)
 
 
-def _plain_restore(state: RepositoryState, ordinal: Ordinal) -> Finding:
+def _plain_restore_finding(state: RepositoryState, ordinal: Ordinal) -> Finding:
+    """Returns the finding that `pgbackrest restore`, run by hand, needs options to get this cluster's data."""
     evidence = "the newest backup is of another history"
     until = "backup"
     if state.restore_timeline:
@@ -141,17 +162,18 @@ def _plain_restore(state: RepositoryState, ordinal: Ordinal) -> Finding:
     return Finding(ordinal.about("pgBackRest's defaults would not restore this cluster's data"), evidence, remedy)
 
 
-def _base_backup(cluster: Cluster, reading: Reading) -> str:
+def _base_backup_command(cluster: Cluster, reading: Reading) -> str:
     """Returns the command for a base backup: pg_basebackup if the archive is a directory, else the archive's own tool."""
-    postgres = reading.host and reading.host.postgres
+    postgres = reading.host.postgres if reading.host else None
     leader = cluster.leader_member
-    own = postgres.local if postgres else {}
-    directory = own.get("backup_directory") or cluster.settings.postgresql.get("backup_directory")
-    place = addresses.host_port(leader.conn_url or "") if leader else None
-    if not directory or place is None:
+    local_settings = postgres.local if postgres else {}
+    directory = local_settings.get("backup_directory") or cluster.settings.postgresql.get("backup_directory")
+    address = addresses.host_port(leader.conn_url or "") if leader else None
+    if not directory or address is None:
         return "`pgbackrest --stanza=NAME backup`, or `barman backup SERVER`"
     role = (postgres.replication.username if postgres else "") or "ROLE"
-    words = ["pg_basebackup", "-h", place[0], "-p", str(place[1]), "-U", role, "-c", "fast", "-D", f"{directory}/"]
+    host, port = address
+    words = ["pg_basebackup", "-h", host, "-p", str(port), "-U", role, "-c", "fast", "-D", f"{directory}/"]
     return f"{shlex.join(words)}$(date +%F)"
 
 

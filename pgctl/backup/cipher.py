@@ -1,6 +1,6 @@
-"""Encrypts with the repository's passphrase: AES-256-GCM, under a key from scrypt.
+"""Encrypts and decrypts with the repository's passphrase: AES-256-GCM, under a key from scrypt.
 
-`cryptography` is imported on demand, and an agent offloads both functions.
+`cryptography` is imported on demand, and an agent runs both functions in a child process (see `offload`).
 """
 
 import secrets
@@ -9,8 +9,8 @@ from functools import lru_cache
 from pgctl.primitives.errors import PgctlError
 from pgctl.primitives.offload import offloaded
 
-_SALT = 16
-_NONCE = 12
+_SALT_BYTES = 16
+_NONCE_BYTES = 12
 
 
 @offloaded
@@ -18,22 +18,22 @@ def encrypt(plain: bytes, passphrase: str) -> bytes:
     """Returns salt, nonce, and the ciphertext with its tag."""
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    salt = secrets.token_bytes(_SALT)
-    nonce = secrets.token_bytes(_NONCE)
+    salt = secrets.token_bytes(_SALT_BYTES)
+    nonce = secrets.token_bytes(_NONCE_BYTES)
     return salt + nonce + AESGCM(_derive_key(passphrase, salt)).encrypt(nonce, plain, None)
 
 
 @lru_cache(maxsize=2)  # a new primary reads the same text several times, from each of two repositories
 @offloaded
 def decrypt(sealed: bytes, passphrase: str) -> bytes:
-    """Raises PgctlError if the passphrase is wrong, or a byte is."""
+    """Reverses `encrypt`. Raises PgctlError if the passphrase is wrong or the ciphertext is damaged."""
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    salt = sealed[:_SALT]
-    nonce = sealed[_SALT : _SALT + _NONCE]
+    salt = sealed[:_SALT_BYTES]
+    nonce = sealed[_SALT_BYTES : _SALT_BYTES + _NONCE_BYTES]
     try:
-        return AESGCM(_derive_key(passphrase, salt)).decrypt(nonce, sealed[_SALT + _NONCE :], None)
+        return AESGCM(_derive_key(passphrase, salt)).decrypt(nonce, sealed[_SALT_BYTES + _NONCE_BYTES :], None)
     except (InvalidTag, ValueError) as error:
         raise PgctlError("it cannot be decrypted") from error
 

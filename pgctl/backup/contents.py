@@ -1,6 +1,8 @@
-"""Reads what the repository holds by asking pgBackRest, and explains its errors. The caller runs the program.
+"""Asks pgBackRest what a repository holds, and turns its output into values and its errors into plain messages.
 
-Its exit status proves nothing: `info` exits with 0 without a server, and with a wrong passphrase.
+A repository has one *archive* for each major version of the cluster's data: base backups, and the WAL that goes with them.
+The caller supplies `ask`, the function that runs pgBackRest. The exit status of `pgbackrest info` proves nothing: it is 0
+even if the storage server is unreachable, or the passphrase is wrong.
 """
 
 import math
@@ -24,7 +26,14 @@ from pgctl.primitives.errors import ServerError
 SHORT_IO_TIMEOUT = "--io-timeout=3"
 """By default pgBackRest takes four minutes to give up on a server."""
 ANSWER_WITHIN = 20.0
-_CONFIRMED_HOLES = 8
+_HOLES_TO_CONFIRM = 8
+"""So many of the newest holes are listed again before they are reported."""
+_STATUS_UNREADABLE = 99
+"""The status code in the output of `info` for a repository that cannot be read."""
+_SEGMENT_SIZES = tuple(1 << bits for bits in range(20, 31))
+"""The possible sizes of a WAL segment, from 1 MB to 1 GB."""
+_ERROR_PREFIX = r"ERROR: \[\d+\]: |\[\w+Error\] "
+"""Matches `ERROR: [039]: ` and `[FileMissingError] `."""
 _UNDECRYPTED = "unable to load info file.*(Format|Crypto|Checksum)Error"
 _DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
 _CAUSES = (
@@ -52,6 +61,7 @@ _CAUSES = (
     ("(?i)permission denied", "the repository may not be written",
      "Give it to the user who runs PostgreSQL, on every host, or to the user in its URL."),
 )  # fmt: skip
+"""Each row has a pattern in pgBackRest's output, our message, and the hint. The first row that matches counts."""
 
 
 class WrongPassphrase(ServerError):
@@ -59,31 +69,39 @@ class WrongPassphrase(ServerError):
 
 
 def error_from_output(lines: Sequence[str]) -> ServerError:
-    """Returns the error in pgBackRest's output. Of a wrong passphrase nothing is quoted: that has undecrypted bytes."""
-    first = next((at for at, line in enumerate(lines) if "ERROR: [" in line), max(0, len(lines) - 1))
-    text = "\n".join(lines[first:])
-    said = re.sub(r"ERROR: \[\d+\]: |\[\w+Error\] ", "", quoting.failure_summary(lines))
+    """Returns the error that explains the output of a failed pgBackRest.
+
+    For a wrong passphrase the output is not quoted, because it contains undecrypted bytes.
+    """
+    error_start = next((index for index, line in enumerate(lines) if "ERROR: [" in line), max(0, len(lines) - 1))
+    text = "\n".join(lines[error_start:])
+    detail = re.sub(_ERROR_PREFIX, "", quoting.failure_summary(lines))
     for pattern, message, hint in _CAUSES:
         if re.search(pattern, text, re.DOTALL):
-            return ServerError(message, detail=said, hint=hint) if hint else WrongPassphrase(message)
-    return ServerError("pgBackRest failed", detail=said or "it was ended, and gave no reason")
+            return ServerError(message, detail=detail, hint=hint) if hint else WrongPassphrase(message)
+    return ServerError("pgBackRest failed", detail=detail or "it was ended, and gave no reason")
 
 
 class StoredBackup(NamedTuple):
-    """A backup as recovery sees it, and as people do. `annotations` are its annotations."""
+    """This is one backup in the repository."""
 
     backup: Backup
+    """What a recovery needs to know: the timeline and the LSNs."""
     run: Run
+    """What is shown to people: the kind, the times and the size."""
     annotations: Mapping[str, object]
     has_checksum_errors: bool = False
 
 
 class Archive(NamedTuple):
-    """The backups of one major version's data, oldest first. `name` is its directory, such as 15-1."""
+    """This is the part of a repository for the data of one major version."""
 
     name: str
+    """The name of its directory, such as 15-1."""
     identifier: str
+    """The system identifier of the data."""
     stored_backups: tuple[StoredBackup, ...]
+    """Oldest first."""
     segment_size: int = continuity.SEGMENT_SIZE
 
     @property
@@ -95,7 +113,7 @@ class Archive(NamedTuple):
         return f"archive/{STANZA}/{self.name}"
 
     def stored_backup(self, backup: Backup) -> StoredBackup:
-        return next(each for each in self.stored_backups if each.backup == backup)
+        return next(stored for stored in self.stored_backups if stored.backup == backup)
 
     def first_segment(self, backup: Backup) -> str:
         """Returns the segment in which the backup began."""
@@ -104,32 +122,39 @@ class Archive(NamedTuple):
 
 
 def read_archives(ask: AskPgBackRest) -> tuple[Archive, ...]:
-    """The archives, the current one last; none in a new repository. Raises ServerError."""
+    """Returns the repository's archives, the current one last. A new repository has none. Raises ServerError."""
     lines = ask([SHORT_IO_TIMEOUT, "--output=json", "info"], ANSWER_WITHIN)
     if re.search(_UNDECRYPTED, "".join(lines), re.DOTALL):  # it quotes the undecrypted bytes, so this may be no JSON
         raise WrongPassphrase("the passphrase is wrong")
-    found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
-    if found is None:
+    stanzas = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
+    if stanzas is None:
         raise error_from_output(lines)
     archives: list[Archive] = []
-    for stanza in json_values.rows(found):
-        for status in (json_values.fields(repo.get("status")) for repo in json_values.rows(stanza.get("repo"))):
-            if status.get("code") == 99:
-                raise error_from_output([f"ERROR: [099]: {re.sub(r'^[^ ]* ', '', str(status.get('message')))}"])
+    for stanza in json_values.rows(stanzas):
+        for repo in json_values.rows(stanza.get("repo")):
+            status = json_values.fields(repo.get("status"))
+            if status.get("code") == _STATUS_UNREADABLE:
+                without_first_word = re.sub(r"^[^ ]* ", "", str(status.get("message")))
+                raise error_from_output([f"ERROR: [099]: {without_first_word}"])
         if stanza.get("name") != STANZA:
             raise foreign_repository_error(f"it has the stanza {stanza.get('name')}")
-        archives = [_archive(db, json_values.rows(stanza.get("backup"))) for db in json_values.rows(stanza.get("db"))]
+        archives = [_parse_archive(db, json_values.rows(stanza.get("backup"))) for db in json_values.rows(stanza.get("db"))]
     return tuple(archives)
 
 
 def without_deleted(ask: AskPgBackRest, archive: Archive) -> Archive:
-    """Leaves out each backup whose directory is gone, or that of its full backup. Raises ServerError.
+    """Returns the archive without the backups whose directory is gone, or whose full backup is gone. Raises ServerError.
 
-    pgBackRest lists those until it takes the next backup. The label of a later backup begins with that of its full one.
+    pgBackRest keeps listing a deleted backup until it takes the next one.
     """
-    present = list_names(ask, f"backup/{STANZA}")
-    kept = (each for each in archive.stored_backups if {each.backup.label, each.backup.label.partition("_")[0]} <= present)
-    return archive._replace(stored_backups=tuple(kept))
+    directories = list_names(ask, f"backup/{STANZA}")
+
+    def exists(label: str) -> bool:
+        full_label = label.partition("_")[0]  # the label of an incremental backup begins with that of its full one
+        return label in directories and full_label in directories
+
+    existing = tuple(stored for stored in archive.stored_backups if exists(stored.backup.label))
+    return archive._replace(stored_backups=existing)
 
 
 def foreign_repository_error(evidence: str) -> ServerError:
@@ -137,34 +162,59 @@ def foreign_repository_error(evidence: str) -> ServerError:
     return ServerError("the repository belongs to another cluster", detail=evidence, hint=hint)
 
 
-def _archive(db: Mapping[str, object], backups: Sequence[Mapping[str, object]]) -> Archive:
+def _parse_archive(db: Mapping[str, object], backup_rows: Sequence[Mapping[str, object]]) -> Archive:
+    """Returns the archive for one `db` entry in the output of `info`. `backup_rows` are the backups of all archives."""
     identifier = str(db.get("system-id"))
-    stored = []
-    size = continuity.SEGMENT_SIZE
-    for row in backups:
-        wal, of, info, lsn, time = (
-            json_values.fields(row.get(key)) for key in ("archive", "database", "info", "lsn", "timestamp")
-        )
-        if of.get("id") != db.get("id") or not wal.get("stop"):
+    stored_backups = []
+    segment_size = continuity.SEGMENT_SIZE
+    for row in backup_rows:
+        last_segment = json_values.fields(row.get("archive")).get("stop")
+        if json_values.fields(row.get("database")).get("id") != db.get("id") or not last_segment:
             continue
-        label = str(row.get("label"))
-        segment = str(wal["stop"])
-        bytes_ = json_values.number(info.get("size"))
-        start, end = (lsns.parse(str(lsn.get(key))) for key in ("start", "stop"))
-        began, ended = (json_values.number(time.get(key)) for key in ("start", "stop"))
-        backup = Backup(label, ended + 1, int(segment[:8], 16), end, bytes_, identifier, start)  # whole seconds
-        run = Run(FULL if row.get("type") == "full" else INCREMENTAL, "", began, ended, label, bytes_)
-        stored.append(
-            StoredBackup(backup, run, json_values.fields(row.get("annotation")), json_values.flag(row.get("error")))
-        )
-        sizes = (size, *(1 << bits for bits in range(20, 31)))  # only the names tell it
-        size = next((each for each in sizes if Wal(TimelineHistory(1), each).number(segment) == (end - 1) // each), size)
-    return Archive(f"{db.get('version')}-{db.get('id')}", identifier, tuple(stored), size)
+        stored = _parse_backup(row, str(last_segment), identifier)
+        stored_backups.append(stored)
+        segment_size = _infer_segment_size(str(last_segment), stored.backup.end_lsn, segment_size)
+    return Archive(f"{db.get('version')}-{db.get('id')}", identifier, tuple(stored_backups), segment_size)
 
 
-def read_inventory(ask: AskPgBackRest, archive: Archive, known: ListingCache | None = None) -> Inventory:
-    """Begins a reading of the archive's WAL. Raises ServerError."""
-    return Inventory(ask, archive.path, archive.segment_size, {} if known is None else known)
+def _parse_backup(row: Mapping[str, object], last_segment: str, identifier: str) -> StoredBackup:
+    label = str(row.get("label"))
+    size = json_values.number(json_values.fields(row.get("info")).get("size"))
+    lsn = json_values.fields(row.get("lsn"))
+    timestamp = json_values.fields(row.get("timestamp"))
+    start_lsn = lsns.parse(str(lsn.get("start")))
+    end_lsn = lsns.parse(str(lsn.get("stop")))
+    started = json_values.number(timestamp.get("start"))
+    ended = json_values.number(timestamp.get("stop"))
+    backup = Backup(
+        label=label,
+        ended=ended + 1,  # pgBackRest reports whole seconds
+        timeline=int(last_segment[:8], 16),
+        end_lsn=end_lsn,
+        size=size,
+        identifier=identifier,
+        start_lsn=start_lsn,
+    )
+    kind = FULL if row.get("type") == "full" else INCREMENTAL
+    return StoredBackup(
+        backup=backup,
+        run=Run(kind, started=started, ended=ended, label=label, size=size),
+        annotations=json_values.fields(row.get("annotation")),
+        has_checksum_errors=json_values.flag(row.get("error")),
+    )
+
+
+def _infer_segment_size(last_segment: str, end_lsn: int, assumed_size: int) -> int:
+    """Returns the segment size with which a backup's `end_lsn` lies in its `last_segment`. pgBackRest does not report it."""
+    for size in (assumed_size, *_SEGMENT_SIZES):
+        if Wal(TimelineHistory(1), size).number(last_segment) == (end_lsn - 1) // size:
+            return size
+    return assumed_size
+
+
+def read_inventory(ask: AskPgBackRest, archive: Archive, cache: ListingCache | None = None) -> Inventory:
+    """Returns a new inventory of the archive's WAL, which reuses the listings in `cache`. Raises ServerError."""
+    return Inventory(ask, archive.path, archive.segment_size, {} if cache is None else cache)
 
 
 def read_history(ask: AskPgBackRest, archive: Archive, name: str) -> TimelineHistory:
@@ -174,60 +224,74 @@ def read_history(ask: AskPgBackRest, archive: Archive, name: str) -> TimelineHis
 
 
 class Contents(NamedTuple):
-    """An archive with its files, and what can be restored from it on the way to the timeline of `line`."""
+    """This is an archive, with what can be restored from it along one timeline history."""
 
     archive: Archive
-    names: Collection[str]
-    """The history files, and the last segment of each timeline."""
+    landmarks: Collection[str]
+    """The names of the history files, and of the last segment of each timeline."""
     history: TimelineHistory
     restorable: Continuity
-    times: Mapping[str, float]
-    """When the last segment of each restorable period was archived."""
+    archived_at: Mapping[str, float]
+    """When the last segment of each restorable period was archived, by its name."""
     unconfirmed: Collection[Backup] = ()
     """Earlier backups whose WAL was not all listed, so that it may have holes."""
 
     def latest_target(self, period: RestorablePeriod) -> float:
-        return max(period.backups[-1].ended, self.times[period.last])
+        """Returns the time at which a restorable period ends, in seconds since 1970."""
+        return max(period.backups[-1].ended, self.archived_at[period.last])
 
     def start_lsn_of(self, segment: str) -> int:
-        """The LSN at which a segment begins."""
+        """Returns the LSN at which a segment begins."""
         return Wal(self.history, self.archive.segment_size).number(segment) * self.archive.segment_size
 
 
 def read_restorable(
     inventory: Inventory,
     archive: Archive,
-    line: TimelineHistory,
-    archived: str = "",
+    history: TimelineHistory,
+    last_archived: str = "",
     *,
     to: float = math.inf,
     label: str | None = None,
 ) -> Contents:
-    """Reads as much of the archive as a restore needs: from the last backup, or that of `label`, until `to`.
+    """Finds out what can be restored, and lists only the WAL directories that one restore needs. Raises ServerError.
 
-    The end of the WAL and the last holes are never taken from earlier listings, as more may have arrived since.
-    `archived`: see `continuity.check`. Raises ServerError.
+    That restore begins with the last backup before the time `to`, or with the backup `label`. The end of the WAL and the
+    newest holes are never taken from cached listings, as more segments may have arrived since. Each listing may reveal a
+    hole, which changes what must be listed, so this repeats until nothing is left to list. `last_archived` is as in
+    `continuity.check`.
     """
-    backups = [each.backup for each in archive.stored_backups]
+    backups = [stored.backup for stored in archive.stored_backups]
     while True:
         unread = inventory.unread
         files = inventory.files
-        found = continuity.check(backups, line, files, archive.segment_size, archived)
-        edges = [name for hole in found.holes[-_CONFIRMED_HOLES:] for name in (hole.first, hole.last)]
-        edges += [period.last for period in found.periods[-1:]]
-        first, last = map(directory_of, _replayed(archive, found, to, label))
-        if not inventory.read([*map(directory_of, edges), *(name for name in unread if first <= name <= last)]):
+        restorable = continuity.check(backups, history, files, archive.segment_size, last_archived)
+        to_confirm = [name for hole in restorable.holes[-_HOLES_TO_CONFIRM:] for name in (hole.first, hole.last)]
+        to_confirm += [period.last for period in restorable.periods[-1:]]
+        first_directory, last_directory = map(directory_of, _segments_to_replay(archive, restorable, to, label))
+        unread_to_replay = [name for name in unread if first_directory <= name <= last_directory]
+        if not inventory.read([*map(directory_of, to_confirm), *unread_to_replay]):
             break
-    times = {period.last: inventory.read_time(period.last) for period in found.periods}
-    newest_unread = max((name for name in unread if name < first), default="")
-    unconfirmed = [each for each in backups if directory_of(archive.first_segment(each)) <= newest_unread]
-    return Contents(archive, files.landmarks, line, found, times, unconfirmed)
+    newest_unread = max((name for name in unread if name < first_directory), default="")
+    return Contents(
+        archive=archive,
+        landmarks=files.landmarks,
+        history=history,
+        restorable=restorable,
+        archived_at={period.last: inventory.read_time(period.last) for period in restorable.periods},
+        unconfirmed=[backup for backup in backups if directory_of(archive.first_segment(backup)) <= newest_unread],
+    )
 
 
-def _replayed(archive: Archive, found: Continuity, to: float, label: str | None) -> tuple[str, str]:
-    """Returns the first segment of such a restore, and one after which it needs none. They are empty if it has no backup."""
-    for period in reversed(found.periods):
-        if eligible := [each for each in period.backups if each.ended <= to and label in (None, each.label)]:
-            later = (archive.first_segment(each) for each in period.backups if archive.stored_backup(each).run.started > to)
-            return archive.first_segment(eligible[-1]), next(later, period.last)
+def _segments_to_replay(archive: Archive, restorable: Continuity, to: float, label: str | None) -> tuple[str, str]:
+    """Returns the first segment that a restore until `to` needs, and a segment after which it needs none.
+
+    Both are empty if there is no suitable backup.
+    """
+    for period in reversed(restorable.periods):
+        if eligible := [backup for backup in period.backups if backup.ended <= to and label in (None, backup.label)]:
+            starts_of_later_backups = (
+                archive.first_segment(backup) for backup in period.backups if archive.stored_backup(backup).run.started > to
+            )
+            return archive.first_segment(eligible[-1]), next(starts_of_later_backups, period.last)
     return "", ""

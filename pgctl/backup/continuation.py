@@ -1,7 +1,6 @@
-"""Which archived WAL continues that of a standby, and which it cannot use. Pure."""
+"""Chooses the archived WAL that a standby can replay after the end of its own WAL, and says what it cannot use. Pure."""
 
 from collections.abc import Sequence
-from itertools import count, takewhile
 from typing import NamedTuple
 
 from pgctl.backup.continuity import Wal
@@ -12,41 +11,62 @@ from pgctl.model.wal.timelines import TimelineHistory
 
 
 class Continuation(NamedTuple):
-    """The `files` to replay, in order, which belong to the history of `wal`. `left` has a sentence for each other part."""
+    """This is the archived WAL that continues a standby's WAL along the timeline history of `wal`."""
 
     wal: Wal
     files: tuple[str, ...] = ()
+    """The files to replay, in order."""
     omissions: tuple[str, ...] = ()
+    """A sentence for each part of the archived WAL that cannot be replayed."""
 
 
-def find(own: Wal, end: Lsn, later: Sequence[TimelineHistory], archived: WalFiles) -> Continuation:
-    """Returns the way from `end` on the standby's `own` history to the highest of the `later` timelines that it reaches."""
-    timeline = own.history.timeline
-    descendants = [line for line in later if timelines.fork_point(line, timeline) and timelines.agree(line, own.history)]
-    followed = [timelines.with_ordered_switches(line) for line in descendants if timelines.can_follow(line, timeline, end)]
-    ways = [_along(Wal(line, own.segment_size), end, archived) for line in (own.history, *followed)]
-    best = max(ways, key=lambda way: (way.files[-1:], way.wal.history.timeline))
-    forks = (
-        f"Timeline {line.timeline} was left, because it branches off before {lsns.show(end)}, which this server had passed."
-        for line in descendants
-        if line.timeline > best.wal.history.timeline and not timelines.can_follow(line, timeline, end)
+def find(standby_wal: Wal, end: Lsn, later_histories: Sequence[TimelineHistory], archived: WalFiles) -> Continuation:
+    """Returns the continuation of a standby whose WAL ends at `end`.
+
+    It tries the standby's own history, and each later one that branches off at or after `end`. The one whose last file has
+    the highest name wins, which prefers the highest timeline.
+    """
+    timeline = standby_wal.history.timeline
+    descendants = [
+        history
+        for history in later_histories
+        if timelines.fork_point(history, timeline) and timelines.agree(history, standby_wal.history)
+    ]
+    reachable = [
+        timelines.with_ordered_switches(history) for history in descendants if timelines.can_follow(history, timeline, end)
+    ]
+    candidates = [
+        _follow_history(Wal(history, standby_wal.segment_size), end, archived)
+        for history in (standby_wal.history, *reachable)
+    ]
+    best = max(candidates, key=lambda candidate: (candidate.files[-1:], candidate.wal.history.timeline))
+    missed_forks = (
+        f"Timeline {history.timeline} was left, because it branches off before {lsns.show(end)}, "
+        "which this server had passed."
+        for history in descendants
+        if history.timeline > best.wal.history.timeline and not timelines.can_follow(history, timeline, end)
     )
-    return best._replace(omissions=(*best.omissions, *forks))
+    return best._replace(omissions=(*best.omissions, *missed_forks))
 
 
-def _along(wal: Wal, end: Lsn, archived: WalFiles) -> Continuation:
-    """Follows one history up to its first hole."""
+def _follow_history(wal: Wal, end: Lsn, archived: WalFiles) -> Continuation:
+    """Returns the archived segments of one timeline history, from the LSN `end` up to the first missing one."""
     first = end // wal.segment_size
     present = {number for run in wal.runs(archived) for number in range(max(first, run.start), run.stop)}
-    names = [wal.name(number) for number in takewhile(present.__contains__, count(first))]
-    missing = first + len(names)
+    first_missing = first
+    while first_missing in present:
+        first_missing += 1
+    names = [wal.name(number) for number in range(first, first_missing)]
     # A promotion archives the end of the former timeline at once, and the first segment of its own only when that is full.
-    ended = (each for each in wal.history.switches if each.lsn > max(end, missing * wal.segment_size))
-    if (switch := next((each for each in ended if each.lsn // wal.segment_size == missing), None)) is not None:
-        former = Wal(TimelineHistory(switch.timeline), wal.segment_size)
-        is_complete = any(missing in run for run in former.runs(archived))
-        names.append(former.name(missing) + ("" if is_complete else ".partial"))
-    if max(present, default=0) <= missing:
+    # So if a timeline ends within the missing segment, the file of that timeline has the WAL up to the switch.
+    covered_until = max(end, first_missing * wal.segment_size)
+    for switch in wal.history.switches:
+        if switch.lsn > covered_until and switch.lsn // wal.segment_size == first_missing:
+            former_wal = Wal(TimelineHistory(switch.timeline), wal.segment_size)
+            is_complete = any(first_missing in run for run in former_wal.runs(archived))
+            names.append(former_wal.name(first_missing) + ("" if is_complete else ".partial"))
+            break
+    if max(present, default=0) <= first_missing:
         return Continuation(wal, tuple(names))
-    left = f"The WAL up to {wal.name(max(present))} was left, because no repository has {wal.name(missing)}."
-    return Continuation(wal, tuple(names), (left,))
+    omission = f"The WAL up to {wal.name(max(present))} was left, because no repository has {wal.name(first_missing)}."
+    return Continuation(wal, tuple(names), (omission,))

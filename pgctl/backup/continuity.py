@@ -1,4 +1,4 @@
-"""What can be restored from an archive, and where its WAL has holes. Pure.
+"""Computes which periods can be restored from an archive, and where its WAL has holes. Pure.
 
 Recovery reads segment after segment, from where its base backup began. It takes each from the newest timeline of its history
 that had begun by the end of that segment: the first segment of a timeline repeats the WAL before the switch. So files of
@@ -22,7 +22,7 @@ SEGMENT_SIZE = 16 * 1024 * 1024
 
 
 class Hole(NamedTuple):
-    """Consecutive segments that the archive lacks, or one history file."""
+    """This is a run of consecutive segments that the archive lacks, or one missing history file."""
 
     first: str
     last: str
@@ -33,12 +33,12 @@ class Hole(NamedTuple):
 
 
 class RestorablePeriod(NamedTuple):
-    """Continuous WAL up to the segment `last`, and the backups within it, oldest first."""
+    """This is a stretch of continuous WAL up to the segment `last`, with the backups within it, oldest first."""
 
     backups: tuple[Backup, ...]
     last: str
     hole: Hole | None = None
-    """What ends it; None if it reaches the end of the archive."""
+    """The hole that ends the period; None if the period reaches the end of the archive."""
 
     @property
     def since(self) -> float:
@@ -47,41 +47,47 @@ class RestorablePeriod(NamedTuple):
 
 
 class Continuity(NamedTuple):
-    """What can be restored in one timeline history. Ranges and holes are in the order of the WAL."""
+    """This says what can be restored along one timeline history. Periods and holes are in the order of the WAL."""
 
     periods: tuple[RestorablePeriod, ...] = ()
     holes: tuple[Hole, ...] = ()
-    """Those since the start of the oldest backup. Earlier WAL is of no use."""
+    """The holes since the start of the oldest backup. Earlier WAL is of no use."""
     incomplete: tuple[Backup, ...] = ()
     """Backups that cannot be restored at all, as WAL from between their start and their end is missing."""
 
     @property
     def current(self) -> RestorablePeriod | None:
-        """The range that reaches the end of the archive. Without one, only a new backup protects what is written now."""
-        return next((each for each in self.periods if each.hole is None), None)
+        """The period that reaches the end of the archive. Without one, only a new backup protects new writes."""
+        return next((period for period in self.periods if period.hole is None), None)
 
     def ignoring_hole_after(self, segment: str) -> "Continuity":
-        """Takes a last hole that lies after this segment for the end of the archive: parallel uploads end out of order."""
+        """Returns a copy in which the last period reaches the end of the archive, if its hole lies after `segment`.
+
+        Parallel uploads finish out of order, so such a hole is expected to close.
+        """
         hole = self.periods[-1].hole if self.periods else None
         if hole is None or hole.first <= segment or hole.first.endswith(".history"):
             return self
-        ranges = (*self.periods[:-1], self.periods[-1]._replace(hole=None))
-        return self._replace(periods=ranges, holes=self.holes[: self.holes.index(hole)])
+        periods = (*self.periods[:-1], self.periods[-1]._replace(hole=None))
+        return self._replace(periods=periods, holes=self.holes[: self.holes.index(hole)])
 
 
 class Wal(NamedTuple):
-    """The segments of one timeline history, which are numbered from the beginning of the WAL."""
+    """Converts between the names and the numbers of the WAL segments of one timeline history.
+
+    The number of a segment is its LSN divided by the segment size, whatever its timeline.
+    """
 
     history: TimelineHistory
     segment_size: int = SEGMENT_SIZE
 
     def name(self, number: int) -> str:
-        """The file that recovery reads for this segment."""
+        """Returns the name of the file that recovery reads for this segment."""
         high, low = divmod(number, (1 << 32) // self.segment_size)
         return f"{self.timeline(number):08X}{high:08X}{low:08X}"
 
     def timeline(self, number: int) -> int:
-        """The newest timeline that had begun by the end of this segment."""
+        """Returns the newest timeline that had begun by the end of this segment."""
         timeline = self.history.timeline
         for switch in reversed(self.history.switches):
             if number >= switch.lsn // self.segment_size:
@@ -93,9 +99,9 @@ class Wal(NamedTuple):
         return int(name[8:16], 16) * ((1 << 32) // self.segment_size) + int(name[16:24], 16)
 
     def numbers(self, names: Iterable[str]) -> list[int]:
-        """The segments of this history among these file names, sorted."""
-        segments = (found[1] for name in names if (found := re.fullmatch(SEGMENT, name)))
-        return sorted({number for name in segments if self.name(number := self.number(name)) == name})
+        """Returns the sorted numbers of those files that are segments of this history."""
+        segments = (match[1] for name in names if (match := re.fullmatch(SEGMENT, name)))
+        return sorted({self.number(name) for name in segments if self.name(self.number(name)) == name})
 
     def runs(self, files: WalFiles) -> Iterator[range]:
         """Yields the runs of consecutive segments that these files have of this history, in order."""
@@ -103,16 +109,18 @@ class Wal(NamedTuple):
             timeline = int(directory[:8], 16)
             start = self.number(f"{directory}{run.start:08X}")
             numbers = range(start, start + len(run))
-            if not self.timeline(numbers[0]) == timeline == self.timeline(numbers[-1]):
-                begin = bisect_left(numbers, timeline, key=self.timeline)
-                numbers = numbers[begin : bisect_right(numbers, timeline, key=self.timeline)]
+            is_wholly_in_history = self.timeline(numbers[0]) == timeline and self.timeline(numbers[-1]) == timeline
+            if not is_wholly_in_history:  # keep only the segments that recovery reads from this timeline
+                first_index = bisect_left(numbers, timeline, key=self.timeline)
+                numbers = numbers[first_index : bisect_right(numbers, timeline, key=self.timeline)]
             if numbers:
                 yield numbers
 
     def needed_by(self, backup: Backup) -> range:
-        """The segments without which the backup is not consistent."""
+        """Returns the numbers of the segments without which the backup is not consistent."""
         last = max(0, backup.end_lsn - 1) // self.segment_size
-        return range(min(backup.start_lsn // self.segment_size, last) if backup.start_lsn else last, last + 1)
+        first = min(backup.start_lsn // self.segment_size, last) if backup.start_lsn else last
+        return range(first, last + 1)
 
     def hole(self, missing: range) -> Hole:
         return Hole(self.name(missing[0]), self.name(missing[-1]), len(missing))
@@ -122,60 +130,69 @@ def history_name(timeline: int) -> str:
     return f"{timeline:08X}.history"
 
 
+class _Stop(NamedTuple):
+    """Recovery stops before the segment `number` because of `hole`, which is None at the end of the archive."""
+
+    number: int
+    hole: Hole | None
+
+
 def check(
     backups: Iterable[Backup],
-    timeline_history: TimelineHistory,
+    history: TimelineHistory,
     files: WalFiles,
-    size: int = SEGMENT_SIZE,
-    archived: str = "",
+    segment_size: int = SEGMENT_SIZE,
+    last_archived: str = "",
 ) -> Continuity:
-    """What can be restored on the way to the timeline of `timeline_history`. Backups of abandoned timelines are left out.
+    """Returns what can be restored along this timeline history. Backups of abandoned timelines are left out.
 
-    `archived` is a segment that the server had archived before the files were listed; without it, missing segments at the
-    very end cannot be told from those yet to come.
+    `last_archived` is a segment that the server had archived before the files were listed. Without it, missing segments at
+    the very end cannot be told from those yet to come.
     """
-    timeline_history = timelines.with_ordered_switches(timeline_history)
-    wal = Wal(timeline_history, size)
-    on_history = sorted(
-        (each for each in backups if timelines.can_follow(timeline_history, each.timeline, each.end_lsn)), key=_age
-    )
-    if not on_history:
+    history = timelines.with_ordered_switches(history)
+    wal = Wal(history, segment_size)
+    in_history = [backup for backup in backups if timelines.can_follow(history, backup.timeline, backup.end_lsn)]
+    in_history.sort(key=lambda backup: (backup.end_lsn, backup.ended))
+    if not in_history:
         return Continuity()
     present = list(wal.runs(files))
-    end = max(
-        [*(run[-1] for run in present), *wal.numbers([archived]), *(wal.needed_by(backup)[-1] for backup in on_history)]
-    )
-    gaps = list(_gaps(present, min(wal.needed_by(backup)[0] for backup in on_history), end))
-    # Where recovery stops, and why. Without its history file it does not find the way into the last timeline.
-    stops = [(gap[0], wal.hole(gap)) for gap in gaps]
-    history_file = history_name(timeline_history.timeline)
-    lacks_history_file = timeline_history.switches and history_file not in files.histories
-    stop_at_switch = (
-        [(timeline_history.switches[-1].lsn // size, Hole(history_file, history_file))] if lacks_history_file else []
-    )
+    needed = [wal.needed_by(backup) for backup in in_history]
+    first_number = min(numbers[0] for numbers in needed)
+    last_number = max([*(numbers[-1] for numbers in (*present, *needed)), *wal.numbers([last_archived])])
+    stop_at_gap = {gap: _Stop(gap[0], wal.hole(gap)) for gap in _gaps(present, first_number, last_number)}
 
-    def stop_of(backup: Backup) -> tuple[int, Hole | None]:
+    def stops_after(backup: Backup) -> list[_Stop]:
+        """Returns the holes that a recovery from this backup runs into."""
         start = wal.needed_by(backup)[0]
-        ahead = [stop for stop, gap in zip(stops, gaps, strict=True) if gap[-1] >= start]
-        return min(ahead + (stop_at_switch if backup.timeline < timeline_history.timeline else []), default=(end + 1, None))
+        stops = [stop for gap, stop in stop_at_gap.items() if gap[-1] >= start]
+        return stops + _stops_at_switch(backup, wal, files)
 
-    usable = [backup for backup in on_history if stop_of(backup)[0] > wal.needed_by(backup)[-1]]
-    ranges = (
-        RestorablePeriod(tuple(within), wal.name(stop - 1), hole)
-        for (stop, hole), within in groupby(sorted(usable, key=lambda backup: stop_of(backup)[0]), stop_of)
-    )
-    holes = sorted(stops + (stop_at_switch if on_history[0].timeline < timeline_history.timeline else []))
+    def first_stop(backup: Backup) -> _Stop:
+        return min(stops_after(backup), default=_Stop(last_number + 1, None))
+
+    usable = [backup for backup in in_history if first_stop(backup).number > wal.needed_by(backup)[-1]]
+    # The backups whose recovery stops at the same place form one period.
+    by_stop = groupby(sorted(usable, key=lambda backup: first_stop(backup).number), first_stop)
+    periods = [RestorablePeriod(tuple(group), wal.name(stop.number - 1), stop.hole) for stop, group in by_stop]
+    all_stops = [*stop_at_gap.values(), *_stops_at_switch(in_history[0], wal, files)]
     return Continuity(
-        tuple(ranges), tuple(hole for _, hole in holes), tuple(each for each in on_history if each not in usable)
+        periods=tuple(periods),
+        holes=tuple(stop.hole for stop in sorted(all_stops) if stop.hole is not None),
+        incomplete=tuple(backup for backup in in_history if backup not in usable),
     )
 
 
-def _age(backup: Backup) -> tuple[int, float]:
-    return backup.end_lsn, backup.ended
+def _stops_at_switch(backup: Backup, wal: Wal, files: WalFiles) -> list[_Stop]:
+    """Returns a stop at the last timeline switch if recovery from the backup must cross it, and its history file is gone."""
+    history = wal.history
+    history_file = history_name(history.timeline)
+    if history.switches and history_file not in files.histories and backup.timeline < history.timeline:
+        return [_Stop(history.switches[-1].lsn // wal.segment_size, Hole(history_file, history_file))]
+    return []
 
 
 def _gaps(present: Iterable[range], first: int, last: int) -> Iterator[range]:
-    """The runs of numbers from `first` to `last` that are in none of the sorted runs."""
+    """Yields the runs of numbers from `first` to `last` that are in none of the sorted runs."""
     expected = first
     for run in (*present, range(last + 1, last + 2)):
         if run.start > expected:

@@ -1,4 +1,7 @@
-"""Which settings of a lost cluster the restored one takes over, and which it leaves out. Pure."""
+"""Decides which settings of a lost cluster a cluster restored from its backups takes over, and which it omits. Pure.
+
+Throughout, `former` is the `/config` document of the lost cluster.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -12,26 +15,31 @@ from pgctl.setup.proxy import access
 
 Document = Mapping[str, object]
 
-_NEVER = ("pause", "standby_cluster")
+_NEVER_RESTORED = ("pause", "standby_cluster")
 _NOT_FOR_A_COPY = ("notify", "slots", *settings_table.BY_NAME["slots"].older)
-"""Nobody would read a copy's slots, and they would fill its disk."""
-_PORTABLE = r"(parameters|pg_hba|pg_ident).*|use_(pg_rewind|slots)|remove_data_directory_.*|pg_ctl_timeout"
-"""Keys of the section `postgresql`. The others name files, programs or poolers of the lost hosts."""
-_OF_A_HOST = r"ssl|ssl_.*_(file|dir)|ssl_passphrase_command|archive_(mode|command|library)|log_(directory|filename)"
+"""A staging copy must send no alerts. Nobody would read its slots, and they would fill its disk."""
+_PORTABLE_KEYS = r"(parameters|pg_hba|pg_ident).*|use_(pg_rewind|slots)|remove_data_directory_.*|pg_ctl_timeout"
+"""Matches the keys of `postgresql` that are restored. The others name files, programs or poolers of lost hosts."""
+_HOST_SPECIFIC_PARAMETERS = (
+    r"ssl|ssl_.*_(file|dir)|ssl_passphrase_command|archive_(mode|command|library)|log_(directory|filename)"
+)
 _BYTES = {"": 8192, "B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
 """The units of shared_buffers, which without one counts blocks."""
 
 
 class Destination(NamedTuple):
-    """The new cluster. `own`: the settings that it would begin with; `memory`: bytes of its host, 0 if unknown."""
+    """This is the new cluster, into which the settings are restored."""
 
-    own: Document
+    initial_settings: Document
+    """The settings that it would begin with otherwise."""
     memory: int
+    """The bytes of memory of its host; 0 if unknown."""
     copy: bool = False
+    """Whether it is a staging copy of a cluster that still runs."""
 
 
 def read_proxy(former: Document) -> Proxy:
-    """No proxies if the setting is unusable."""
+    """Returns the proxies in these settings; none if the setting is invalid."""
     try:
         return proxy_setting.read(former.get("proxy") or {})
     except ValueError:
@@ -39,61 +47,81 @@ def read_proxy(former: Document) -> Proxy:
 
 
 def with_pg_hba(former: Document, pg_hba: str) -> Document:
-    """The settings with the lines of the backup's pg_hba.conf, if it has any."""
+    """Returns the settings with the rules from the text of the backup's pg_hba.conf, if it has any."""
     lines = pg_syntax.hba_rules(pg_hba)
-    return {**former, "postgresql": {**_section(former), "pg_hba": lines}} if lines else former
+    return {**former, "postgresql": {**_postgresql_section(former), "pg_hba": lines}} if lines else former
 
 
-def restored_settings(former: Document, target: Destination) -> dict[str, object]:
-    """The new cluster's settings, without proxies."""
-    former = access.with_proxy(former, read_proxy(former), Proxy())
-    section = {**_section(target.own)}
-    for key, value in _section(former).items():
-        if value is None or not re.fullmatch(_PORTABLE, key):
+def restored_settings(former: Document, destination: Destination) -> dict[str, object]:
+    """Returns the new cluster's settings, without proxies."""
+    former = _without_proxies(former)
+    initial_section = _postgresql_section(destination.initial_settings)
+    section = dict(initial_section)
+    for key, value in _postgresql_section(former).items():
+        if value is None or not re.fullmatch(_PORTABLE_KEYS, key):
             continue
         if key.startswith("parameters"):
-            kept = {name: each for name, each in json_values.fields(value).items() if _suits(name, each, target.memory)}
-            value = {**json_values.fields(section.get(key)), **kept}
+            parameters = json_values.fields(value).items()
+            portable = {name: setting for name, setting in parameters if _is_portable(name, setting, destination.memory)}
+            value = {**json_values.fields(section.get(key)), **portable}
         elif key.startswith("pg_hba"):
-            value = _admitting_agents(json_values.texts(value), json_values.texts(_section(target.own).get("pg_hba")))
+            value = _merge_pg_hba(json_values.texts(value), json_values.texts(initial_section.get("pg_hba")))
         section[key] = value
-    left_out = (*_NEVER, *(_NOT_FOR_A_COPY if target.copy else ()))
-    mark = {"staging_copy": True} if target.copy else {}
-    return {key: value for key, value in former.items() if key not in left_out} | {"postgresql": section} | mark
+    omitted_keys = (*_NEVER_RESTORED, *_NOT_FOR_A_COPY) if destination.copy else _NEVER_RESTORED
+    settings = {key: value for key, value in former.items() if key not in omitted_keys}
+    settings["postgresql"] = section
+    if destination.copy:
+        settings["staging_copy"] = True
+    return settings
 
 
 def omitted_settings(former: Document, new: Document) -> tuple[str, ...]:
-    """The names of the settings that `restored_settings` has left out or replaced."""
-    former = access.with_proxy(former, read_proxy(former), Proxy())
-    before = _section(former)
-    after = _section(new)
+    """Returns the names of the settings that `restored_settings` has left out of `new`, or has replaced."""
+    former = _without_proxies(former)
+    former_section = _postgresql_section(former)
+    new_section = _postgresql_section(new)
     names = [key for key, value in former.items() if value and key not in new]
-    for key, value in before.items():
+    for key, value in former_section.items():
         if key.startswith("parameters"):
-            now = json_values.fields(after.get(key))
-            names += [name for name, each in json_values.fields(value).items() if not _same(each, now.get(name))]
-        elif value and not key.startswith("pg_hba") and value != after.get(key):
+            new_parameters = json_values.fields(new_section.get(key))
+            names += [
+                name
+                for name, setting in json_values.fields(value).items()
+                if not _is_same_value(setting, new_parameters.get(name))
+            ]
+        elif value and not key.startswith("pg_hba") and value != new_section.get(key):
             names.append(f"postgresql.{key}")
     return tuple(dict.fromkeys(names))
 
 
-def _section(document: Document) -> Document:
+def _without_proxies(former: Document) -> Document:
+    return access.with_proxy(former, read_proxy(former), Proxy())
+
+
+def _postgresql_section(document: Document) -> Document:
     return json_values.fields(document.get("postgresql"))
 
 
-def _same(one: object, other: object) -> bool:
-    return str(one) == str(other) or (parse_bool(str(one)) is not None and parse_bool(str(one)) == parse_bool(str(other)))
+def _is_same_value(one: object, other: object) -> bool:
+    if str(one) == str(other):
+        return True
+    as_boolean = parse_bool(str(one))
+    return as_boolean is not None and as_boolean == parse_bool(str(other))
 
 
-def _suits(name: str, value: object, memory: int) -> bool:
-    """Whether a server starts with this parameter on another host."""
+def _is_portable(name: str, value: object, memory: int) -> bool:
+    """Returns whether a server is sure to start with this parameter on another host, which has `memory` bytes."""
     if name == "shared_buffers":
         size = re.fullmatch(r"(\d+) *([kMGT]?B|)", str(value).strip())
         return size is not None and int(size[1]) * _BYTES[size[2]] <= memory / 2
-    return not (re.fullmatch(_OF_A_HOST, name) or (name == "huge_pages" and parse_bool(str(value))))
+    requires_huge_pages = name == "huge_pages" and parse_bool(str(value))
+    return not (re.fullmatch(_HOST_SPECIFIC_PARAMETERS, name) or requires_huge_pages)
 
 
-def _admitting_agents(lines: Sequence[str], own: Sequence[str]) -> list[str]:
-    """The lines of a cluster that `pgctl setup` made stay as they are. Any others come after those of the new host."""
-    of_members = {line for line in own if "clientcert" in line}
-    return list(lines) if of_members <= set(lines) else list(dict.fromkeys((*own, *lines)))
+def _merge_pg_hba(former_lines: Sequence[str], initial_lines: Sequence[str]) -> list[str]:
+    """Returns pg_hba.conf lines that include the former cluster's, and let the new agents log in.
+
+    Lines that admit the agents already, as those from `pgctl setup` do, stay as they are. Otherwise the new host's go first.
+    """
+    agent_lines = {line for line in initial_lines if "clientcert" in line}
+    return list(former_lines) if agent_lines <= set(former_lines) else list(dict.fromkeys((*initial_lines, *former_lines)))

@@ -1,10 +1,12 @@
-"""Chooses the timeline history to restore when there is only the repository to ask. See `ownership` for its records.
+"""Chooses the timeline history to restore when the cluster is lost and only its repository can be asked.
 
-The recorded timeline is the service's. A later one that nobody has recorded may be a failover just before the loss, or a
-server that was promoted by mistake. It is followed only if no archived WAL is lost by that. Otherwise the operator chooses.
+Several clusters may have archived into one repository. The *service* is the one that the applications wrote to. The cluster
+that owns the repository leaves a *record* of each of its timelines there (see `ownership`), so the last recorded timeline is
+the service's. A later, unrecorded timeline may come from a failover just before the loss, or from a server that was promoted
+by mistake. It is followed only if no archived WAL is lost by that. Otherwise the operator must choose.
 
-The operator also chooses if a former owner has archived after it was replaced. A rebuild takes the repository in the belief
-that its cluster is lost, and such WAL disproves that.
+The operator must also choose if a former owner has archived WAL after it was replaced. A rebuild takes the repository over
+in the belief that the former owner is lost, and such WAL disproves that.
 """
 
 import re
@@ -44,151 +46,188 @@ def show_time(seconds: float) -> str:
 
 
 class Histories:
-    """The timelines of one archive. Files are read when they are needed, so each method may raise ServerError."""
+    """Answers questions about the timelines of one archive. It reads files lazily, so each method may raise ServerError."""
 
     def __init__(self, ask: AskPgBackRest, archive: Archive, inventory: Inventory) -> None:
         self._archive = archive
         self._records = ownership.parse_records(inventory.top_level_names)
-        self._with_file = timelines_with_history_file(inventory.top_level_names)
-        self._last = {int(name[:8], 16): name for name in sorted(inventory.files.ends)}
+        self._timelines_with_file = timelines_with_history_file(inventory.top_level_names)
+        self._last_segments = {int(name[:8], 16): name for name in sorted(inventory.files.ends)}
+        """The last archived segment of each timeline, in ascending order of the timelines."""
         self._read_time = inventory.read_time
         self._read_history = cache(partial(contents.read_history, ask, archive))
-        self.record = self._records[-1] if self._records else None
+        self.last_record = self._records[-1] if self._records else None
 
     def choose(self, to: datetime | None = None) -> TimelineHistory:
-        """Returns the history that leads to the service's data at that time, or to its last. Raises Undecided."""
-        line = self._of_service()
+        """Returns the history that leads to the service's data at the time `to`, or to its latest.
+
+        Raises AmbiguousHistory.
+        """
+        history = self._service_history()
         if to is not None:
-            line = self._before_recoveries(line, to.timestamp())
-        archived = self.archived_part(line)
-        is_reached_earlier = to is not None and to.timestamp() < self._began(line)
-        if self.needs_first_segment(line) and not is_reached_earlier:
+            history = self._history_serving_at(history, to.timestamp())
+        archived = self.archived_part(history)
+        ends_before_last_timeline = to is not None and to.timestamp() < self._began_at(history)
+        if self.needs_first_segment(history) and not ends_before_last_timeline:
             raise AmbiguousHistory(
-                f"the service continued on timeline {line.timeline}, of which no WAL was archived",
+                f"the service continued on timeline {history.timeline}, of which no WAL was archived",
                 detail=f"{self.describe(archived)}, which goes beyond the point where the service left it",
                 hint=f"Restore that with --timeline {archived.timeline}, if need be with --to.",
             )
         return archived
 
     def history(self, timeline: int) -> TimelineHistory:
-        if timeline not in self._with_file:
+        """Returns the history of a timeline. Without a history file it has no ancestors."""
+        if timeline not in self._timelines_with_file:
             return TimelineHistory(timeline)
         return self._read_history(continuity.history_name(timeline))
 
     def has_wal(self, timeline: int) -> bool:
-        return timeline in self._last
+        return timeline in self._last_segments
 
-    def archived_part(self, line: TimelineHistory) -> TimelineHistory:
+    def archived_part(self, history: TimelineHistory) -> TimelineHistory:
         """Returns the history without its last timelines, as far as those have no WAL in the archive yet."""
-        return next((each for each in reversed(timelines.lineage(line)) if self.has_wal(each.timeline)), line)
-
-    def loses_wal(self, rival: TimelineHistory, line: TimelineHistory) -> bool:
-        """Returns whether the last timeline of `rival` has archived segments that are no part of `line`."""
-        last = self._last.get(rival.timeline)
-        return last is not None and not Wal(timelines.with_ordered_switches(line), self._archive.segment_size).numbers(
-            [last]
+        return next(
+            (ancestor for ancestor in reversed(timelines.lineage(history)) if self.has_wal(ancestor.timeline)), history
         )
 
-    def needs_first_segment(self, line: TimelineHistory) -> bool:
-        """Returns whether its last timeline has no WAL yet, so that recovery would take abandoned WAL in its place."""
-        archived = self.archived_part(line)
-        return archived != line and self.loses_wal(archived, line)
+    def loses_wal(self, other: TimelineHistory, history: TimelineHistory) -> bool:
+        """Returns whether following `history` would lose WAL that the last timeline of `other` has archived."""
+        last_segment = self._last_segments.get(other.timeline)
+        if last_segment is None:
+            return False
+        wal = Wal(timelines.with_ordered_switches(history), self._archive.segment_size)
+        return not wal.numbers([last_segment])
 
-    def describe(self, line: TimelineHistory) -> str:
-        recorded = [f"recorded by {each.cluster}" for each in self._records if each.timeline == line.timeline]
-        forks = [f"left timeline {each.timeline} at {lsns.show(each.lsn)}" for each in line.switches]
+    def needs_first_segment(self, history: TimelineHistory) -> bool:
+        """Returns whether the last timeline has no archived WAL yet, so that recovery would replay abandoned WAL instead."""
+        archived = self.archived_part(history)
+        return archived != history and self.loses_wal(archived, history)
+
+    def describe(self, history: TimelineHistory) -> str:
+        """Returns a text such as `timeline 3 (recorded by prod, left timeline 2 at 0/5000000) has WAL until ...`."""
+        recorded = [f"recorded by {record.cluster}" for record in self._records if record.timeline == history.timeline]
+        forks = [f"left timeline {switch.timeline} at {lsns.show(switch.lsn)}" for switch in history.switches]
         about = ", ".join((*recorded[-1:], *forks[-1:]))
-        wal = f"WAL until {show_time(self._ended(line))}" if self.has_wal(line.timeline) else "no WAL"
-        return f"timeline {line.timeline} ({about}) has {wal}" if about else f"timeline {line.timeline} has {wal}"
+        wal = f"WAL until {show_time(self._last_archived_at(history))}" if self.has_wal(history.timeline) else "no WAL"
+        return f"timeline {history.timeline} ({about}) has {wal}" if about else f"timeline {history.timeline} has {wal}"
 
     def describe_after(self, timeline: int) -> tuple[str, ...]:
         """Describes each timeline with WAL and a higher number."""
-        return tuple(self.describe(self.history(number)) for number in self._last if number > timeline)
+        return tuple(self.describe(self.history(number)) for number in self._last_segments if number > timeline)
 
-    def describe_others(self, line: TimelineHistory) -> tuple[str, ...]:
+    def describe_others(self, history: TimelineHistory) -> tuple[str, ...]:
         """Describes the timelines that somebody might expect instead: those of former owners, and higher ones."""
-        last_of_owner = {each.owner: each.timeline for each in self._records}
-        former = (self.history(number) for number in sorted(set(last_of_owner.values())) if number < line.timeline)
-        return (*(self.describe(each) for each in former if self.loses_wal(each, line)), *self.describe_after(line.timeline))
+        last_timeline_by_owner = {record.owner: record.timeline for record in self._records}
+        descriptions = []
+        for timeline in sorted(set(last_timeline_by_owner.values())):
+            if timeline < history.timeline and self.loses_wal(self.history(timeline), history):
+                descriptions.append(self.describe(self.history(timeline)))
+        return (*descriptions, *self.describe_after(history.timeline))
 
-    def require(self, line: TimelineHistory) -> None:
+    def require(self, history: TimelineHistory) -> None:
         """Raises ServerError unless a rebuild would get all that a cluster with this history has archived."""
         chosen = self.choose()
-        if chosen.timeline != self.archived_part(line).timeline or not timelines.agree(chosen, line):
+        if chosen.timeline != self.archived_part(history).timeline or not timelines.agree(chosen, history):
             raise ServerError(
-                f"a rebuild would not restore this cluster's timeline {line.timeline}, but another history",
+                f"a rebuild would not restore this cluster's timeline {history.timeline}, but another history",
                 detail=self.describe(chosen),
             )
 
-    def _of_service(self) -> TimelineHistory:
-        record = self.record
-        unrecorded = [self.history(number) for number in self._last if record is None or number > record.highest]
+    def _service_history(self) -> TimelineHistory:
+        """Returns the newest history, unless another one may be the service's as well. Raises AmbiguousHistory then."""
+        record = self.last_record
+        unrecorded = [self.history(number) for number in self._last_segments if record is None or number > record.highest]
         recorded = [self.history(record.timeline)] if record is not None else []
         newest = (unrecorded or recorded or [TimelineHistory(1)])[-1]
-        survivors = [each for each in self._outliving_their_replacement() if self.loses_wal(each, newest)]
-        rivals = survivors + [each for each in recorded if each != newest and not self._leads_to(each, newest)]
-        rivals += [each for each in unrecorded[:-1] if self._is_rival(each, newest)]
+        rivals = [other for other in self._surviving_former_owners() if self.loses_wal(other, newest)]
+        rivals += [other for other in recorded if other != newest and not self._continues_without_loss(other, newest)]
+        rivals += [other for other in unrecorded[:-1] if self._is_rival(other, newest)]
         if rivals:
-            possible = (*rivals, newest)
-            choices = " or ".join(f"--timeline {each.timeline}" for each in possible)
+            candidates = (*rivals, newest)
+            choices = " or ".join(f"--timeline {candidate.timeline}" for candidate in candidates)
             raise AmbiguousHistory(
                 "the repository has more than one history that may be the service's",
-                detail="; ".join(map(self.describe, possible)),
+                detail="; ".join(map(self.describe, candidates)),
                 hint=f"Choose the one that your applications wrote to, with {choices}. If its cluster runs, "
                 "`pgctl backup enable REPOSITORY --take-over` there records that choice.",
             )
         return newest
 
-    def _outliving_their_replacement(self) -> list[TimelineHistory]:
-        """Returns the timelines of former owners that got WAL after the last take-over. In a pair the term decides."""
-        claim = next((each for each in self._records if each.owner == self._records[-1].owner), None)
-        if claim is None:
-            return []
-        last_of_owner = {each.owner: each for each in self._records}
-        unpaired = {each.timeline for each in last_of_owner.values() if not claim.pair or each.pair != claim.pair}
-        former = (self.history(number) for number in self._last if number in unpaired and number < claim.timeline)
-        return [each for each in former if self._ended(each) >= self._read_time(claim.name)]
+    def _surviving_former_owners(self) -> list[TimelineHistory]:
+        """Returns the histories of former owners that archived WAL after the present owner took the repository over.
 
-    def _leads_to(self, earlier: TimelineHistory, line: TimelineHistory) -> bool:
-        return timelines.fork_point(line, earlier.timeline) is not None and not self.loses_wal(earlier, line)
-
-    def _is_rival(self, other: TimelineHistory, line: TimelineHistory) -> bool:
-        """Returns whether `other` has WAL of its own to restore, and did not end when `line` took its place."""
-        has_backup = any(catalog.is_in_history(each.backup, other) for each in self._archive.stored_backups)
-        if not has_backup or not self.loses_wal(other, line):
-            return False
-        successor = next(each for each in timelines.lineage(line) if each.timeline > other.timeline)
-        if timelines.fork_point(line, other.timeline) is None and not _is_recovery(successor):
-            return True
-        began = self._began(successor)
-        return self._ended(other) > max(began, min(began + _HANDED_OVER_WITHIN, self._ended(line)))
-
-    def _before_recoveries(self, line: TimelineHistory, moment: float) -> TimelineHistory:
-        """Returns the history that served at that moment, which a point-in-time recovery since then has abandoned.
-
-        It is continued through failovers: recovery needs a commit after its target, which may be on the next timeline.
+        The owner's own partner in a pair does not count, because between those two the higher term decides.
         """
-        own = timelines.lineage(line)
-        if not any(_is_recovery(each) and self._began(each) > moment for each in own):
-            return line
-        known = {each.timeline for each in own} | {each.timeline for each in self._records}
-        first_recorded = self._records[0].timeline if self._records else line.timeline
-        lines = [self.history(number) for number in self._last if number in known or number < first_recorded]
-        lines.sort(key=self._began)
-        serving = next((each for each in reversed(lines) if self._began(each) <= moment), own[0])
-        for later in sorted(lines, key=lambda each: each not in own):
+        take_over = next((record for record in self._records if record.owner == self._records[-1].owner), None)
+        if take_over is None:
+            return []
+        last_records = {record.owner: record for record in self._records}.values()
+        outside_pair = {record.timeline for record in last_records if not take_over.pair or record.pair != take_over.pair}
+        former_histories = (
+            self.history(timeline)
+            for timeline in self._last_segments
+            if timeline in outside_pair and timeline < take_over.timeline
+        )
+        return [
+            history for history in former_histories if self._last_archived_at(history) >= self._read_time(take_over.name)
+        ]
+
+    def _continues_without_loss(self, earlier: TimelineHistory, history: TimelineHistory) -> bool:
+        """Returns whether `history` descends from `earlier`, and includes all of its archived WAL."""
+        return timelines.fork_point(history, earlier.timeline) is not None and not self.loses_wal(earlier, history)
+
+    def _is_rival(self, other: TimelineHistory, history: TimelineHistory) -> bool:
+        """Returns whether `other` has restorable WAL that `history` lacks, and did not end when `history` replaced it."""
+        has_backup = any(catalog.is_in_history(stored.backup, other) for stored in self._archive.stored_backups)
+        if not has_backup or not self.loses_wal(other, history):
+            return False
+        successor = next(ancestor for ancestor in timelines.lineage(history) if ancestor.timeline > other.timeline)
+        is_ancestor = timelines.fork_point(history, other.timeline) is not None
+        if not is_ancestor and not _is_recovery(successor):
+            return True
+        replaced_at = self._began_at(successor)
+        other_ended_at = self._last_archived_at(other)
+        # Late uploads are tolerated for a short time, but not after the last WAL of `history`.
+        tolerated_until = min(replaced_at + _HANDED_OVER_WITHIN, self._last_archived_at(history))
+        return other_ended_at > max(replaced_at, tolerated_until)
+
+    def _history_serving_at(self, history: TimelineHistory, moment: float) -> TimelineHistory:
+        """Returns the history that served at `moment`: `history`, unless a later point-in-time recovery abandoned it.
+
+        An abandoned history is continued through its later failovers, because recovery needs a commit after its target, and
+        that may be on the next timeline.
+        """
+        lineage = timelines.lineage(history)
+        if not any(_is_recovery(ancestor) and self._began_at(ancestor) > moment for ancestor in lineage):
+            return history
+        service_timelines = {ancestor.timeline for ancestor in lineage} | {record.timeline for record in self._records}
+        first_recorded = self._records[0].timeline if self._records else history.timeline
+        candidates = [
+            self.history(timeline)
+            for timeline in self._last_segments
+            if timeline in service_timelines or timeline < first_recorded
+        ]
+        candidates.sort(key=self._began_at)
+        serving = next((other for other in reversed(candidates) if self._began_at(other) <= moment), lineage[0])
+        for later in sorted(candidates, key=lambda other: other not in lineage):  # the ancestors of `history` go first
             parent = later.switches[-1].timeline if later.switches else None
-            if parent == serving.timeline and self._began(later) > moment and not _is_recovery(later):
+            if parent == serving.timeline and self._began_at(later) > moment and not _is_recovery(later):
                 serving = later
         return serving
 
-    def _began(self, line: TimelineHistory) -> float:
-        return self._read_time(continuity.history_name(line.timeline)) if line.timeline in self._with_file else 0
+    def _began_at(self, history: TimelineHistory) -> float:
+        """Returns when the history file of the last timeline was archived; 0 without such a file."""
+        return (
+            self._read_time(continuity.history_name(history.timeline))
+            if history.timeline in self._timelines_with_file
+            else 0
+        )
 
-    def _ended(self, line: TimelineHistory) -> float:
-        return self._read_time(self._last[line.timeline])
+    def _last_archived_at(self, history: TimelineHistory) -> float:
+        return self._read_time(self._last_segments[history.timeline])
 
 
-def _is_recovery(line: TimelineHistory) -> bool:
+def _is_recovery(history: TimelineHistory) -> bool:
     """Returns whether a point-in-time recovery began its last timeline."""
-    return bool(line.switches) and line.switches[-1].reason.startswith(served.RECOVERY_STOP_REASONS)
+    return bool(history.switches) and history.switches[-1].reason.startswith(served.RECOVERY_STOP_REASONS)

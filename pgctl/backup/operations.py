@@ -1,4 +1,8 @@
-"""What an agent can be asked about backups, repositories and point-in-time recovery."""
+"""Declares the REST operations for backups, repositories and point-in-time recovery, for both the agent and its clients.
+
+In every body, `which` says whether the first or the second repository is meant. Several operations share a path, and `verb`
+has the fields of the body that tell them apart. `within` is the agent's time limit in seconds.
+"""
 
 from datetime import UTC, datetime
 from functools import partial
@@ -25,15 +29,17 @@ def _read_time(value: object) -> datetime:
 
 
 class Target(NamedTuple):
-    """A recovery target. `candidate` is the member that has reached it, and `check` the client's name for a dry run."""
+    """This is a recovery target."""
 
     to: Annotated[datetime, Form(_read_time, datetime.isoformat)]
     candidate: str = ""
+    """In a handover, the member that has recovered to the target and is to become the leader."""
     check: Annotated[str, Form(str)] = ""
+    """In a dry run, the name that the client chose for it, and by which it polls."""
 
 
 class ArchiveCheck(NamedTuple):
-    """A dry run's `progress`, its `error`, or what it has read. An agent that is too old lists its `backups` instead."""
+    """This is the state of a dry run: its `progress`, or its `error`, or the backup and the WAL that it has read."""
 
     progress: str | None = None
     error: str | None = None
@@ -44,47 +50,54 @@ class ArchiveCheck(NamedTuple):
     segments: int | None = None
     backup_verified: bool | None = None
     backups: object = None
+    """An agent that is too old for dry runs answers with this list instead."""
 
 
 class UsedArchive(NamedTuple):
+    """`used` names the archive of the agent's last restore."""
+
     used: str
 
 
 class RunRequest(NamedTuple):
+    """This requests a backup or a restore test."""
+
     kind: Annotated[str, Literal[FULL, INCREMENTAL, RESTORE_TEST]] = INCREMENTAL
     which: Ordinal = Ordinal.FIRST
 
 
 class RunRequested(NamedTuple):
-    """The run will have a number after `runs`."""
+    """`runs` counts the runs so far, so the requested one will have a higher number."""
 
     runs: int
     which: Ordinal = Ordinal.FIRST
 
 
 class RepositoryRequest(NamedTuple):
-    """`to` is the member that lacks the keys."""
+    """This names a repository. In SHARE_KEYS, `to` is the member that lacks its keys."""
 
     which: Ordinal = Ordinal.FIRST
     to: str = ""
 
 
 class Proposal(NamedTuple):
+    """This has the location, the options and the secrets of a repository that a member is to check or to use."""
+
     repository: Annotated[Repository, Form(repositories.read, Repository.as_mapping)]
     which: Ordinal = Ordinal.FIRST
 
 
 class RepositoryListing(NamedTuple):
-    """In JSON the fields of `state` stand beside the others."""
+    """This is a repository's state and its backups. In JSON the fields of `state` are at the top level."""
 
     state: Annotated[RepositoryState, Form(backup_document.read_repository)]
     backups: tuple[Run, ...] = ()
     which: Ordinal = Ordinal.FIRST
 
 
-def _write_contents(contents: RepositoryListing) -> Document:
-    listed = [backup_document.to_mapping(run) for run in contents.backups]
-    return {**backup_document.to_mapping(contents.state), "backups": listed, "which": contents.which}
+def _write_listing(listing: RepositoryListing) -> Document:
+    listed = [backup_document.to_mapping(run) for run in listing.backups]
+    return {**backup_document.to_mapping(listing.state), "backups": listed, "which": listing.which}
 
 
 def _read_handover(body: Document) -> FailoverRequest:
@@ -93,25 +106,35 @@ def _read_handover(body: Document) -> FailoverRequest:
 
 
 _HANDOVER = Form(_read_handover, lambda request: {"candidate": request.candidate, "to": request.restored_to})
-_CONTENTS = Form(lambda body: bodies.read(RepositoryListing, {**body, "state": body}), _write_contents)
-_CHECKED: Form[ArchiveCheck] = Form(partial(bodies.read, ArchiveCheck), bodies.write_without_defaults)
-_LIST = Form(read_backups, write_backups)
+_REPOSITORY_LISTING = Form(lambda body: bodies.read(RepositoryListing, {**body, "state": body}), _write_listing)
+_ARCHIVE_CHECK: Form[ArchiveCheck] = Form(partial(bodies.read, ArchiveCheck), bodies.write_without_defaults)
+_BACKUP_LIST = Form(read_backups, write_backups)
 
 CHECK_HANDOVER = Operation(
     "POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": ANY_VALUE, "dry_run": True}
 )
 HAND_OVER = Operation("POST", "/recover", Level.ADMINISTER, _HANDOVER, str, verb={"candidate": ANY_VALUE})
-RECOVER = Operation("POST", "/recover", Level.ADMINISTER, Target, str, 150)  # the archive is asked for backups and WAL
-CHECK_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, Target, _CHECKED, 65, {"to": ANY_VALUE, "check": ANY_VALUE})
-LIST_FOR_TARGET = Operation("POST", "/backups", Level.OPERATE, Target, _LIST, 65, {"to": ANY_VALUE})
+RECOVER = Operation("POST", "/recover", Level.ADMINISTER, Target, str, within=150)  # it first reads the archive
+CHECK_ARCHIVE = Operation(
+    "POST", "/backups", Level.OPERATE, Target, _ARCHIVE_CHECK, within=65, verb={"to": ANY_VALUE, "check": ANY_VALUE}
+)
+LIST_FOR_TARGET = Operation("POST", "/backups", Level.OPERATE, Target, _BACKUP_LIST, within=65, verb={"to": ANY_VALUE})
 LIST_LINKS = Operation(
     "POST", "/backups", Level.OPERATE, NO_BODY, bodies.form_requiring("active", Links), 65, {"links": True}
 )
-NAME_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, 65, {"used": True})
-LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _LIST, 65)
-REQUEST_RUN = Operation("POST", "/backup", Level.OPERATE, RunRequest, RunRequested, 90)
-READ_REPOSITORY = Operation("POST", "/backup-check", Level.OPERATE, RepositoryRequest, _CONTENTS, 90)
-CHECK_REPOSITORY = Operation("POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, 90, {"step": "check"})
-CREATE_REPOSITORY = Operation("POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, 90, {"step": "create"})
-INSTALL_KEYS = Operation("POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, 90, {"step": "install"})
-SHARE_KEYS = Operation("POST", "/backup-repository", Level.ADMINISTER, RepositoryRequest, HostCheck, 90, {"step": "share"})
+NAME_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, within=65, verb={"used": True})
+LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _BACKUP_LIST, within=65)
+REQUEST_RUN = Operation("POST", "/backup", Level.OPERATE, RunRequest, RunRequested, within=90)
+READ_REPOSITORY = Operation("POST", "/backup-check", Level.OPERATE, RepositoryRequest, _REPOSITORY_LISTING, within=90)
+CHECK_REPOSITORY = Operation(
+    "POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, within=90, verb={"step": "check"}
+)
+CREATE_REPOSITORY = Operation(
+    "POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, within=90, verb={"step": "create"}
+)
+INSTALL_KEYS = Operation(
+    "POST", "/backup-repository", Level.ADMINISTER, Proposal, HostCheck, within=90, verb={"step": "install"}
+)
+SHARE_KEYS = Operation(
+    "POST", "/backup-repository", Level.ADMINISTER, RepositoryRequest, HostCheck, within=90, verb={"step": "share"}
+)

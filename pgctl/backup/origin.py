@@ -1,4 +1,4 @@
-"""Chooses what a new cluster is restored from when only the repository is left, and how its first agent does that."""
+"""Plans the restore of a new cluster from a repository alone, and builds the bootstrap method that its first agent runs."""
 
 import math
 import shlex
@@ -19,19 +19,21 @@ BOOTSTRAP_METHOD = "from_backup"
 FORMER_SETTINGS_FILES = ("patroni.dynamic.json", "pg_hba.conf")
 """The backup's files with the lost cluster's settings. The agent replaces them, so they are copied first."""
 RECEIPT_FILE = "restored-with"
-"""The file in which the bootstrap method notes `Origin.options`. A later run of the command may have been given others."""
-_WITHOUT = "Without --timeline the service's own is restored."
+"""The file in which the bootstrap method notes `RestorePlan.options`. A later run may have been given others."""
+_TIMELINE_HINT = "Without --timeline the service's own is restored."
 
 
 class RestorePlan(NamedTuple):
-    """A backup, and the WAL to replay. `to` None: all of it. `current`: the repository's last system identifier."""
+    """This is the backup to restore, and the WAL to replay after it."""
 
     contents: Contents
     period: RestorablePeriod
     stored_backup: StoredBackup
     to: datetime | None
-    current: str
-    sealed: str = ""
+    """The recovery target; None to replay all the WAL."""
+    newest_identifier: str
+    """The system identifier of the repository's newest archive, which may be later than the backup's."""
+    sealed_service: str = ""
     """The cluster's last settings, for `service.unseal`. Earlier releases stored none."""
     other_timelines: tuple[str, ...] = ()
     """Describes the timelines that somebody might expect instead."""
@@ -51,69 +53,89 @@ class RestorePlan(NamedTuple):
 
 
 def choose(ask: AskPgBackRest, to: datetime | None, label: str | None, timeline: int | None = None) -> RestorePlan:
-    """The newest backup from before `to`, or that with `label`; by default of the service's timeline. Raises PgctlError."""
+    """Plans a restore from the newest backup before `to`, or from the backup `label`. Raises PgctlError.
+
+    Without `timeline` it follows the history that served the applications (see `histories`). The archive of the newest major
+    version is tried first.
+    """
     archives = contents.read_archives(ask)
-    periods = []
-    for archive in (each for each in reversed(archives) if each.stored_backups):
-        inventory = contents.read_inventory(ask, archive)
-        known = Histories(ask, archive, inventory)
-        line = known.choose(to) if timeline is None else known.history(timeline)
-        found = contents.read_restorable(inventory, archive, line, to=to.timestamp() if to else math.inf, label=label)
-        if timeline is not None and not (known.has_wal(timeline) and found.restorable.periods):
-            if to is None and label is None:  # an earlier major version may have that number too
-                raise PgctlError(
-                    f"timeline {timeline} cannot be restored", detail="; ".join(known.describe_after(0)), hint=_WITHOUT
-                )
+    target_time = to.timestamp() if to else math.inf
+    possible_periods = []
+    for archive in reversed(archives):
+        if not archive.stored_backups:
             continue
-        for period in reversed(found.restorable.periods):
-            periods.append(f"from {histories.show_time(period.since)} to {histories.show_time(found.latest_target(period))}")
-            backups = [
-                each
-                for each in period.backups
-                if label in (None, each.label) and (to is None or each.ended <= to.timestamp())
-            ]
-            if backups and (to is None or to.timestamp() <= found.latest_target(period)):
-                sealed = next(reversed(service.sealed_by_label(archives).values()), "")
-                others = known.describe_others(found.history) if to is None else ()
+        inventory = contents.read_inventory(ask, archive)
+        archive_histories = Histories(ask, archive, inventory)
+        history = archive_histories.choose(to) if timeline is None else archive_histories.history(timeline)
+        listing = contents.read_restorable(inventory, archive, history, to=target_time, label=label)
+        if timeline is not None and not (archive_histories.has_wal(timeline) and listing.restorable.periods):
+            if to is None and label is None:  # do not go on: an earlier major version may have that number too
+                detail = "; ".join(archive_histories.describe_after(0))
+                raise PgctlError(f"timeline {timeline} cannot be restored", detail=detail, hint=_TIMELINE_HINT)
+            continue
+        for period in reversed(listing.restorable.periods):
+            period_end = listing.latest_target(period)
+            possible_periods.append(f"from {histories.show_time(period.since)} to {histories.show_time(period_end)}")
+            backups = [backup for backup in period.backups if label in (None, backup.label) and backup.ended <= target_time]
+            if backups and (to is None or target_time <= period_end):
                 return RestorePlan(
-                    found, period, archive.stored_backup(backups[-1]), to, archives[-1].identifier, sealed, others, timeline
+                    contents=listing,
+                    period=period,
+                    stored_backup=archive.stored_backup(backups[-1]),
+                    to=to,
+                    newest_identifier=archives[-1].identifier,
+                    sealed_service=next(reversed(service.sealed_by_label(archives).values()), ""),
+                    other_timelines=archive_histories.describe_others(listing.history) if to is None else (),
+                    timeline=timeline,
                 )
-    if not periods and timeline is not None:
-        raise PgctlError(f"timeline {timeline} cannot be restored", hint=_WITHOUT)
-    if not periods:
-        raise PgctlError("the repository has no backup that can be restored", hint="Check its bucket and its path.")
-    what = " ".join((*([f"from {label}"] if label else []), *([f"to {histories.show_time(to.timestamp())}"] if to else [])))
-    raise PgctlError(
-        f"the cluster cannot be restored {what}",
-        detail=f"it can be {', and '.join(reversed(periods))}",
+    raise _unrestorable_error(possible_periods, to, label, timeline)
+
+
+def _unrestorable_error(
+    possible_periods: list[str], to: datetime | None, label: str | None, timeline: int | None
+) -> PgctlError:
+    """Returns the error for a restore that no backup allows. `possible_periods` describe what is possible, newest first."""
+    if not possible_periods and timeline is not None:
+        return PgctlError(f"timeline {timeline} cannot be restored", hint=_TIMELINE_HINT)
+    if not possible_periods:
+        return PgctlError("the repository has no backup that can be restored", hint="Check its bucket and its path.")
+    request = [f"from {label}"] if label else []
+    if to:
+        request.append(f"to {histories.show_time(to.timestamp())}")
+    return PgctlError(
+        f"the cluster cannot be restored {' '.join(request)}",
+        detail=f"it can be {', and '.join(reversed(possible_periods))}",
         hint="Without --to and --backup it is restored as far as possible.",
     )
 
 
-def describe_mismatch(origin: RestorePlan, identifier: str | None, receipt: str | None) -> str | None:
-    """Says why a cluster's data are not those of `origin`; None if they are. Earlier releases left no receipt."""
-    if identifier != origin.contents.archive.identifier:
-        return f"their system identifier is {identifier}, and that of the backup is {origin.contents.archive.identifier}"
-    if receipt and receipt.strip() != origin.options:
+def describe_mismatch(plan: RestorePlan, identifier: str | None, receipt: str | None) -> str | None:
+    """Returns why the data of a running cluster are not those that `plan` restores; None if they are.
+
+    `identifier` is the cluster's system identifier, and `receipt` the text of RECEIPT_FILE. Earlier releases left no
+    receipt.
+    """
+    if identifier != plan.contents.archive.identifier:
+        return f"their system identifier is {identifier}, and that of the backup is {plan.contents.archive.identifier}"
+    if receipt and receipt.strip() != plan.options:
         return f"an earlier run has restored them with {receipt.strip()}"
     return None
 
 
-def bootstrap_method(
-    origin: RestorePlan, directory: PurePath, data_dir: PurePath, *, copy: bool = False
-) -> dict[str, object]:
-    """The section of the agent's bootstrap method. In a `copy` the agent switches subscriptions and schedulers off.
+def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath, *, copy: bool = False) -> dict[str, object]:
+    """Returns the configuration of the bootstrap method. In a `copy` the agent turns subscriptions and schedulers off.
 
     The new timeline must come after all in the archive, or a later promotion would collide with one. PostgreSQL takes the
     first number without a history file, so the numbers that the archive skips get an empty one.
     """
-    line = origin.contents.history
-    wal = origin.contents.names
-    highest = max(int(name[:8], 16) for name in wal)
-    skipped = [name for name in map(continuity.history_name, range(line.timeline + 1, highest + 1)) if name not in wal]
-    options = [repository.REPO_OPTION, f"--set={origin.stored_backup.backup.label}", *repository.RESTORE_OPTIONS]
+    history = plan.contents.history
+    archived_names = plan.contents.landmarks
+    highest_timeline = max(int(name[:8], 16) for name in archived_names)
+    later_files = map(continuity.history_name, range(history.timeline + 1, highest_timeline + 1))
+    skipped = [name for name in later_files if name not in archived_names]
+    options = [repository.REPO_OPTION, f"--set={plan.stored_backup.backup.label}", *repository.RESTORE_OPTIONS]
     restore = [*repository.base_command(directory), *options, "restore"]
-    keep = (
+    save_former_settings = (
         f"for f in {' '.join(FORMER_SETTINGS_FILES)}; do [ ! -e $f ] || cp $f {shlex.quote(str(directory))}/former-$f; done"
     )
     steps = (
@@ -122,15 +144,15 @@ def bootstrap_method(
         *([f"touch {outside_links.COPY_MARK}"] if copy else []),
         "rm standby.signal",
         "sed -i -E '/^(restore_command|recovery_target_timeline) /d' postgresql.auto.conf",  # they would override ours
-        keep,
-        f"echo {shlex.quote(origin.options)} >{shlex.quote(str(directory / RECEIPT_FILE))}",
+        save_former_settings,
+        f"echo {shlex.quote(plan.options)} >{shlex.quote(str(directory / RECEIPT_FILE))}",
         *(f"touch pg_wal/{name}" for name in skipped),
     )
     recovery = {
         "restore_command": repository.restore_command(directory),
         "recovery_target_timeline": "current"
-        if line.timeline == origin.stored_backup.backup.timeline
-        else str(line.timeline),
-        **({"recovery_target_time": origin.to.isoformat(sep=" ")} if origin.to else {}),
+        if history.timeline == plan.stored_backup.backup.timeline
+        else str(history.timeline),
+        **({"recovery_target_time": plan.to.isoformat(sep=" ")} if plan.to else {}),
     }
     return {"command": shlex.join(["sh", "-c", " && ".join(steps)]), "no_params": True, "recovery_conf": recovery}

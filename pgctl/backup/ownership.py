@@ -1,4 +1,4 @@
-"""Which cluster may write to a repository, and the records by which the repository knows its timeline. Pure.
+"""Decides which cluster may write to a repository, and reads the records that name the owner and its timeline. Pure.
 
 Several clusters can have a repository's keys and the same data: both of a pair, a lost cluster and the one rebuilt from its
 backups. The highest timeline does not show which of them serves the applications. So the repository has one *owner*, whose
@@ -16,21 +16,25 @@ from typing import NamedTuple
 from pgctl.model.features.backups import RepositoryState
 from pgctl.model.stored.cluster import Cluster
 
-_NAME = r"pgctl-history\.(\d+)\.(\d+)\.(\d+)\.(\d+)\.([\w-]*)\.([\w-]+)\.([\w-]*)\.record"
+_RECORD_NAME = r"pgctl-history\.(\d+)\.(\d+)\.(\d+)\.(\d+)\.([\w-]*)\.([\w-]+)\.([\w-]*)\.record"
+"""Matches a name such as `pgctl-history.4.7.7.0..3fa2c1d09b7e.prod.record`. The groups are the fields of `Record`."""
 
 
 class Record(NamedTuple):
-    """`timeline` is the service's. No other one up to `highest`, which the archive had then, continues the service."""
+    """This is a file in the archive by which the owner says which timeline serves the applications."""
 
     number: int
+    """Its position in the sequence of records."""
     timeline: int
     highest: int
+    """The archive's highest timeline at that time. Up to this number, no other timeline continues `timeline`."""
     term: int
     pair: str
     """The id of the owner's pair, in which `term` counts; empty without a partner."""
     owner: str
     """A random id, which is new each time that a cluster becomes the owner, or an operator confirms it as the owner."""
     cluster: str
+    """The name of the owner."""
 
     @property
     def name(self) -> str:
@@ -38,51 +42,68 @@ class Record(NamedTuple):
 
 
 def parse_records(names: Iterable[str]) -> list[Record]:
-    """Returns the records among these file names, the last one last."""
-    matches = filter(None, (re.fullmatch(_NAME, name) for name in names))
-    return sorted(Record(int(m[1]), int(m[2]), int(m[3]), int(m[4]), m[5], m[6], m[7]) for m in matches)
+    """Returns the records among these file names, oldest first."""
+    records = []
+    for name in names:
+        if match := re.fullmatch(_RECORD_NAME, name):
+            number, timeline, highest, term, pair, owner, cluster = match.groups()
+            records.append(Record(int(number), int(timeline), int(highest), int(term), pair, owner, cluster))
+    return sorted(records)
 
 
 def draft_record(cluster: Cluster, timeline: int, highest: int) -> Record:
-    """Returns the record of that cluster's primary, without a number and an owner."""
+    """Returns the record that the cluster's primary would add, still without a number and an owner."""
     pair = cluster.settings.pair
-    term, pair_id = (pair.term.number, pair.id) if pair is not None else (0, "")
-    return Record(0, timeline, max(timeline, highest), term, _for_name(pair_id), "", _for_name(cluster.scope))
+    return Record(
+        number=0,
+        timeline=timeline,
+        highest=max(timeline, highest),
+        term=pair.term.number if pair is not None else 0,
+        pair=_safe_for_file_name(pair.id) if pair is not None else "",
+        owner="",
+        cluster=_safe_for_file_name(cluster.scope),
+    )
 
 
-def _for_name(text: str) -> str:
+def _safe_for_file_name(text: str) -> str:
     return re.sub(r"[^A-Za-z0-9-]", "_", text)[:64]
 
 
-def state_after_claim(state: RepositoryState, last: Record | None, own: Record, digest: str, new_id: str) -> RepositoryState:
-    """Returns the state of a cluster whose primary has read the `last` record, by the keys with that digest.
+def state_after_claim(
+    state: RepositoryState, last_record: Record | None, draft: Record, digest: str, new_id: str
+) -> RepositoryState:
+    """Decides whether this cluster is the owner, becomes it under `new_id`, or is displaced. Returns its new state.
 
-    The state is stored before a record is added, so that the next primary finishes an interrupted change of the owner.
+    The primary has read `last_record` by the keys with that `digest`, and `draft` is the record that it would add. The state
+    is stored before a record is added, so that the next primary finishes an interrupted change of the owner.
     """
-    takes_over = state.take_over and digest == state.configuration  # and not the repository that it is moving from
-    settled = state._replace(take_over=state.take_over and not takes_over, displaced_by="")
-    if last is None:
-        return settled._replace(owner=state.owner or new_id)
-    if last.owner in (state.owner, state.former_owner) and not takes_over:
-        return settled
-    promoted_in_pair = own.pair != "" and own.pair == last.pair and own.term > last.term
-    lost_its_dcs = not state.owner and not state.displaced_by and own.cluster == last.cluster
-    if takes_over or promoted_in_pair or (lost_its_dcs and own.timeline >= last.timeline):
-        return settled._replace(owner=new_id, former_owner=last.owner)
-    return state._replace(displaced_by=describe(last))
+    # A requested take-over applies to the configured repository, and not to one that the cluster is moving away from.
+    takes_over = state.take_over and digest == state.configuration
+    as_owner = state._replace(take_over=state.take_over and not takes_over, displaced_by="")
+    if last_record is None:
+        return as_owner._replace(owner=state.owner or new_id)
+    if last_record.owner in (state.owner, state.former_owner) and not takes_over:
+        return as_owner
+    promoted_in_pair = draft.pair != "" and draft.pair == last_record.pair and draft.term > last_record.term
+    lost_its_dcs = not state.owner and not state.displaced_by and draft.cluster == last_record.cluster
+    if takes_over or promoted_in_pair or (lost_its_dcs and draft.timeline >= last_record.timeline):
+        return as_owner._replace(owner=new_id, former_owner=last_record.owner)
+    return state._replace(displaced_by=describe(last_record))
 
 
-def partner_term(found: Iterable[Record], own: Record) -> int:
-    """Returns the highest term above its own in which the partner of that cluster has had a primary, or else 0."""
-    of_partner = (each for each in found if own.pair and each.pair == own.pair and each.cluster != own.cluster)
-    return max((each.term for each in of_partner if each.term > own.term), default=0)
+def partner_term(records: Iterable[Record], draft: Record) -> int:
+    """Returns the highest term that the paired cluster has recorded, if it is above that of `draft`; else 0."""
+    partner_records = (
+        record for record in records if draft.pair and record.pair == draft.pair and record.cluster != draft.cluster
+    )
+    return max((record.term for record in partner_records if record.term > draft.term), default=0)
 
 
 def describe(record: Record) -> str:
     return f"{record.cluster} on timeline {record.timeline}"
 
 
-def next_record(last: Record | None, own: Record) -> Record | None:
-    """Returns what the owner has to add; None if the last record says the same."""
-    number = last.number if last is not None else 0
-    return None if own._replace(number=number) == last else own._replace(number=number + 1)
+def next_record(last_record: Record | None, draft: Record) -> Record | None:
+    """Returns the record that the owner has to add; None if the last record already says the same as `draft`."""
+    number = last_record.number if last_record is not None else 0
+    return None if draft._replace(number=number) == last_record else draft._replace(number=number + 1)

@@ -1,4 +1,4 @@
-"""A pgBackRest repository of the cluster: its options and secrets, a member's files, and the settings that use it. Pure.
+"""Describes a cluster's pgBackRest repository: its options and secrets, a member's files, and its settings. Pure.
 
 The cluster's settings name no path and no secret. Each member keeps both in `<data_dir>.pgbackrest`, which archive_command
 finds from its working directory. Those of the second repository are in its subdirectory `second`: with both in one
@@ -26,7 +26,7 @@ from pgctl.primitives import file_versions
 from pgctl.primitives.errors import ServerError, UsageError
 
 STANZA = "pgctl"
-"""The same in every repository, which so belongs to one cluster."""
+"""Every repository uses this stanza, so a repository can belong to only one cluster."""
 SETTING = "backup_repository"
 """The key of the `postgresql` section that turns backups on."""
 SETTINGS = {Ordinal.FIRST: SETTING, Ordinal.SECOND: "backup_second_repository"}
@@ -35,21 +35,29 @@ CLONE_METHOD = "from_backup"
 _OLDEST_PGBACKREST = "2.45"
 DIRECTORY_SUFFIX = "pgbackrest"
 KEYS_FILE = "repository.json"
+"""The file in which a member keeps the `Repository`, with its secrets."""
 ARCHIVE_COMMAND = f'pgbackrest --config="$(pwd -P).{DIRECTORY_SUFFIX}/pgbackrest.conf" --stanza={STANZA} archive-push %p'
 NO_ARCHIVE = "/bin/true"
 RESTORE_OPTIONS = ("--type=standby", "--target-timeline=current")
-"""Options of each restore. From 2.55 on pgBackRest refuses a backup off the newest timeline unless it is told another, and
-with --type=none it cannot be told. It gets the backup's own, which needs no history file; pgctl then replaces the recovery
-settings by those for the timeline that it has chosen."""
+"""Every restore gets these options.
+
+From 2.55 on, pgBackRest refuses a backup that is not on the newest timeline unless it is given a target timeline, and
+--type=none accepts none. So it is given the backup's own timeline, which needs no history file. pgctl then replaces the
+recovery settings by those for the timeline that it has chosen.
+"""
 REPO_OPTION = "--repo=1"
-"""Each repository has a configuration file of its own, in which it is the only one. Reading it as of a time needs this."""
+"""Each repository is number 1 in a configuration file of its own. `repo-target-time` requires this option."""
 _PARALLEL_ARCHIVING = {"archive-async": "y", "process-max": 4}
 """An upload mostly waits for the server, so one at a time does not keep up with a busy primary (`bench/archiving.py`)."""
-FORMS_HINT = f"A repository is one of {', '.join(kind.form for kind in kinds.KINDS)}."
+FORMS_HINT = f"A repository is one of {', '.join(kind.url_form for kind in kinds.KINDS)}."
+
+
+_NO_OP_COMMANDS = ("", ":", "true", NO_ARCHIVE, "/usr/bin/true", "cd .")
+"""The usual values of an archive_command that discards the WAL."""
 
 
 class Repository(NamedTuple):
-    """All that a member needs to use the repository. `options` are pgBackRest's, and hold the keys of a bucket."""
+    """This is all that a member needs to use the repository. `options` are pgBackRest's, and hold a bucket's keys."""
 
     location: str
     passphrase: str
@@ -65,7 +73,7 @@ class Repository(NamedTuple):
 
     @property
     def parts(self) -> Location:
-        """Raises ServerError for a kind that only a later release knows."""
+        """The parsed location. Raises ServerError for a kind of repository that only a later release knows."""
         parts = kinds.parse_location(self.location)
         if parts is None:
             raise ServerError(f"this release of pgctl cannot use {self.location}", hint="Update pgctl on this host.")
@@ -76,14 +84,17 @@ class Repository(NamedTuple):
         return self.parts.kind is kinds.DIRECTORY
 
     def as_mapping(self) -> dict[str, object]:
-        """The value for a member's file and for a request. Without key files it is that of releases that know none."""
+        """Returns the JSON value for KEYS_FILE and for requests.
+
+        An empty `key_files` is omitted, so that the value and its digest equal those of releases without that field.
+        """
         document = self._asdict()
         key_files = document.pop("key_files")
         return {**document, "key_files": dict(key_files)} if key_files else document
 
     @property
     def digest(self) -> str:
-        """Names these very options and secrets in the DCS. The salt keeps its readers from guessing them."""
+        """The hash that stands for these options and secrets in the DCS. The salt keeps readers from guessing them."""
         return hashlib.sha256(json.dumps(self.as_mapping(), sort_keys=True).encode()).hexdigest()
 
     def overlaps(self, other: "Repository") -> bool:
@@ -103,7 +114,7 @@ class Repository(NamedTuple):
                 raise ServerError(f"pgBackRest {installed} does not know {feature}", hint=hint)
 
     def redact(self, text: str) -> str:
-        """The text without the secrets, in case a program or a server has quoted them."""
+        """Returns the text without the secrets, in case a program or a server has quoted them."""
         keys = (value for name, value in self.options.items() if re.search("key(-secret)?$|token", name))
         for secret in filter(None, (self.passphrase, *keys)):
             text = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", "<redacted>", text)
@@ -111,17 +122,18 @@ class Repository(NamedTuple):
 
 
 def read(value: object) -> Repository:
-    """Reads a member's file or the body of a request."""
+    """Parses the JSON value of `Repository.as_mapping`, from a member's file or from a request."""
 
     def texts(field: str) -> dict[str, str]:
-        return {name: str(each) for name, each in json_values.fields(json_values.fields(value).get(field)).items()}
+        entries = json_values.fields(json_values.fields(value).get(field))
+        return {name: str(entry) for name, entry in entries.items()}
 
     key_files = {name: text for name, text in texts("key_files").items() if name in kinds.FILE_OPTIONS}
     return json_codec.read_stored(Repository, value, options=texts("options"), key_files=key_files)
 
 
 def read_location(text: str) -> str:
-    """The normal form of a repository's URL, or of its directory. Raises UsageError."""
+    """Returns the normal form of a repository's URL, or of its directory. Raises UsageError."""
     parts = kinds.parse_location(text)
     if re.search(r"://.*\?.*=", text):
         hint = (
@@ -137,18 +149,32 @@ def read_location(text: str) -> str:
 # --- a member's files ----------------------------------------------------------------------------------------------------
 
 
-def directory_for(ordinal: Ordinal, of_first: Path) -> Path:
-    """Where a member keeps the files of this repository."""
-    return of_first if ordinal is Ordinal.FIRST else of_first / ordinal.value
+def directory_for(ordinal: Ordinal, first_directory: Path) -> Path:
+    """Returns the directory in which a member keeps the files of this repository."""
+    return first_directory if ordinal is Ordinal.FIRST else first_directory / ordinal.value
 
 
 def render_files(
     repository: Repository, directory: PurePath, server: Mapping[str, object], *, read_only: bool = False
 ) -> dict[str, str]:
-    """Name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza."""
+    """Returns name → text of the files in `directory`, in the order of writing. `server` has the options of the stanza."""
+    global_options = _global_options(repository, directory)
+    sections: dict[str, Mapping[str, object]] = {"global": global_options}
+    for command, defaults in _command_defaults(repository, global_options).items():
+        sections[f"global:{command}"] = {key: value for key, value in defaults.items() if key not in global_options}
+    sections[STANZA] = server
+    if read_only:  # a stop file in the usual lock-path would also keep WAL from being fetched
+        sections[f"{STANZA}:archive-push"] = {"lock-path": (directory / backups.READ_ONLY_MARK).parent}
+    text = "# Written by pgctl-agent, which replaces it. Change it with `pgctl backup enable`.\n"
+    for name, section in sections.items():
+        text += f"\n[{name}]\n" + "".join(f"{key}={value}\n" for key, value in section.items())
+    keys_text = file_versions.dumps(repository.as_mapping())
+    return {"ca.crt": repository.ca, **repository.key_files, "pgbackrest.conf": text, KEYS_FILE: keys_text}
+
+
+def _global_options(repository: Repository, directory: PurePath) -> dict[str, object]:
     parts = repository.parts
-    cores = os.cpu_count() or 1
-    general = {
+    return {
         **({} if repository.is_directory else {"repo1-type": parts.kind.type}),
         **parts.options,
         "repo1-path": parts.path,
@@ -165,31 +191,25 @@ def render_files(
         "log-timestamp": "n",
         **repository.options,
     }
-    of_commands: dict[str, dict[str, object]] = {
+
+
+def _command_defaults(repository: Repository, global_options: Mapping[str, object]) -> dict[str, dict[str, object]]:
+    """Returns our options for single commands of pgBackRest. A global option that the user has set takes precedence."""
+    cores = os.cpu_count() or 1
+    archive_push: dict[str, object] = {"io-timeout": 10}  # a server that stops waits for this command
+    if not repository.is_directory:
+        archive_push |= _PARALLEL_ARCHIVING
+    if global_options["compress-type"] == "zst":
+        archive_push["compress-level"] = 1  # a third less processor time than level 3
+    return {
         "backup": {"process-max": max(1, min(4, cores // 2))},
         "restore": {"process-max": min(8, cores)},
-        "archive-push": {
-            "io-timeout": 10,  # a server that stops waits for it
-            **({} if repository.is_directory else _PARALLEL_ARCHIVING),
-            **({"compress-level": 1} if general["compress-type"] == "zst" else {}),  # a third less processor time than 3
-        },
+        "archive-push": archive_push,
     }
-    sections = {
-        "global": general,
-        **{f"global:{verb}": {k: v for k, v in own.items() if k not in general} for verb, own in of_commands.items()},
-        STANZA: server,
-    }
-    if read_only:  # a stop file in the usual lock-path would also keep WAL from being fetched
-        sections[f"{STANZA}:archive-push"] = {"lock-path": (directory / backups.READ_ONLY_MARK).parent}
-    text = "# Written by pgctl-agent, which replaces it. Change it with `pgctl backup enable`.\n" + "".join(
-        f"\n[{name}]\n" + "".join(f"{key}={value}\n" for key, value in section.items()) for name, section in sections.items()
-    )
-    own_file = file_versions.dumps(repository.as_mapping())
-    return {"ca.crt": repository.ca, **repository.key_files, "pgbackrest.conf": text, KEYS_FILE: own_file}
 
 
 def base_command(directory: PurePath, *, stanza: bool = True) -> list[str]:
-    """pgBackRest with the files in `directory`."""
+    """Returns the first words of a pgBackRest command that uses the configuration in `directory`."""
     return ["pgbackrest", f"--config={directory}/pgbackrest.conf", *([f"--stanza={STANZA}"] if stanza else [])]
 
 
@@ -201,8 +221,8 @@ def restore_command(directory: PurePath, fallback_directory: PurePath | None = N
     the other after a failure.
     """
 
-    def fetch(place: PurePath, *options: str) -> str:
-        words = shlex.join([*base_command(place), REPO_OPTION, *options]).replace("%", "%%")
+    def fetch(config_directory: PurePath, *options: str) -> str:
+        words = shlex.join([*base_command(config_directory), REPO_OPTION, *options]).replace("%", "%%")
         return f'{words} --pg1-path="$PWD" archive-get %f %p; s=$?'
 
     fetches = fetch(directory)
@@ -215,7 +235,7 @@ def restore_command(directory: PurePath, fallback_directory: PurePath | None = N
 
 
 def location_in_use(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
-    """The repository that the cluster writes to; empty if there is none. A standby cluster has no WAL of its own."""
+    """Returns the repository that the cluster writes to; empty if there is none, as in a standby cluster."""
     return "" if settings.standby_cluster else configured_locations(settings.postgresql).get(ordinal, "")
 
 
@@ -226,55 +246,51 @@ def location_after_promotion(settings: Settings, ordinal: Ordinal = Ordinal.FIRS
 
 
 def configured_locations(section: Mapping[str, object]) -> dict[Ordinal, str]:
-    """The locations in the section `postgresql`. There is no second repository without a first."""
+    """Returns the locations that the section `postgresql` names. There is no second repository without a first."""
     locations = {ordinal: str(section[name]) for ordinal, name in SETTINGS.items() if section.get(name)}
     return locations if Ordinal.FIRST in locations else {}
 
 
 def retention(settings: Settings, ordinal: Ordinal) -> float:
-    """For how many seconds back a restore from this repository stays possible."""
+    """Returns for how many seconds back a restore from this repository stays possible."""
     return settings.backup_retention if ordinal is Ordinal.FIRST else settings.backup_second_retention
 
 
 def archives_elsewhere(archive_command: str) -> bool:
-    """Whether the command keeps WAL elsewhere."""
-    return archive_command.partition("#")[0].strip() not in (
-        "",
-        ":",
-        "true",
-        NO_ARCHIVE,
-        "/usr/bin/true",
-        "cd .",
-        ARCHIVE_COMMAND,
-    )
+    """Returns whether this archive_command keeps WAL somewhere else than in pgctl's repository."""
+    without_comment = archive_command.partition("#")[0].strip()
+    return without_comment not in (*_NO_OP_COMMANDS, ARCHIVE_COMMAND)
 
 
 def patch_to_enable(location: str, section: Mapping[str, object]) -> dict[str, object]:
-    """The patch for the cluster's `postgresql` section that turns backups on."""
+    """Returns the patch for the cluster's `postgresql` section that turns backups on."""
     parameters: dict[str, object] = {"archive_mode": "on", "archive_command": ARCHIVE_COMMAND}
-    before = json_values.fields(section.get("parameters"))
-    parameters |= {} if before.get("archive_timeout") else {"archive_timeout": "60s"}
-    parameters |= {"archive_library": None} if "archive_library" in before else {}
-    return {SETTING: location, "parameters": parameters, **_methods(section, (CLONE_METHOD,))}
+    current_parameters = json_values.fields(section.get("parameters"))
+    if not current_parameters.get("archive_timeout"):
+        parameters["archive_timeout"] = "60s"
+    if "archive_library" in current_parameters:
+        parameters["archive_library"] = None
+    return {SETTING: location, "parameters": parameters, **_patch_replica_methods(section, (CLONE_METHOD,))}
 
 
 def patch_to_disable(section: Mapping[str, object]) -> dict[str, object]:
-    """The reverse of `patch_to_enable`. archive_mode stays on, so that neither needs a restart."""
-    ours = json_values.fields(section.get("parameters")).get("archive_command") == ARCHIVE_COMMAND
-    parameters = {"parameters": {"archive_command": NO_ARCHIVE}} if ours else {}
-    return {**dict.fromkeys(SETTINGS.values()), **parameters, **_methods(section, ())}
+    """Returns the patch that turns backups off. archive_mode stays on, so that no restart is needed."""
+    is_our_command = json_values.fields(section.get("parameters")).get("archive_command") == ARCHIVE_COMMAND
+    parameters = {"parameters": {"archive_command": NO_ARCHIVE}} if is_our_command else {}
+    return {**dict.fromkeys(SETTINGS.values()), **parameters, **_patch_replica_methods(section, ())}
 
 
-def _methods(section: Mapping[str, object], first: tuple[str, ...]) -> dict[str, object]:
-    written = section.get("create_replica_methods") or section.get("create_replica_method")
-    if isinstance(written, Mapping):  # a list in its place would lose the methods' options
+def _patch_replica_methods(section: Mapping[str, object], first_methods: tuple[str, ...]) -> dict[str, object]:
+    """Returns a patch of create_replica_methods: `first_methods`, and then all others but CLONE_METHOD."""
+    configured = section.get("create_replica_methods") or section.get("create_replica_method")
+    if isinstance(configured, Mapping):  # a list in its place would lose the methods' options
         return {}
-    others = [name for name in postgresql_section.replica_methods(written) if name != CLONE_METHOD]
-    return {"create_replica_methods": [*first, *(others or ["basebackup"])]}
+    others = [name for name in postgresql_section.replica_methods(configured) if name != CLONE_METHOD]
+    return {"create_replica_methods": [*first_methods, *(others or ["basebackup"])]}
 
 
 class HostCheck(NamedTuple):
-    """A member's answer about a proposed repository."""
+    """This is a member's answer about a proposed repository. An empty `error` means that the member can use it."""
 
     error: str = ""
     hint: str = ""
@@ -283,5 +299,6 @@ class HostCheck(NamedTuple):
     foreign_archive: bool = False
     """The server archives elsewhere. The command is not quoted, as it may hold a secret."""
     needs_restart: bool = False
+    """archive_mode is not on, and only a restart changes it."""
     other_history: str = ""
     """Describes the timeline of another cluster that owns the repository."""

@@ -1,10 +1,11 @@
-"""Which backup or restore test is due, who runs it, and what its end changes in the document `backup`. Pure.
+"""Decides which backup or restore test is due, who runs it, and how its end changes the DCS document `backup`. Pure.
 
-Nothing is remembered but that document: a run is due while the last one is older than its time in the schedule. So one that
-was missed is made up for. A member begins a run by a compared write, so only one does. Each repository has its own runs.
+A *run* is a backup or a restore test, and each repository has its own. Nothing is remembered but that document: a run is due
+while the last one is older than the latest scheduled time, so a missed run is made up for. A member *claims* a run by a
+compare-and-set write of the document, so only one member begins it.
 
-Every claim of a run ends. Its member releases one that it does not run, as after a power cut, and gives up a run that makes
-no progress. Others take over a claim whose member is gone, or no longer has the role for it.
+Every claim ends. A member releases a claim that it is not working on, as after a power cut, and gives up a run that makes no
+progress. Other members take over a claim whose member is gone, or no longer has the role for it.
 """
 
 from collections.abc import Collection
@@ -17,40 +18,54 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Backoff, show_duration
 
-_SUNDAY = 3 * 86400
-"""The first one after the beginning of 1970."""
+_FIRST_SUNDAY = 3 * 86400
+"""Seconds since 1970. The scheduled times are multiples of an interval after it, plus `backup_offset`."""
 _BACKOFF = Backoff(60.0, 3600.0)
 _STUCK_AFTER = 3600
+"""Seconds without progress after which a run is reported as stuck."""
 GIVEN_UP_AFTER = 6 * 3600
-"""Seconds without progress after which a run is reported, and after which it has failed."""
+"""Seconds without progress after which a run has failed."""
 _OVERDUE_AFTER = 86400
 
 
-def _missed(last: float, interval: float, settings: Settings, now: float) -> bool:
-    """Whether a time of this interval has come since `last`."""
-    return interval > 0 and last < int(now - (now - _SUNDAY - settings.backup_offset) % interval)
+def _is_due(last_run_at: float, interval: float, settings: Settings, now: float) -> bool:
+    """Returns whether a scheduled time has come since the last run. An interval of 0 turns the schedule off."""
+    if interval <= 0:
+        return False
+    since_scheduled_time = (now - _FIRST_SUNDAY - settings.backup_offset) % interval
+    return last_run_at < int(now - since_scheduled_time)
 
 
 def strongest_kind(*kinds: str) -> str:
-    """The kind of backup that serves for all of these."""
-    return FULL if FULL in kinds else INCREMENTAL if any(kinds) else ""
+    """Returns the kind of backup that satisfies all of these kinds; empty if all are empty."""
+    if FULL in kinds:
+        return FULL
+    return INCREMENTAL if any(kinds) else ""
 
 
 def due_backup_kind(state: RepositoryState, settings: Settings, now: float) -> str:
-    """The kind of backup that the leader is to begin, given that it runs none; else empty."""
-    wanted = strongest_kind(state.requested, state.running.kind if state.running else "")
+    """Returns the kind of backup that the leader is to begin; empty if none is due.
+
+    The caller is not taking a backup, so one in `state.running` was interrupted, and is repeated.
+    """
+    requested_kind = strongest_kind(state.requested, state.running.kind if state.running else "")
     failed = state.last_attempt if state.last_attempt is not None and state.last_attempt.error else None
-    pause = _BACKOFF.after(failed.failures) if failed else 0
-    if not wanted and (not state.checked_at or state.repository_error or (failed and 0 <= now - failed.ended < pause)):
+    is_backing_off = failed is not None and 0 <= now - failed.ended < _BACKOFF.after(failed.failures)
+    is_repository_usable = bool(state.checked_at) and not state.repository_error
+    if not requested_kind and (not is_repository_usable or is_backing_off):
         return ""
-    last = state.last_backup
-    if last is None or _missed(state.last_full, settings.backup_full_interval, settings, now):
+    last_backup = state.last_backup
+    if last_backup is None or _is_due(state.last_full, settings.backup_full_interval, settings, now):
         return FULL
-    late = state.hole or state.restore_set or _missed(last.started, settings.backup_incremental_interval, settings, now)
-    return strongest_kind(wanted, failed.kind if failed else "", INCREMENTAL if late else "")
+    # A new backup also passes a hole in the WAL, and a newer backup of another history.
+    needs_incremental = (
+        state.hole or state.restore_set or _is_due(last_backup.started, settings.backup_incremental_interval, settings, now)
+    )
+    return strongest_kind(requested_kind, failed.kind if failed else "", INCREMENTAL if needs_incremental else "")
 
 
 def begin_backup(state: RepositoryState, settings: Settings, member: str, now: float) -> RepositoryState:
+    """Returns the state in which this member has claimed the backup that is due, if there is one."""
     if not (kind := due_backup_kind(state, settings, now)):
         return state
     return state._replace(running=Run(kind, member, now, number=state.runs + 1), requested="", runs=state.runs + 1)
@@ -59,7 +74,7 @@ def begin_backup(state: RepositoryState, settings: Settings, member: str, now: f
 def end_backup(state: RepositoryState, run: Run) -> RepositoryState:
     if state.running is None or state.running.number != run.number:
         return state
-    return state._replace(running=None, last_attempt=_counted(run, state.last_attempt), overdue="")
+    return state._replace(running=None, last_attempt=_as_finished(run, state.last_attempt), overdue="")
 
 
 def with_progress(state: RepositoryState, run: Run, text: str, now: float) -> RepositoryState:
@@ -71,73 +86,85 @@ def with_progress(state: RepositoryState, run: Run, text: str, now: float) -> Re
     return state._replace(testing=claimed) if run.kind == RESTORE_TEST else state._replace(running=claimed)
 
 
-def _counted(run: Run, before: Run | None) -> Run:
-    return run._replace(progress="", progressed=0, failures=(before.failures if before else 0) + 1 if run.error else 0)
+def _as_finished(run: Run, previous: Run | None) -> Run:
+    """Returns the run without its progress, and with the number of consecutive failures."""
+    earlier_failures = previous.failures if previous else 0
+    return run._replace(progress="", progressed=0, failures=earlier_failures + 1 if run.error else 0)
 
 
 # --- the restore test ----------------------------------------------------------------------------------------------------
 
 
 def restore_testers(cluster: Cluster) -> tuple[str, ...]:
-    """The members that may test a restore: the standbys that stream, or a leader that is the only member."""
+    """Returns the members that may test a restore: the standbys that stream, or a leader that is the only member."""
     if len(membership.with_silent(cluster)) == 1:
         return tuple(member.name for member in cluster.members if membership.is_leading(member))
-    standbys = (each.name for each in cluster.members if each.name != cluster.leader_name and membership.is_streaming(each))
+    standbys = (
+        member.name for member in cluster.members if member.name != cluster.leader_name and membership.is_streaming(member)
+    )
     return tuple(name for name in standbys if not cluster.upgrade.is_upgrade_subscriber(name))
 
 
 def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float) -> RepositoryState:
-    """Begins the test on this member if it is due, given that this member runs none. Backups go first."""
-    names = restore_testers(cluster)
+    """Returns the state in which this member has claimed the restore test, if it is due and no backup is.
+
+    The caller is not running a test, so a claim of its own is stale.
+    """
+    testers = restore_testers(cluster)
     settings = cluster.settings
-    last = state.last_test
-    if state.last_backup is None or member not in names or (member in state.declined and not _all_declined(state, names)):
+    leaves_it_to_others = member in state.declined and not _all_declined(state, testers)
+    if state.last_backup is None or member not in testers or leaves_it_to_others:
         return state
-    claimed = state.testing is not None and state.testing.member != member and state.testing.member in names
-    if claimed or due_backup_kind(state, settings, now):
+    is_claimed_by_other = state.testing is not None and state.testing.member != member and state.testing.member in testers
+    if is_claimed_by_other or due_backup_kind(state, settings, now):
         return state
+    last_test = state.last_test
     interval = settings.restore_test_interval
-    again = last is not None and last.error and last.label != state.last_backup.label
-    scheduled = (
+    has_new_backup_after_failure = last_test is not None and last_test.error and last_test.label != state.last_backup.label
+    is_scheduled = (
         interval > 0
         and not state.repository_error
-        and (last is None or again or _missed(last.started, interval, settings, now))
+        and (last_test is None or has_new_backup_after_failure or _is_due(last_test.started, interval, settings, now))
     )
-    if not (state.test_requested or state.testing or scheduled):
+    if not (state.test_requested or state.testing or is_scheduled):
         return state
     run = Run(RESTORE_TEST, member, now, label=state.last_backup.label, number=state.runs + 1)
     return state._replace(testing=run, test_requested=False, runs=state.runs + 1)
 
 
-def _all_declined(state: RepositoryState, names: Collection[str]) -> bool:
-    return set(names) <= set(state.declined)
+def _all_declined(state: RepositoryState, testers: Collection[str]) -> bool:
+    return set(testers) <= set(state.declined)
 
 
 def end_test(state: RepositoryState, run: Run, *, replace_backup: bool = True) -> RepositoryState:
-    """The first failure is answered with a full backup, which is tested in turn. Further ones would fill the repository."""
+    """Records the result of a restore test.
+
+    The first failure requests a full backup, which is tested in turn. Further failures do not, because their backups would
+    fill the repository.
+    """
     if state.testing is None or state.testing.number != run.number:
         return state
-    run = _counted(run, state.last_test)
+    run = _as_finished(run, state.last_test)
     requested = FULL if run.failures == 1 and replace_backup else state.requested
     return state._replace(testing=None, last_test=run, declined=(), requested=requested, overdue="")
 
 
 def postpone_test(state: RepositoryState, run: Run, *, backup: str = "") -> RepositoryState:
-    """Leaves the test to any member, after a backup of that kind."""
+    """Releases the claim and requests the test again, so that any member runs it after a backup of the kind `backup`."""
     if state.testing is None or state.testing.number != run.number:
         return state
     return state._replace(testing=None, test_requested=True, requested=strongest_kind(state.requested, backup))
 
 
 def release_test(state: RepositoryState, member: str) -> RepositoryState:
-    """Leaves a test that this member has claimed to any member, given that it runs none."""
+    """Releases this member's claim of a restore test, if it has one. The caller is not running a test."""
     return postpone_test(state, state.testing) if state.testing is not None and state.testing.member == member else state
 
 
-def decline_test(state: RepositoryState, run: Run, names: Collection[str]) -> RepositoryState:
-    """Leaves the test to the other `names`. It has failed once all of them have declined."""
+def decline_test(state: RepositoryState, run: Run, testers: Collection[str]) -> RepositoryState:
+    """Notes that a member cannot run the test, and leaves it to the other `testers`. It fails once all have declined."""
     state = state._replace(declined=tuple(sorted({*state.declined, run.member})))
-    return end_test(state, run, replace_backup=False) if _all_declined(state, names) else postpone_test(state, run)
+    return end_test(state, run, replace_backup=False) if _all_declined(state, testers) else postpone_test(state, run)
 
 
 # --- what the leader finds in the repository -----------------------------------------------------------------------------
@@ -145,86 +172,88 @@ def decline_test(state: RepositoryState, run: Run, names: Collection[str]) -> Re
 
 def describe_overdue(state: RepositoryState, settings: Settings, now: float) -> str:
     """Says which run has stopped making progress, or should have begun a day ago; else returns an empty text."""
-    for what, run in (("backup", state.running), ("restore test", state.testing)):
-        if run is not None and (silent := now - max(run.started, run.progressed)) > _STUCK_AFTER:
-            return f"the {what} on {run.member} has made no progress for {show_duration(silent)}"
+    for run_name, run in (("backup", state.running), ("restore test", state.testing)):
+        if run is not None and (idle_s := now - max(run.started, run.progressed)) > _STUCK_AFTER:
+            return f"the {run_name} on {run.member} has made no progress for {show_duration(idle_s)}"
     if state.last_backup is None or state.running or state.testing:
         return ""
-    tested = state.last_test.started if state.last_test else state.restorable_from or now
+    last_test_at = state.last_test.started if state.last_test else state.restorable_from or now
     schedules = (
         ("backup", state.last_backup.started, settings.backup_incremental_interval),
         ("full backup", state.last_full or state.last_backup.started, settings.backup_full_interval),
-        ("restore test", tested, settings.restore_test_interval),
+        ("restore test", last_test_at, settings.restore_test_interval),
     )
-    for what, last, interval in schedules:
-        if _missed(last, interval, settings, now - _OVERDUE_AFTER):
-            return f"the {what} is overdue: there has been none for {show_duration(now - last)}"
+    for run_name, last_run_at, interval in schedules:
+        if _is_due(last_run_at, interval, settings, now - _OVERDUE_AFTER):
+            return f"the {run_name} is overdue: there has been none for {show_duration(now - last_run_at)}"
     return ""
 
 
 def with_contents(state: RepositoryState, contents: Contents, waiting: Collection[str]) -> RepositoryState:
-    """`waiting` are the files that the server had yet to archive: they are no hole.
+    """Returns the state with what the leader has just read in the repository: backups, restorable period, holes.
 
-    Of old WAL that this primary has yet to list, the state keeps what an earlier reading has found.
+    `waiting` are the files that the server had yet to archive, which are no hole. For old WAL that this primary has not
+    listed yet, the state keeps what an earlier check has found.
     """
     archive = contents.archive
-    found = contents.restorable
-    usable = [backup for period in found.periods for backup in period.backups]
+    restorable = contents.restorable
+    usable = [backup for period in restorable.periods for backup in period.backups]
     runs = sorted(
-        (archive.stored_backup(backup).run for backup in (*usable, *found.incomplete)), key=lambda run: run.started
+        (archive.stored_backup(backup).run for backup in (*usable, *restorable.incomplete)), key=lambda run: run.started
     )
-    latest = found.periods[-1] if found.periods else None
-    holes = [hole for hole in found.holes if hole.first not in waiting]
-    open_ = holes[-1] if holes and found.current is None else None
-    earlier = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
-    confirmed = (
+    latest_period = restorable.periods[-1] if restorable.periods else None
+    holes = [hole for hole in restorable.holes if hole.first not in waiting]
+    # The open hole is one that no backup has passed yet.
+    open_hole = holes[-1] if holes and restorable.current is None else None
+    earlier_state = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
+    confirmed_end_times = (
         backup.ended
-        for backup in (latest.backups if latest else ())
-        if backup not in contents.unconfirmed or 0 < earlier.restorable_from <= backup.ended
+        for backup in (latest_period.backups if latest_period else ())
+        if backup not in contents.unconfirmed or 0 < earlier_state.restorable_from <= backup.ended
     )
-    gaps = {*earlier.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-5:] if hole != open_)}
+    gaps = {*earlier_state.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-5:] if hole != open_hole)}
     return plain_restore.with_restore_options(state, archive, contents.history)._replace(
         identifier=archive.identifier,
-        restorable_from=next(confirmed, 0),
-        restorable_to=contents.latest_target(latest) if latest else 0,
+        restorable_from=next(confirmed_end_times, 0),
+        restorable_to=contents.latest_target(latest_period) if latest_period else 0,
         last_backup=runs[-1] if runs else None,
-        last_test=None if _has_lost_tested(state, archive) else state.last_test,
+        last_test=None if _was_tested_backup_deleted(state, archive) else state.last_test,
         last_full=max((run.started for run in runs if run.kind == FULL), default=0),
-        hole=f"the archive lacks WAL {open_}: nothing later can be restored until the next backup" if open_ else "",
+        hole=f"the archive lacks WAL {open_hole}: nothing later can be restored until the next backup" if open_hole else "",
         gaps=tuple(sorted(gaps)[-5:]),
         repository_error="",
     )
 
 
-def _has_lost_tested(state: RepositoryState, archive: Archive) -> bool:
+def _was_tested_backup_deleted(state: RepositoryState, archive: Archive) -> bool:
     """Returns whether the last test has passed on backups that were deleted since. The newest backup never expires."""
     if state.last_test is None or state.last_test.error or state.last_backup is None:
         return False
-    labels = {each.backup.label for each in archive.stored_backups}
+    labels = {stored.backup.label for stored in archive.stored_backups}
     return state.identifier == archive.identifier and labels.isdisjoint((state.last_test.label, state.last_backup.label))
 
 
 def without_repository(state: RepositoryState) -> RepositoryState:
-    """What is known of a repository does not hold once the cluster has stopped using it."""
-    kept = ("runs", "configuration", "proposed", "owner", "former_owner", "take_over", "highest_timeline")
-    return RepositoryState(**{name: getattr(state, name) for name in kept}) if state.repository else state
+    """Returns the state of a cluster that has stopped using the repository, without what was read there."""
+    kept_fields = ("runs", "configuration", "proposed", "owner", "former_owner", "take_over", "highest_timeline")
+    return RepositoryState(**{name: getattr(state, name) for name in kept_fields}) if state.repository else state
 
 
 def with_member_error(state: RepositoryState, member: str, error: str) -> RepositoryState:
     errors = {**state.member_errors, member: error}
-    return state._replace(member_errors={name: why for name, why in errors.items() if why})
+    return state._replace(member_errors={name: text for name, text in errors.items() if text})
 
 
-def is_repository_of_cluster(cluster: Cluster, stored: str, own: str) -> bool:
-    """Whether a repository of the data `stored` is the cluster's, whose data now have the system identifier `own`.
+def is_repository_of_cluster(cluster: Cluster, stored_identifier: str, server_identifier: str) -> bool:
+    """Returns whether a repository belongs to this cluster, judged by the system identifier of its archive.
 
-    They differ after a major upgrade, and after its rollback.
+    That may differ from the server's after a major upgrade, and after its rollback.
     """
-    known = (
-        own,
+    cluster_identifiers = (
+        server_identifier,
         cluster.backup.first.identifier,
         cluster.backup.second.identifier,
         cluster.upgrade.old,
         cluster.upgrade.new,
     )
-    return own == cluster.known_identifier and stored in known
+    return server_identifier == cluster.known_identifier and stored_identifier in cluster_identifiers

@@ -1,7 +1,8 @@
-"""What a lost cluster needs besides its data to serve again, and how the repository keeps that. Reads and writes no file.
+"""Defines the *service*: what a lost cluster needs besides its data, which is settings, passwords and the CA. No I/O.
 
-It is an annotation of the newest backup: pgBackRest has no other public way to store a document. pgBackRest encrypts its
-annotations, but takes them on its command line and shows them to whatever monitors `info`. So this one is encrypted too.
+The repository keeps it as an annotation of the newest backup, because pgBackRest has no other public way to store a
+document. pgBackRest encrypts its annotations, but takes them on its command line and shows them to whatever monitors `info`.
+So pgctl encrypts (*seals*) this one itself.
 """
 
 import base64
@@ -44,40 +45,49 @@ class Service(NamedTuple):
 
 
 def from_configuration(
-    settings: Mapping[str, object], own: Configuration, ca_certificate: str = "", ca_key: str = ""
+    settings: Mapping[str, object], configuration: Configuration, ca_certificate: str = "", ca_key: str = ""
 ) -> Service:
-    """As the primary has it. Its own lines for pg_hba.conf and pg_ident.conf take the place of the cluster's."""
-    local = {
-        key: lines for key, lines in own.postgres.local.items() if str(key).startswith(("pg_hba", "pg_ident")) and lines
+    """Returns the service from the cluster's settings and the primary's local configuration.
+
+    The primary's local lines for pg_hba.conf and pg_ident.conf take the place of the cluster's.
+    """
+    local_auth_rules = {
+        key: lines
+        for key, lines in configuration.postgres.local.items()
+        if str(key).startswith(("pg_hba", "pg_ident")) and lines
     }
-    section = {**json_values.fields(settings.get("postgresql")), **local}
+    section = {**json_values.fields(settings.get("postgresql")), **local_auth_rules}
     accounts = {
-        "restapi.authentication": own.rest.administrator,
-        "restapi.operator": own.rest.operator,
-        "restapi.reader": own.rest.reader,
-        "postgresql.authentication.superuser": own.postgres.superuser,
-        "postgresql.authentication.replication": own.postgres.replication,
+        "restapi.authentication": configuration.rest.administrator,
+        "restapi.operator": configuration.rest.operator,
+        "restapi.reader": configuration.rest.reader,
+        "postgresql.authentication.superuser": configuration.postgres.superuser,
+        "postgresql.authentication.replication": configuration.postgres.replication,
     }
-    known = {at: {"username": each.username, "password": each.password} for at, each in accounts.items() if each.password}
+    with_password = {
+        path: {"username": account.username, "password": account.password}
+        for path, account in accounts.items()
+        if account.password
+    }
     unpaired = {key: value for key, value in settings.items() if key != "pair"}  # a restored cluster has no partner
-    return Service({**unpaired, "postgresql": section}, known, ca_certificate, ca_key)
+    return Service({**unpaired, "postgresql": section}, with_password, ca_certificate, ca_key)
 
 
 def with_members(service: Service, cluster: Cluster) -> Service:
     """Returns the service with the cluster's name, and the addresses of its members."""
-    reachable = (each for each in membership.with_silent(cluster) if each.api_url)
-    members = {str(each.name): Address(each.api_url or "", each.conn_url or "") for each in reachable}
+    reachable = (member for member in membership.with_silent(cluster) if member.api_url)
+    members = {str(member.name): Address(member.api_url or "", member.conn_url or "") for member in reachable}
     return service._replace(scope=cluster.scope, members=members)
 
 
 def dump(service: Service) -> str:
-    """Equal services give equal texts."""
+    """Returns the service as JSON, with sorted keys, so that equal services give equal texts."""
     document = service._asdict() | {"members": pair_setting.to_mapping(service.members)}
     return json.dumps(json_values.load(json_values.dump(document)), sort_keys=True)
 
 
 def seal(service: Service, passphrase: str) -> str:
-    """The annotation's value: the format, a dot, and base64url without padding."""
+    """Returns the encrypted value of the annotation: the format's version, a dot, and base64url without padding."""
     sealed = cipher.encrypt(zlib.compress(dump(service).encode()), passphrase)
     return f"{_FORMAT}.{base64.urlsafe_b64encode(sealed).decode().rstrip('=')}"
 
@@ -88,14 +98,18 @@ def unseal(value: str, passphrase: str) -> Service:
     if version != _FORMAT:
         raise PgctlError("the settings in the repository were written by a later release of pgctl", hint="Update pgctl.")
     try:
-        found = json_values.fields(
-            json.loads(zlib.decompress(cipher.decrypt(base64.urlsafe_b64decode(f"{text}=="), passphrase)))
-        )
+        compressed = cipher.decrypt(base64.urlsafe_b64decode(f"{text}=="), passphrase)
+        document = json_values.fields(json.loads(zlib.decompress(compressed)))
     except (PgctlError, ValueError, zlib.error) as error:
         raise PgctlError("the settings in the repository are damaged", detail=str(error)) from error
-    settings, accounts = (json_values.fields(found.get(name)) for name in ("settings", "accounts"))
-    ca_certificate, ca_key, scope = (str(found.get(name) or "") for name in ("ca_certificate", "ca_key", "scope"))
-    return Service(settings, accounts, ca_certificate, ca_key, scope, pair_setting.read_members(found.get("members")))
+    return Service(
+        settings=json_values.fields(document.get("settings")),
+        accounts=json_values.fields(document.get("accounts")),
+        ca_certificate=str(document.get("ca_certificate") or ""),
+        ca_key=str(document.get("ca_key") or ""),
+        scope=str(document.get("scope") or ""),
+        members=pair_setting.read_members(document.get("members")),
+    )
 
 
 def last_known(archives: Sequence[Archive], passphrase: str) -> Service:
@@ -107,6 +121,10 @@ def last_known(archives: Sequence[Archive], passphrase: str) -> Service:
 
 
 def sealed_by_label(archives: Sequence[Archive]) -> dict[str, str]:
-    """Label → value, of the backups that have the annotation; the one in effect is the last."""
-    stored = (each for archive in archives for each in archive.stored_backups)
-    return {each.backup.label: str(each.annotations[ANNOTATION]) for each in stored if each.annotations.get(ANNOTATION)}
+    """Returns the sealed service of each backup that has one, by the backup's label. The last one is in effect."""
+    sealed = {}
+    for archive in archives:
+        for stored in archive.stored_backups:
+            if value := stored.annotations.get(ANNOTATION):
+                sealed[stored.backup.label] = str(value)
+    return sealed

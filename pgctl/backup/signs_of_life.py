@@ -37,7 +37,7 @@ _LIST_EVERY = Seconds(2.0)
 
 
 class _Candidate(NamedTuple):
-    """A member as the repository knows it. An empty `scope` is not known."""
+    """This is a member as the repository knows it. `scope` is the name of its cluster, or empty if that is unknown."""
 
     name: str
     address: Address
@@ -46,65 +46,83 @@ class _Candidate(NamedTuple):
 
 
 def find_running_member(
-    stored: Service, identifiers: Collection[str], clock: Clock, besides: Collection[str] = ()
+    service: Service, identifiers: Collection[str], clock: Clock, excluded_urls: Collection[str] = ()
 ) -> str | None:
-    """Returns evidence that a member runs with one of these system identifiers. `besides` are API URLs to omit."""
-    candidates = [each for each in _candidates(stored) if each.address.api_url not in besides]
+    """Returns evidence that a member of the former cluster runs with one of these system identifiers, or None.
+
+    All members that `service` lists are asked in parallel, except those with an API URL in `excluded_urls`.
+    """
+    candidates = [candidate for candidate in _candidates(service) if candidate.address.api_url not in excluded_urls]
     deadline = clock.now() + 3 * _ANSWER_WITHIN
-    calls = [Call(partial(_ask_member, each, stored, identifiers), "member") for each in candidates]
+    calls = [Call(partial(_probe_member, candidate, service, identifiers), "member") for candidate in candidates]
     signs = (call.result() for call in calls if call.ended.wait(max(0.0, deadline - clock.now())))
     return next(filter(None, signs), None)
 
 
-def _candidates(stored: Service) -> list[_Candidate]:
-    """Returns the members and their partner's. Earlier releases stored only the addresses that are in the settings."""
-    known, _ = settings_document.read(stored.settings)
-    members = stored.members or {
+def _candidates(service: Service) -> list[_Candidate]:
+    """Returns the members of the cluster and of its partner. Earlier releases stored only the proxies' hosts."""
+    settings, _ = settings_document.read(service.settings)
+    members = service.members or {
         name: Address(f"https://{addresses.join(host, REST_PORT)}")
-        for name, host in (known.proxy.hosts if known.proxy else {}).items()
+        for name, host in (settings.proxy.hosts if settings.proxy else {}).items()
     }
-    candidates = [_Candidate(name, address, stored.scope) for name, address in members.items()]
-    if pair := known.pair:
+    candidates = [_Candidate(name, address, service.scope) for name, address in members.items()]
+    if pair := settings.pair:
         candidates += [_Candidate(name, address, pair.partner, of_partner=True) for name, address in pair.members.items()]
     return candidates
 
 
-def _ask_member(candidate: _Candidate, stored: Service, identifiers: Collection[str]) -> str | None:
-    """Asks the agent, or else the server: that may run without its agent, or have the only port that a firewall passes."""
+def _probe_member(candidate: _Candidate, service: Service, identifiers: Collection[str]) -> str | None:
+    """Returns evidence that this member runs, or None.
+
+    If the agent does not answer, PostgreSQL is tried: it may run without its agent, or have the only port that a firewall
+    passes.
+    """
     with suppress(PgctlError):
-        status = _read_status(candidate, stored)
+        status = _read_status(candidate, service)
         if status.answered:
-            return _judge(candidate, status, identifiers)
-    place = addresses.host_port(candidate.address.conn_url)
-    if place and stored.ca_certificate and not candidate.of_partner and _is_certified(place, stored.ca_certificate):
-        return f"the server of {candidate.name} answers at {addresses.join(*place)}"
+            return _evidence_from_status(candidate, status, identifiers)
+    address = addresses.host_port(candidate.address.conn_url)
+    if (
+        address
+        and service.ca_certificate
+        and not candidate.of_partner
+        and _has_certificate_of_ca(address, service.ca_certificate)
+    ):
+        return f"the server of {candidate.name} answers at {addresses.join(*address)}"
     return None
 
 
-def _judge(candidate: _Candidate, status: PeerStatus, identifiers: Collection[str]) -> str | None:
-    """Returns what an agent's answer shows. A standby cluster outlives its source, and counts only once it is promoted."""
+def _evidence_from_status(candidate: _Candidate, status: PeerStatus, identifiers: Collection[str]) -> str | None:
+    """Returns evidence if the status is from the cluster that is looked for, or None.
+
+    A paired standby cluster outlives its source, so it counts only once it is promoted.
+    """
     scope = status.report.scope
-    is_same = status.identifier in identifiers and candidate.scope in ("", scope)
-    if not is_same or (candidate.of_partner and not status.primary):
+    is_same_cluster = status.identifier in identifiers and candidate.scope in ("", scope)
+    if not is_same_cluster or (candidate.of_partner and not status.primary):
         return None
     role = "the primary" if status.primary else "a member"
     return f"{candidate.name} answers at {schema.endpoint(candidate.address.api_url, '')} as {role} of {scope}"
 
 
-def _read_status(candidate: _Candidate, stored: Service) -> PeerStatus:
-    """Anybody may have the address by now, so the password goes only to a host that the CA knows. Raises PgctlError."""
+def _read_status(candidate: _Candidate, service: Service) -> PeerStatus:
+    """Asks the candidate's agent for its status. Raises PgctlError.
+
+    Anybody may have the address by now, so the password goes only to a host with a certificate of the cluster's CA.
+    """
     url = candidate.address.api_url
-    is_verified = bool(stored.ca_certificate) and url.startswith("https://")
-    reader = json_values.fields(stored.accounts.get("restapi.reader"))
+    is_verified = bool(service.ca_certificate) and url.startswith("https://")
+    reader = json_values.fields(service.accounts.get("restapi.reader"))
     login = basic_auth_header(str(reader.get("username")), str(reader.get("password"))) if reader and is_verified else {}
-    with closing(Http(Tls(cacert_text=stored.ca_certificate, verify=is_verified, check_host=False))) as http:
+    with closing(Http(Tls(cacert_text=service.ca_certificate, verify=is_verified, check_host=False))) as http:
         response = http.request("GET", schema.endpoint(url, schema.STATUS), timeout=_ANSWER_WITHIN, headers=login)
     return schema.read_status(candidate.name, response.text)
 
 
-def _is_certified(place: tuple[str, int], ca_certificate: str) -> bool:
+def _has_certificate_of_ca(address: tuple[str, int], ca_certificate: str) -> bool:
     """Returns whether a PostgreSQL server there has a certificate of this CA. No session is opened."""
-    with suppress(OSError, UnicodeError, PgctlError), socket.create_connection(place, _ANSWER_WITHIN) as plain:
+    with suppress(OSError, UnicodeError, PgctlError), socket.create_connection(address, _ANSWER_WITHIN) as plain:
         plain.sendall(presented.SSL_REQUEST)
         if plain.recv(1) == b"S":
             with Tls(cacert_text=ca_certificate, check_host=False).context().wrap_socket(plain):
@@ -113,23 +131,23 @@ def _is_certified(place: tuple[str, int], ca_certificate: str) -> bool:
 
 
 class ArchiveWatch:
-    """Notices WAL that is archived after its creation. That, and its method, raise PgctlError."""
+    """Notices WAL that is archived after the watch was created. The constructor and `await_sign` raise PgctlError."""
 
     def __init__(self, ask: AskPgBackRest, archive: Archive, clock: Clock) -> None:
-        self._read = partial(contents.read_inventory, ask, archive, {})
+        self._read_inventory = partial(contents.read_inventory, ask, archive, {})
         self._clock = clock
-        inventory = self._read()
-        self._ends = set(inventory.files.ends)
-        archived_at = max(map(inventory.read_time, self._ends), default=0.0)
+        inventory = self._read_inventory()
+        self._initial_ends = set(inventory.files.ends)
+        archived_at = max(map(inventory.read_time, self._initial_ends), default=0.0)
         overdue_in = archived_at + _NEXT_SEGMENT_WITHIN - clock.wall()
         self._deadline = clock.now() + min(overdue_in, _LONGEST_WATCH)
 
     def await_sign(self, announce: Callable[[float], None]) -> str | None:
-        """Returns the evidence, or None if none comes in time. `announce` gets the seconds of a wait."""
-        if (wait := self._deadline - self._clock.now()) > _LIST_EVERY:
-            announce(wait)
-        while not (new := set(self._read().files.ends) - self._ends):
+        """Waits for a new segment, and returns it as evidence, or None. `announce` is told the seconds of a long wait."""
+        if (wait_s := self._deadline - self._clock.now()) > _LIST_EVERY:
+            announce(wait_s)
+        while not (new_segments := set(self._read_inventory().files.ends) - self._initial_ends):
             if self._clock.now() >= self._deadline:
                 return None
             self._clock.sleep(_LIST_EVERY)
-        return f"it has just archived the WAL segment {max(new)}"
+        return f"it has just archived the WAL segment {max(new_segments)}"

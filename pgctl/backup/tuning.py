@@ -1,4 +1,4 @@
-"""The options of pgBackRest that a user may set: none can lose WAL, leave it unencrypted, or send it elsewhere. Pure.
+"""Lists the options of pgBackRest that a user may set. None can lose WAL, leave it unencrypted, or send it elsewhere.
 
 All others are refused, as pgBackRest has several spellings for some and only warns of one that it does not know. Each of
 these is in every supported version. Source: pgBackRest's configuration reference, 2.45 and 2.60.

@@ -1,4 +1,4 @@
-"""What this feature adds to the verdict on a cluster. Pure."""
+"""Adds the checks of the backups, and the `Backups` lines of `pgctl status`, to the verdict on a cluster. Pure."""
 
 import math
 from collections.abc import Iterator
@@ -17,7 +17,8 @@ _CHECK_HOLDS_FOR = 900.0
 """Seconds. The leader has missed two checks of the repository by then."""
 
 
-def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
+def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    """Yields the label and the text of each line."""
     if reading.known_cluster is not None and reading.known_cluster.settings.staging_copy:
         yield "Copy", "this is a staging copy, restored from a backup of another cluster"
     pair = reading.cluster.settings.pair if reading.cluster is not None else None
@@ -27,7 +28,12 @@ def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
         first, second = reading.cluster.backup
         now = reading.now.timestamp()
         settings = reading.cluster.settings
-        yield "Backups", _summary(first, now) if first.repository or repository.location_in_use(settings) else _own(reading)
+        yield (
+            "Backups",
+            _summary(first, now)
+            if first.repository or repository.location_in_use(settings)
+            else _describe_unmanaged_backups(reading),
+        )
         if second.repository or repository.location_in_use(settings, Ordinal.SECOND):
             yield "Backups 2", _summary(second, now)
         if expiring := [finding.problem for finding in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:
@@ -39,11 +45,11 @@ def _summary(state: RepositoryState, now: float) -> str:
         return f"none; another cluster owns the repository ({state.displaced_by})"
     if state.repository_error:  # an earlier restore test says nothing of what is there now
         return "what is restorable is unknown, as the repository cannot be used"
-    needs = f"; without pgctl, `pgbackrest restore` needs {state.restore_options}" if state.restore_options else ""
-    return f"{_restorable(state, now)}; {_tested(state, now)}{needs}"
+    options_note = f"; without pgctl, `pgbackrest restore` needs {state.restore_options}" if state.restore_options else ""
+    return f"{_describe_restorable(state, now)}; {_describe_restore_test(state, now)}{options_note}"
 
 
-def _restorable(state: RepositoryState, now: float) -> str:
+def _describe_restorable(state: RepositoryState, now: float) -> str:
     if not state.checked_at:
         return "what is restorable is unknown, as the repository has not been read yet"
     age = now - state.checked_at
@@ -53,19 +59,20 @@ def _restorable(state: RepositoryState, now: float) -> str:
     if not state.restorable_from:
         return f"nothing is restorable{'' if state.hole else ' yet'}{checked}"
     claim = "backups and WAL" if state.failed_test else "restorable"
-    return f"{claim} from {_earliest(state, now)} to {show_duration(now - state.restorable_to)} ago{checked}"
+    return f"{claim} from {_describe_earliest_target(state, now)} to {show_duration(now - state.restorable_to)} ago{checked}"
 
 
-def _earliest(state: RepositoryState, now: float) -> str:
+def _describe_earliest_target(state: RepositoryState, now: float) -> str:
     """Returns the beginning of the period, rounded up and if old with its year, so that `recover --to` accepts it."""
-    minute = math.ceil(state.restorable_from / 60) * 60
-    is_within = minute <= state.restorable_to
-    first = datetime.fromtimestamp(minute if is_within else math.ceil(state.restorable_from), UTC)
-    year = f" {first.year}" if now - state.restorable_from > 360 * 86400 else ""
-    return f"{first:%b} {first.day}{year} {first:{'%H:%M' if is_within else '%H:%M:%S'}} UTC"
+    next_minute = math.ceil(state.restorable_from / 60) * 60
+    is_minute_restorable = next_minute <= state.restorable_to
+    earliest = datetime.fromtimestamp(next_minute if is_minute_restorable else math.ceil(state.restorable_from), UTC)
+    year = f" {earliest.year}" if now - state.restorable_from > 360 * 86400 else ""
+    time_format = "%H:%M" if is_minute_restorable else "%H:%M:%S"
+    return f"{earliest:%b} {earliest.day}{year} {earliest:{time_format}} UTC"
 
 
-def _tested(state: RepositoryState, now: float) -> str:
+def _describe_restore_test(state: RepositoryState, now: float) -> str:
     test = state.last_test
     if test is None:
         return "no restore test yet"
@@ -73,8 +80,8 @@ def _tested(state: RepositoryState, now: float) -> str:
     return f"the restore test failed {ago}" if test.error else f"restore tested {ago}, in {show_duration(test.duration)}"
 
 
-def _own(reading: Reading) -> str:
-    """What is known of backups that pgctl does not take."""
+def _describe_unmanaged_backups(reading: Reading) -> str:
+    """Describes what is known of backups that pgctl does not take."""
     leader = reading.answer_by_name.get(reading.last_leader)
     ended = leader.report.last_backup if leader else None
     if ended is None and reading.known_cluster is not None and reading.known_cluster.settings.standby_cluster is not None:
@@ -87,4 +94,4 @@ def _own(reading: Reading) -> str:
     return f"taken by another program; the last ended {show_duration(reading.now.timestamp() - ended)} ago"
 
 
-EXTENSION = Extension(checks.CHECKS, _lines)
+EXTENSION = Extension(checks.CHECKS, _status_lines)

@@ -1,13 +1,13 @@
-"""A set of WAL files that takes one bit for each segment, as an archive may have millions. Pure."""
+"""Has `WalFiles`, a set of WAL files that takes one bit for each segment, as an archive may have millions. Pure."""
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 SEGMENT = r"([0-9A-F]{24})(?:-[0-9a-f]{40})?(?:\.(?:gz|bz2|lz4|xz|zst))?"
-"""The file of a complete segment, also with pgBackRest's checksum, and compressed."""
+"""Matches the file of a complete segment, with an optional checksum of pgBackRest and suffix of a compression."""
 _MOST_IN_DIRECTORY = 4096
-"""With the smallest segments, of 1 MB."""
+"""So many segments fit into a directory if they have the smallest size, 1 MB."""
 
 
 def directory_of(segment: str) -> str:
@@ -25,7 +25,7 @@ class WalFiles:
 
     @classmethod
     def of(cls, names: Iterable[str]) -> "WalFiles":
-        """Leaves out all other files, such as partial segments."""
+        """Returns the set of the history files and complete segments among these names. Others are ignored."""
         histories = set()
         directories: dict[str, int] = {}
         for name in names:
@@ -41,8 +41,8 @@ class WalFiles:
         return WalFiles(self.histories | other.histories, {**self.directories, **merged})
 
     def __sub__(self, other: "WalFiles") -> "WalFiles":
-        left = {name: bits & ~other.directories.get(name, 0) for name, bits in self.directories.items()}
-        return WalFiles(self.histories - other.histories, {name: bits for name, bits in left.items() if bits})
+        remaining = {name: bits & ~other.directories.get(name, 0) for name, bits in self.directories.items()}
+        return WalFiles(self.histories - other.histories, {name: bits for name, bits in remaining.items() if bits})
 
     def since(self, segment: str) -> "WalFiles":
         """Returns the history files, and the segments whose names do not sort before this one."""
@@ -53,7 +53,8 @@ class WalFiles:
     def runs(self) -> Iterator[tuple[str, range]]:
         """Yields each run of consecutive segments within a directory, in the order of their names."""
         for directory, bits in sorted(self.directories.items()):
-            for ones in re.finditer("1+", f"{bits:b}"[::-1]):
+            lowest_bit_first = f"{bits:b}"[::-1]
+            for ones in re.finditer("1+", lowest_bit_first):
                 yield directory, range(*ones.span())
 
     def segments(self) -> Iterator[str]:
@@ -63,8 +64,11 @@ class WalFiles:
     @property
     def ends(self) -> list[str]:
         """The last segment of each timeline, in order."""
-        filled = ((name, bits) for name, bits in sorted(self.directories.items()) if bits)
-        return list({name[:8]: f"{name}{bits.bit_length() - 1:08X}" for name, bits in filled}.values())
+        last_by_timeline = {}
+        for directory, bits in sorted(self.directories.items()):
+            if bits:
+                last_by_timeline[directory[:8]] = f"{directory}{bits.bit_length() - 1:08X}"
+        return list(last_by_timeline.values())
 
     @property
     def landmarks(self) -> frozenset[str]:

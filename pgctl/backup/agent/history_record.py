@@ -104,15 +104,15 @@ def describe_other_owner(
 ) -> str | None:
     """Describes the timeline of another owner, unless that is gone and this cluster continues it. Raises ServerError."""
     known = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
-    if known.record is None or known.record.owner in (state.owner, state.former_owner):
+    if known.last_record is None or known.last_record.owner in (state.owner, state.former_owner):
         return None
-    theirs = known.history(known.record.timeline)
+    theirs = known.history(known.last_record.timeline)
     is_continued = theirs in timelines.lineage(line) and not known.loses_wal(theirs, line)
     if not is_continued or state.displaced_by:
         return known.describe(theirs)
     stored = service.last_known([archive], tool.repository.passphrase)
     own_urls = [each.api_url or "" for each in cluster.members]
-    sign = signs_of_life.find_running_member(stored, [archive.identifier], tool.instance.clock, besides=own_urls)
+    sign = signs_of_life.find_running_member(stored, [archive.identifier], tool.instance.clock, excluded_urls=own_urls)
     return sign and f"{known.describe(theirs)}, and {sign}"
 
 

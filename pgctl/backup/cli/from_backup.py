@@ -245,7 +245,9 @@ class FromBackup(Origin):
         self._chosen = choose_restore(context, self._repository, self._to, self._label, self._timeline)
         chosen = self._chosen
         overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
-        self._service = FormerService(context, chosen.sealed, self._repository.passphrase, overrides, copy=self._copy)
+        self._service = FormerService(
+            context, chosen.sealed_service, self._repository.passphrase, overrides, copy=self._copy
+        )
         backup = chosen.stored_backup.backup
         major = chosen.contents.archive.major
         if wanted["version"] not in (None, major):
@@ -328,7 +330,7 @@ class FromBackup(Origin):
         """Requests the repository and a backup. A second claim would count as a choice between two histories."""
         return state._replace(
             configuration=self._repository.digest,
-            identifier=self._chosen.current,
+            identifier=self._chosen.newest_identifier,
             take_over=not state.owner,
             requested=INCREMENTAL,
         )

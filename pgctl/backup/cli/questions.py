@@ -66,7 +66,7 @@ def read_repository(text: str, given: RepositoryOptions, salt: str, *, needs_per
 
 def _require_applicable(location: str, kind: Kind, given: RepositoryOptions) -> None:
     """Raises UsageError for an option that would have no effect."""
-    takes = (*kind.takes, "passphrase_file", "extra")
+    takes = (*kind.applicable_options, "passphrase_file", "extra")
     names = [f"--{name.replace('_', '-')}" for name, value in given._asdict().items() if value and name not in takes]
     if names:
         raise UsageError(f"{location} is {kind.title}, and {names[0]} does not apply to that", hint=repository.FORMS_HINT)
@@ -75,7 +75,7 @@ def _require_applicable(location: str, kind: Kind, given: RepositoryOptions) -> 
 
 
 def _passphrase(inputs: CredentialSources) -> str:
-    if path := inputs.given.passphrase_file:
+    if path := inputs.options.passphrase_file:
         return kinds.require_one_line(_read_file(path), path)
     value = inputs.variables.get("PGCTL_PASSPHRASE")
     return kinds.require_one_line(value, "PGCTL_PASSPHRASE") if value else ""

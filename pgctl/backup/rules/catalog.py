@@ -1,4 +1,4 @@
-"""Base backups, and which of them a point-in-time recovery begins from. Pure."""
+"""Describes base backups, and chooses the one that a point-in-time recovery begins from. Pure."""
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
@@ -23,7 +23,7 @@ class Backup(NamedTuple):
     identifier: str = ""
     """The system identifier of the data; empty if unknown."""
     start_lsn: Lsn = Lsn(0)
-    """From here on it needs WAL from the archive; 0: from its end, as it has its own WAL or its start is unknown."""
+    """The backup needs archived WAL from this LSN on. It is 0 if the backup includes that WAL, or its start is unknown."""
 
 
 class BackupList(NamedTuple):
@@ -66,7 +66,7 @@ def is_in_history(backup: Backup, history: TimelineHistory) -> bool:
 
 
 def write_backups(backup_list: BackupList) -> dict[str, object]:
-    """The answer to `POST /backups`."""
+    """Returns the body of the answer to `POST /backups`."""
     history_fields = (
         {"timeline": backup_list.line.timeline, "history": timelines.show(backup_list.line)} if backup_list.line else {}
     )

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from datetime import datetime
 
-from pgctl.backup.rules.served import Serving
+from pgctl.backup.rules.served import ServedTimeline
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.ha.types.view import MemberRequest
 from pgctl.model.event_history.events import EventKind
@@ -12,18 +12,17 @@ from pgctl.model.wal.timelines import TimelineHistory
 
 
 class Recover(Job, name="recover", owns=Owns.DATA, event=EventKind.RECOVER):
-    """Recovers the data from the archive to the recovery target `to`, and starts it as a standby that stays there.
-
-    `line` None: the backup is restored already, and only has to be recovered. `leader` is to archive what it has.
-    """
+    """Recovers the data from the archive to the recovery target `to`, and starts it as a standby that stays there."""
 
     to: datetime
     line: TimelineHistory | None = None
-    """The timelines that led to today."""
-    served: tuple[Serving, ...] = ()
+    """The cluster's current timeline history. None: the backup is restored already, and only its replay is left."""
+    served: tuple[ServedTimeline, ...] = ()
+    """Which timelines the cluster has had, and since when."""
     timeline: int = 0
     """The number that was claimed for the restored data."""
     leader: Upstream | None = None
+    """The server that is asked to archive its newest WAL first."""
     conf: ServerConfig = ServerConfig()
 
     @property
@@ -36,7 +35,10 @@ class Recover(Job, name="recover", owns=Owns.DATA, event=EventKind.RECOVER):
 
 
 class RecoverBeside(Recover, name="recover", owns=Owns.NOTHING, event=EventKind.RECOVER, backs_off=False):
-    """For the leader of a cluster of one: the server runs until the data is complete, and then starts on it as a primary."""
+    """Recovers the only member of a cluster in a second directory, beside its running server.
+
+    The server runs until the restored data are complete, and then restarts on them as a primary.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,7 +1,8 @@
-"""Which timeline history leads to the data of a recovery target. Pure.
+"""Finds the timeline history that leads to the data of a recovery target. Pure.
 
-It is today's, unless a point-in-time recovery since then has abandoned the WAL of that time. Today's history would then skip
-from the earlier recovery's target to the data after it, and recovery would stop there without an error.
+A timeline *served* while the cluster's primary wrote to it. The history to follow is the current one, unless a point-in-time
+recovery has since abandoned the timeline that served at the target. The current history would then skip from the earlier
+recovery's target to the data after it, and recovery would stop there without an error.
 """
 
 from collections.abc import Callable, Iterable
@@ -22,23 +23,24 @@ RECOVERY_STOP_REASONS = ("before ", "after ", "at restore point", "reached consi
 """How the reason of a switch begins if a recovery stopped at a target. Source: PostgreSQL 15, getRecoveryStopReason."""
 
 
-class Serving(NamedTuple):
-    """`timeline` was the cluster's at `since`, in seconds since 1970."""
+class ServedTimeline(NamedTuple):
+    """The cluster was on `timeline` at the time `since`, in seconds since 1970."""
 
     timeline: int
     since: float
 
 
 class Goal(NamedTuple):
-    """A recovery target, and what the DCS says about the way there. `leader` is to archive what it has."""
+    """This is a recovery target, with the cluster's timelines according to the DCS."""
 
     to: datetime
     current_history: TimelineHistory
-    served: tuple[Serving, ...] = ()
+    served: tuple[ServedTimeline, ...] = ()
     leader: Upstream | None = None
+    """The server that is asked to archive its newest WAL first."""
 
 
-def served_timelines(cluster: Cluster) -> tuple[Serving, ...]:
+def served_timelines(cluster: Cluster) -> tuple[ServedTimeline, ...]:
     """Returns which timelines the cluster has had, and since when.
 
     `/history` has the ancestors of today's timeline. Only the event history has those that were abandoned.
@@ -47,7 +49,7 @@ def served_timelines(cluster: Cluster) -> tuple[Serving, ...]:
     timeline_starts = [(line.timeline + 1, line.timestamp) for line in cluster.history.lines]
     timeline_starts += [(event.timeline, event.at) for event in events if event.timeline]
     times = ((timeline, json_values.timestamp(text)[0]) for timeline, text in timeline_starts)
-    return tuple(Serving(timeline, at.timestamp()) for timeline, at in times if at is not None)
+    return tuple(ServedTimeline(timeline, at.timestamp()) for timeline, at in times if at is not None)
 
 
 def leader_upstream(view: ReadView) -> Upstream | None:
@@ -59,37 +61,37 @@ def leader_upstream(view: ReadView) -> Upstream | None:
 def history_at_target(
     goal: Goal, backups: Iterable[Backup], history_of: Callable[[int], TimelineHistory | None]
 ) -> TimelineHistory | None:
-    """The history that has all WAL of the timeline that served at the target; None if its history file is gone.
+    """Returns the history with all WAL of the timeline that served at the target; None if its history file is gone.
 
-    It continues to the last timeline that followed without a recovery, as the last segment of each is archived only as
-    the first of the next. `history_of` reads a history file.
+    The history continues through later failovers, up to the next point-in-time recovery, because the last segment of a
+    timeline is archived only as the first segment of the next. `history_of` reads a history file.
     """
-    present = history_of(goal.current_history.timeline) or goal.current_history
+    current = history_of(goal.current_history.timeline) or goal.current_history
     served = [
         *goal.served,
-        *(Serving(each.timeline, each.ended) for each in backups if catalog.is_in_history(each, present)),
+        *(ServedTimeline(backup.timeline, backup.ended) for backup in backups if catalog.is_in_history(backup, current)),
     ]
     timeline_at_target = max(
-        (each.timeline for each in served if each.since <= goal.to.timestamp()), default=present.timeline
+        (entry.timeline for entry in served if entry.since <= goal.to.timestamp()), default=current.timeline
     )
-    if _until_recovery(present, timeline_at_target) == present:
-        return present
+    if _truncate_at_recovery(current, timeline_at_target) == current:
+        return current
     later_timelines = sorted(
-        {each.timeline for each in goal.served if timeline_at_target <= each.timeline < present.timeline}
+        {entry.timeline for entry in goal.served if timeline_at_target <= entry.timeline < current.timeline}
     )
     histories = (
-        _until_recovery(line, timeline_at_target)
-        for line in (present, *map(history_of, later_timelines))
-        if line is not None
+        _truncate_at_recovery(history, timeline_at_target)
+        for history in (current, *map(history_of, later_timelines))
+        if history is not None
     )
-    return max(filter(None, histories), key=lambda line: line.timeline, default=None)
+    return max(filter(None, histories), key=lambda history: history.timeline, default=None)
 
 
-def _until_recovery(line: TimelineHistory, timeline: int) -> TimelineHistory | None:
-    """The history up to its first point-in-time recovery after `timeline` began; None if `timeline` is no part of it."""
-    if timeline not in (line.timeline, *(switch.timeline for switch in line.switches)):
+def _truncate_at_recovery(history: TimelineHistory, timeline: int) -> TimelineHistory | None:
+    """Returns the history up to the first point-in-time recovery after `timeline` began; None if it lacks `timeline`."""
+    if timeline not in (history.timeline, *(switch.timeline for switch in history.switches)):
         return None
-    for at, switch in enumerate(line.switches):
+    for index, switch in enumerate(history.switches):
         if switch.timeline >= timeline and switch.reason.startswith(RECOVERY_STOP_REASONS):
-            return TimelineHistory(switch.timeline, line.switches[:at])
-    return line
+            return TimelineHistory(switch.timeline, history.switches[:index])
+    return history

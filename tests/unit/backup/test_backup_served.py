@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.backup.rules import served
 from pgctl.backup.rules.catalog import Backup
-from pgctl.backup.rules.served import Goal, Serving
+from pgctl.backup.rules.served import Goal, ServedTimeline
 from pgctl.model.event_history.events import Event, EventHistory
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal.history import History, HistoryLine
@@ -21,7 +21,7 @@ FILES = {
     4: TimelineHistory(4, RECOVERED),
     5: TimelineHistory(5, (*RECOVERED, Switch(4, 70, PROMOTED))),
 }
-SERVED = (Serving(1, 0), Serving(2, 100), Serving(4, 200), Serving(5, 300))
+SERVED = (ServedTimeline(1, 0), ServedTimeline(2, 100), ServedTimeline(4, 200), ServedTimeline(5, 300))
 
 
 def followed(to, known=SERVED, files=FILES, backups=()):

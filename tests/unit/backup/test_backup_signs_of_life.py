@@ -117,7 +117,7 @@ def test_the_partner_counts_once_it_is_promoted(role):
 def test_a_cluster_does_not_take_itself_for_another():
     with agent([]) as place:
         url = f"http://{place}/patroni"
-        assert ask(Address(url), besides=[url]) is None
+        assert ask(Address(url), excluded_urls=[url]) is None
         assert ask(Address(url))
 
 
