@@ -1,8 +1,8 @@
 """Makes sure that a plain `pgbackrest restore`, run without pgctl, gets this cluster's data, or says what it needs. Pure.
 
-By default pgBackRest takes the newest backup. PostgreSQL then asks for the history files of the following numbers until one is
-missing, and follows the last that it got. So a skipped number hides all later WAL, and a higher timeline of another cluster
-leads to that cluster's data. Source: PostgreSQL 15, timeline.c (findNewestTimeLine).
+By default pgBackRest takes the newest backup. PostgreSQL then asks for the history files of the following timelines until
+one is missing, and follows the last that it got. So a skipped number hides all later WAL, and a higher timeline of another
+cluster leads to that cluster's data. Source: PostgreSQL 15, timeline.c (findNewestTimeLine).
 """
 
 from collections.abc import Collection

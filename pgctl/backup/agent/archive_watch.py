@@ -1,4 +1,8 @@
-"""Keeps the WAL archive continuous across changes of the primary, beside the cycles, and reports a hole that stays."""
+"""Runs the task that keeps the WAL archive continuous across changes of the primary, and reports a hole that stays.
+
+A new primary archives the segments that it has received and that its predecessor had not archived. A former primary archives
+what it had left when it was demoted. `archive_holes` does the work; this module decides when.
+"""
 
 import logging
 from contextlib import suppress
@@ -23,25 +27,30 @@ _LONGEST_PAUSE = 60.0
 
 
 class ArchiveCompleter:
-    """What one agent remembers between its rounds. All else is in pg_wal, so that the next agent continues."""
+    """Paces the attempts to complete the archive. The work left is stored in pg_wal, so the next agent continues it."""
 
     def __init__(self) -> None:
         self._timeline = 0
-        self._failures = 0
+        self._attempts = 0
         self._next_attempt_at = 0.0
         self._next_history_check_at = 0.0
         self._history_archived = (0, "")
+        """The timeline whose history file is known to be archived, and the archive_command that did it."""
 
     def run_as_primary(self, instance: Instance) -> bool:
-        """Archives what the promotion has left to do, and returns whether there was any. Raises ServerError."""
+        """Archives the segments inherited from the former primary, and returns whether any were pending.
+
+        Raises ServerError.
+        """
         backlog = archive_backlog.read(instance.data_dir)
         if backlog.timeline != self._timeline:
             self._timeline = backlog.timeline
-            self._failures = 0
+            self._attempts = 0
             self._next_attempt_at = 0.0
         archive_holes.unblock_archiver(instance, backlog)
         if backlog.timeline and self._begin_attempt_if_due(instance):
-            remaining = archive_holes.fill(instance, backlog, first=self._failures == 1 and not backlog.missing)
+            is_first_attempt = self._attempts == 1 and not backlog.missing
+            remaining = archive_holes.fill(instance, backlog, is_first_attempt=is_first_attempt)
             if remaining.missing and not backlog.missing:
                 log.error(
                     "the WAL archive has a hole that cannot be filled: take a base backup  segment=%s", remaining.missing
@@ -57,13 +66,17 @@ class ArchiveCompleter:
         """Archives the history file of the current timeline, once for each archive_command."""
         timeline = segments.newest_timeline(instance) or 1
         command = archive_holes.archive_command(instance)
-        wanted = (timeline, command)
-        is_due = command and wanted != self._history_archived and timeline_history.local(instance, timeline) is not None
+        timeline_and_command = (timeline, command)
+        is_due = (
+            command
+            and timeline_and_command != self._history_archived
+            and timeline_history.local(instance, timeline) is not None
+        )
         if is_due and archive_holes.archive_history(instance, timeline):
-            self._history_archived = wanted
+            self._history_archived = timeline_and_command
 
     def run_as_standby(self, instance: Instance) -> bool:
-        """Archives what this server has left behind as a primary, and returns whether there was any. Raises ServerError.
+        """Archives what this server left unarchived as a primary, and returns whether there was any. Raises ServerError.
 
         With `archive_mode = always` the server's own archiver does this.
         """
@@ -73,7 +86,7 @@ class ArchiveCompleter:
             names and not archive.archives_as_standby(instance.options.parameters) and self._begin_attempt_if_due(instance)
         )
         if is_due and archive_holes.archive_segments(instance, names):
-            self._failures = 0
+            self._attempts = 0
             self._next_attempt_at = 0.0
         return bool(names)
 
@@ -81,8 +94,8 @@ class ArchiveCompleter:
         """Returns whether the next attempt is due, and then counts it. The pause after each is twice the one before."""
         if instance.clock.now() < self._next_attempt_at:
             return False
-        self._failures += 1
-        self._next_attempt_at = instance.after(Backoff(1.0, _LONGEST_PAUSE).after(self._failures))
+        self._attempts += 1
+        self._next_attempt_at = instance.after(Backoff(1.0, _LONGEST_PAUSE).after(self._attempts))
         return True
 
 
@@ -91,31 +104,36 @@ def task(services: SharedServices) -> Task:
         "WAL archive",
         partial(_complete_archive, services, ArchiveCompleter()),
         _INTERVAL,
-        _circumstances,
+        _server_condition,
         delay=_INTERVAL,
         covered_by=("backup", "archive"),
     )
 
 
-def _complete_archive(services: SharedServices, watch: ArchiveCompleter) -> float | None:
-    """A server that has nothing left to archive gets no more until its circumstances change. Raises ServerError."""
+def _complete_archive(services: SharedServices, completer: ArchiveCompleter) -> float | None:
+    """Runs one round. Returns the seconds until the next one, or None for the usual interval. Raises ServerError.
+
+    A standby with nothing left to archive gets no further round until `_server_condition` changes.
+    """
     view = services.published_state.last_view
     if not services.server.is_running():
         return None
     instance = services.instance()
     if (instance.data_dir / "standby.signal").exists():
-        return NEVER if not watch.run_as_standby(instance) and view.server.phase is Phase.STANDBY else None
-    if services.lease.read().held and not watch.run_as_primary(instance):
+        has_backlog = completer.run_as_standby(instance)
+        return NEVER if not has_backlog and view.server.phase is Phase.STANDBY else None
+    if services.lease.read().held and not completer.run_as_primary(instance):
         return _LONGEST_PAUSE
     return None
 
 
-def _circumstances(view: View) -> object:
+def _server_condition(view: View) -> object:
+    """Returns a value whose change makes the task run again."""
     return view.server.phase, view.server.postmaster, view.server.timeline
 
 
 def with_archive_hole(state: ServerState, data_dir: Path) -> ServerState:
-    """Adds the hole to the state of a primary."""
+    """Returns the state of a primary with the segment that the archive lacks, if there is one."""
     with suppress(ServerError):
         if state.phase is Phase.PRIMARY and (missing := archive_backlog.read(data_dir).missing):
             return replace(state, archive_hole=missing)

@@ -40,15 +40,15 @@ def check_handover(change: ChangeRequest[FailoverRequest]) -> TimeLimit:
 
 
 def recover(executor: CommandExecutor, command: Command[Target], view: View) -> Reply | None:
-    """Has this member recover to the target. It looks for a suitable backup before it changes anything."""
+    """Starts this member's recovery to the target. The job looks for a suitable backup before it changes anything."""
     if (busy := executor.requests.busy_reason(view)) is not None:
         return Reply(503, busy)
     request = RecoverRequest(executor.requests.next_id, command.body.to, by=command.requested_by)
-    return executor.await_job(command, request, _recovering)
+    return executor.await_job(command, request, _reply_for_job)
 
 
-def _recovering(job: JobState) -> Reply | None:
-    """The answer to a request to recover, once the archive has been checked."""
+def _reply_for_job(job: JobState) -> Reply | None:
+    """Returns the answer to a request to recover, or None while the job is still checking the archive."""
     if job.ended and not job.ok:
         return Reply(503, f"recovery failed: {job.message}")
     return Reply(200, "recovery started") if job.state is not None else None
@@ -59,8 +59,8 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     cluster = executor.read_cluster()
     request = command.body._replace(by=command.requested_by)
     name = request.candidate or ""
-    if (why := handover_blocker(cluster, executor.name)) is not None:
-        return Reply(409, why)
+    if (blocker := handover_blocker(cluster, executor.name)) is not None:
+        return Reply(409, blocker)
     executor.check_set_aside()
     if command.operation is operations.CHECK_HANDOVER:
         return Reply(200, "nothing is in the way")
@@ -68,16 +68,16 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     (candidate,) = executor.client.status(
         [member or Member.from_addresses(cluster.scope, name, None)], budget=executor.budget(2.0)
     )
-    if (why := candidate_blocker(candidate, request.restored_to)) is not None:
-        return Reply(409, why)
-    written = executor.write_request(cluster, request)
-    if not isinstance(written, Applied):
+    if (blocker := candidate_blocker(candidate, request.restored_to)) is not None:
+        return Reply(409, blocker)
+    outcome = executor.write_request(cluster, request)
+    if not isinstance(outcome, Applied):
         return Reply(503, "another switchover or failover was requested meanwhile")
     return executor.await_new_leader(command, request, executor.name)
 
 
 def handover_blocker(cluster: Cluster, me: str) -> str | None:
-    """Why the leader lock cannot be handed over now, to any member; None if it can. `cluster` is a fresh reading."""
+    """Returns why the leader lock cannot be handed over to any member now; None if it can."""
     if cluster.leader_name != me:
         return f"only the leader hands over, and {cluster.leader_name or 'no member'} is the leader"
     if cluster.settings.pause:
@@ -87,8 +87,10 @@ def handover_blocker(cluster: Cluster, me: str) -> str | None:
     return None
 
 
-def candidate_blocker(candidate: PeerStatus, to: str) -> str | None:
-    """Why the candidate cannot take over yet, judged by its own status; None if it can."""
+def candidate_blocker(candidate: PeerStatus, recovery_target: str) -> str | None:
+    """Returns why the candidate cannot take over yet, judged by its own status; None if it can."""
     if not candidate.reachable:
         return f"{candidate.name} does not answer: {candidate.problem}"
-    return None if candidate.restored_to == to else f"{candidate.name} does not have the data of {to}"
+    return (
+        None if candidate.restored_to == recovery_target else f"{candidate.name} does not have the data of {recovery_target}"
+    )

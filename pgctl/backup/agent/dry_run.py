@@ -1,4 +1,4 @@
-"""Checks a point-in-time recovery without doing it. That may take long, so it runs on while the client polls."""
+"""Checks a point-in-time recovery without doing it. That may take long, so it runs in a thread while the client polls."""
 
 import threading
 from dataclasses import replace
@@ -14,61 +14,64 @@ from pgctl.primitives.errors import ServerError
 _ABANDONED_AFTER = 30.0
 """Seconds without a poll."""
 _ANSWER_WITHIN = 1.0
-_MOST = 3
+_MAX_CHECKS = 3
 
 
 class _Check:
+    """This is one dry run. It is cancelled when its client stops polling."""
+
     def __init__(self, services: SharedServices, goal: Goal) -> None:
         self._services = services
         self._goal = goal
-        self._polled = services.clock.now()
+        self._polled_at = services.clock.now()
         self._ended = threading.Event()
         self._progress = "beginning"
         self._result = ArchiveCheck(error="internal error", hint="The member's log has the details.")
 
-    def abandoned(self) -> bool:
-        return self._services.tasks.stopped() or self._services.clock.now() - self._polled > _ABANDONED_AFTER
+    def is_abandoned(self) -> bool:
+        return self._services.tasks.stopped() or self._services.clock.now() - self._polled_at > _ABANDONED_AFTER
 
     def poll(self) -> ArchiveCheck:
-        self._polled = self._services.clock.now()
+        self._polled_at = self._services.clock.now()
         return self._result if self._ended.wait(_ANSWER_WITHIN) else ArchiveCheck(progress=self._progress)
 
     def run(self) -> None:
-        instance = replace(self._services.server.configured(), progress=self._tell, cancelled=self.abandoned)
+        instance = replace(self._services.server.configured(), progress=self._set_progress, cancelled=self.is_abandoned)
         try:
             check = partial(base_backup.prepare, instance, self._goal, dry_run=True)
-            found = sources.try_in_order(instance, sources.all_configured(instance), check)
+            restore = sources.try_in_order(instance, sources.all_configured(instance), check)
             self._result = ArchiveCheck(
-                archive=str(found.source),
-                backup=found.backup,
-                segments=found.wal.segments,
-                backup_verified=found.source.can_verify,
+                archive=str(restore.source),
+                backup=restore.backup,
+                segments=restore.wal.segments,
+                backup_verified=restore.source.can_verify,
             )
         except ServerError as error:
             self._result = ArchiveCheck(error=error.message, detail=error.detail, hint=error.hint)
         finally:
             self._ended.set()
 
-    def _tell(self, line: str) -> None:
+    def _set_progress(self, line: str) -> None:
         self._progress = line
 
 
 _checks: dict[str, _Check] = {}
-"""By the name that the client chose. Requests take turns, so it needs no lock."""
+"""The dry runs under way, by the name that the client chose. Requests take turns, so this needs no lock."""
 
 
 def poll(services: SharedServices, name: str, goal: Goal) -> ArchiveCheck:
     """Begins the check of that name, or returns its progress or its result. Raises ServerError."""
-    for each in [each for each, check in _checks.items() if check.abandoned()]:
-        del _checks[each]
+    abandoned_names = [other_name for other_name, check in _checks.items() if check.is_abandoned()]
+    for abandoned_name in abandoned_names:
+        del _checks[abandoned_name]
     if name not in _checks:
-        if len(_checks) >= _MOST:
+        if len(_checks) >= _MAX_CHECKS:
             raise ServerError(
                 "too many dry runs are under way", hint=f"One ends {_ABANDONED_AFTER:.0f} s after its command."
             )
         _checks[name] = _Check(services, goal)
         services.tasks.spawn("dry run", _checks[name].run)
-    found = _checks[name].poll()
-    if found.progress is None:
+    answer = _checks[name].poll()
+    if answer.progress is None:
         del _checks[name]
-    return found
+    return answer

@@ -1,4 +1,4 @@
-"""What base backups and point-in-time recovery add to the agent."""
+"""Lists the jobs, REST handlers and tasks that backups and point-in-time recovery add to the agent."""
 
 import logging
 from functools import partial

@@ -1,4 +1,7 @@
-"""On the primary: keeps the WAL of the second repository current, and reports when it falls behind."""
+"""Runs the primary's task that copies WAL to the second repository, and reports when that falls behind.
+
+The server archives only to the first repository. `forwarding` does the copying; this module decides when it begins again.
+"""
 
 import logging
 from contextlib import suppress
@@ -28,34 +31,37 @@ _REPORT_EVERY = 30.0
 
 
 class Forwarder:
-    """Other tasks call only `is_current`."""
+    """Has the task that forwards WAL. Other threads may call only `is_current`."""
 
     def __init__(self, handle: RepositoryHandle) -> None:
         self.task = Task(
             "WAL forwarding",
             self.tick,
             every=1.0,
-            condition=self._subject_in,
+            condition=self._wal_source,
             backoff=Backoff(1.0, 15.0),
             covered_by=("backup",),
         )
         self._handle = handle
         self._clock = handle.services.clock
-        self._subject: object = None
-        """The keys, the data and the timeline that `_forwarding` is for."""
+        self._forwarding_key: object = None
+        """The WAL source and the digest of the keys that `_forwarding` was made for. A change starts it afresh."""
         self._forwarding: Forwarding | None = None
         self._compared_at = 0.0
         self._reported_at = 0.0
         self._complete_at = 0.0
-        """The repository has all segments that were complete then. At first it is when this member became the primary."""
+        """The repository has all segments that were complete at this time. At first, when forwarding began."""
         self._caught_up = False
 
     def is_current(self) -> bool:
         """Whether the repository gets each segment within seconds."""
         return self._caught_up and self._clock.now() - self._complete_at < _CURRENT_WITHIN
 
-    def _subject_in(self, view: View) -> tuple[str, str, int] | None:
-        """None unless this member is to forward. A primary that failsafe mode keeps without the DCS continues to."""
+    def _wal_source(self, view: View) -> tuple[str, str, int] | None:
+        """Returns the repository, the system identifier and the timeline to forward; None if this member is not to.
+
+        A primary that failsafe mode keeps running without the DCS continues to forward.
+        """
         server = view.server
         if server.phase is not Phase.PRIMARY or server.history is None or not self._handle.location(view):
             return None
@@ -67,58 +73,60 @@ class Forwarder:
         """Forwards the segments that the repository lacks. Raises ServerError."""
         view = self._handle.view()
         now = self._clock.now()
-        served = self._subject_in(view)
-        subject = served and (served, self._handle.key_digest())
-        if subject != self._subject:
-            self._subject = subject
+        wal_source = self._wal_source(view)
+        forwarding_key = (wal_source, self._handle.key_digest()) if wal_source else None
+        if forwarding_key != self._forwarding_key:
+            self._forwarding_key = forwarding_key
             self._forwarding = None
             self._caught_up = False
             self._complete_at = now
-        if served is None:
+        if wal_source is None:
             return
         try:
             self._forward(view, now)
         except ServerError as error:
             self._forwarding = None
             self._caught_up = False
-            if self._handle.services.tasks.stopped() or self._subject_in(self._handle.view()) != served:
+            if self._handle.services.tasks.stopped() or self._wal_source(self._handle.view()) != wal_source:
                 return
             self._report_lag(str(error))
             raise
         self._complete_at = now
         self._caught_up = True
-        self._publish("")
+        self._publish_error("")
 
     def _forward(self, view: View, now: float) -> None:
-        """Raises ServerError."""
+        """Copies all complete segments, after comparing the two repositories if that is due. Raises ServerError."""
         handle = self._handle
-        served = self._subject_in(view)
+        wal_source = self._wal_source(view)
         assert view.server.history is not None
 
         def cancelled() -> bool:
-            return handle.services.tasks.stopped() or self._subject_in(handle.view()) != served
+            return handle.services.tasks.stopped() or self._wal_source(handle.view()) != wal_source
 
         if self._forwarding is None or now - self._compared_at > _COMPARE_EVERY:
             tool = handle.tool(replace(handle.instance(), cancelled=cancelled))
-            self._forwarding = Forwarding(tool, view.server.history, view.server.system_identifier or "", self._read)
+            self._forwarding = Forwarding(
+                tool, view.server.history, view.server.system_identifier or "", self._read_inventory
+            )
             self._compared_at = now
-        for left in self._forwarding.forward():
-            self._report_lag(f"it is catching up, with at least {show_count(left, 'file')} to go")
+        for remaining_files in self._forwarding.forward():
+            self._report_lag(f"it is catching up, with at least {show_count(remaining_files, 'file')} to go")
 
-    def _read(self, ordinal: Ordinal, tool: PgBackRest, archive: Archive) -> Inventory:
-        """Builds on what the checks have listed."""
-        known = RepositoryHandle(self._handle.services, ordinal).survey.known(tool.repository.digest, archive)
-        return contents.read_inventory(tool.ask, archive, known)
+    def _read_inventory(self, ordinal: Ordinal, tool: PgBackRest, archive: Archive) -> Inventory:
+        """Returns an inventory of one repository, which reuses the listings of the periodic checks."""
+        cache = RepositoryHandle(self._handle.services, ordinal).survey.listing_cache(tool.repository.digest, archive)
+        return contents.read_inventory(tool.ask, archive, cache)
 
-    def _report_lag(self, why: str) -> None:
+    def _report_lag(self, reason: str) -> None:
         now = self._clock.now()
         if now - self._complete_at > _BEHIND_AFTER and now - self._reported_at > _REPORT_EVERY:
             self._reported_at = now
-            text = f"it lacks the WAL of at least the last {show_duration(now - self._complete_at)}: {why}"
+            text = f"it lacks the WAL of at least the last {show_duration(now - self._complete_at)}: {reason}"
             log.warning("%s", self._handle.ordinal.about(text))
-            self._publish(text)
+            self._publish_error(text)
 
-    def _publish(self, error: str) -> None:
+    def _publish_error(self, error: str) -> None:
         view = self._handle.view()
         if was_read(view) and self._handle.state(view).archiving_error != error:
             with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again

@@ -1,4 +1,8 @@
-"""Records the primary's timeline in the repository, and keeps other clusters from writing there. See `ownership`."""
+"""Records the primary's timeline in the repository, and keeps this cluster from writing to one that another owns.
+
+`ownership` explains the owner and its records. To *claim* a repository is to check the owner, and to add such a record. A
+member that must not write has the repository marked *read-only*, which makes its archive_command fail.
+"""
 
 import logging
 import secrets
@@ -33,98 +37,115 @@ from pgctl.primitives.errors import ServerError
 
 log = logging.getLogger(__name__)
 
-_IN_CONTACT_FOR = 10.0
+_PARTNER_UNREACHABLE_AFTER = 10.0
 _CLAIMING = {ordinal: threading.Lock() for ordinal in Ordinal}
-"""Checks, backups and requests have threads of their own, and none may decide by a listing that another has outdated."""
+"""Checks, backups and requests claim from different threads, and none may decide by a listing that is outdated."""
 
 
 def is_claim_current(
     handle: RepositoryHandle, view: ReadView, tool: PgBackRest, archive: Archive, names: Collection[str]
 ) -> bool:
-    """Returns whether this listing shows that `claim` has nothing to do. That spares a routine check a second listing."""
+    """Returns whether the archive's file `names` show that `claim` has nothing to do, which saves a second listing."""
     state = handle.state(view)
-    line = view.server.history
-    if line is None or state.take_over or state.displaced_by or tool.is_read_only():
+    history = view.server.history
+    if history is None or state.take_over or state.displaced_by or tool.is_read_only():
         return False
-    own = ownership.draft_record(view.cluster, line.timeline, histories.highest_timeline(names))._replace(owner=state.owner)
-    is_recorded = ownership.next_record(max(ownership.parse_records(names), default=None), own) is None
-    return is_recorded and state.highest_timeline == own.highest and not _to_repair(tool, archive, line, names)
+    draft = ownership.draft_record(view.cluster, history.timeline, histories.highest_timeline(names))._replace(
+        owner=state.owner
+    )
+    is_recorded = ownership.next_record(max(ownership.parse_records(names), default=None), draft) is None
+    return (
+        is_recorded
+        and state.highest_timeline == draft.highest
+        and not _history_files_to_repair(tool, archive, history, names)
+    )
 
 
 def claim(handle: RepositoryHandle, tool: PgBackRest, archive: Archive) -> None:
-    """On the primary: makes sure that the repository is this cluster's, and that it leads a restore to this timeline.
+    """On the primary: makes sure that this cluster owns the repository, and that a restore would follow this timeline.
 
     Raises ServerError, also if another cluster is the owner; StoreUnreachable, OutcomeUnknown.
     """
     with _CLAIMING[handle.ordinal]:
         names = inventory.list_names(tool.ask, archive.path)
         view = handle.view()
-        line = view.server.history
-        if not is_primary(view) or line is None or view.server.system_identifier != archive.identifier:
+        history = view.server.history
+        if not is_primary(view) or history is None or view.server.system_identifier != archive.identifier:
             raise ServerError("this member is no longer the primary of these data")
         records = ownership.parse_records(names)
-        last = max(records, default=None)
-        own = ownership.draft_record(view.cluster, line.timeline, histories.highest_timeline(names))
+        last_record = max(records, default=None)
+        draft = ownership.draft_record(view.cluster, history.timeline, histories.highest_timeline(names))
 
         def change(state: RepositoryState) -> RepositoryState:
-            decided = ownership.state_after_claim(state, last, own, tool.repository.digest, secrets.token_hex(6))
-            return decided._replace(highest_timeline=own.highest, partner_term=ownership.partner_term(records, own))
+            new_state = ownership.state_after_claim(state, last_record, draft, tool.repository.digest, secrets.token_hex(6))
+            return new_state._replace(highest_timeline=draft.highest, partner_term=ownership.partner_term(records, draft))
 
         state = handle.update(change)
         if state.displaced_by:
             tool.set_read_only(True)
             raise ServerError(f"another cluster owns it ({state.displaced_by}), so this one does not write to it")
-        for number, text in _to_repair(tool, archive, line, names).items():
+        for number, text in _history_files_to_repair(tool, archive, history, names).items():
             tool.push_text(continuity.history_name(number), text)
-        if (record := ownership.next_record(last, own._replace(owner=state.owner))) is not None:
+        if (record := ownership.next_record(last_record, draft._replace(owner=state.owner))) is not None:
             tool.push_text(record.name, "pgctl reads only the name of this file.\n")
-            log.info("%s  timeline=%d", handle.ordinal.about("recorded the timeline in the repository"), line.timeline)
+            log.info("%s  timeline=%d", handle.ordinal.about("recorded the timeline in the repository"), history.timeline)
         if tool.is_read_only():
             tool.set_read_only(False)
             archive_holes.wake_archiver(tool.instance)
 
 
-def _to_repair(tool: PgBackRest, archive: Archive, line: TimelineHistory, names: Collection[str]) -> dict[int, str]:
-    """Returns timeline → text of the history files to archive.
+def _history_files_to_repair(
+    tool: PgBackRest, archive: Archive, history: TimelineHistory, names: Collection[str]
+) -> dict[int, str]:
+    """Returns timeline → text of the history files that are missing or wrong in the archive.
 
-    That of the own timeline is read: another cluster that has skipped or opened the same number may have overwritten it.
+    The file of the current timeline is read and compared, because another cluster that has skipped or opened the same number
+    may have overwritten it.
     """
     present = histories.timelines_with_history_file(names)
-    missing = plain_restore.missing_histories(archive, line, present)
-    if line.timeline not in present or not line.switches:
+    missing = plain_restore.missing_histories(archive, history, present)
+    if history.timeline not in present or not history.switches:
         return missing
     with suppress(ServerError):  # a damaged one is replaced too
-        if contents.read_history(tool.ask, archive, continuity.history_name(line.timeline)).switches == line.switches:
+        if contents.read_history(tool.ask, archive, continuity.history_name(history.timeline)).switches == history.switches:
             return missing
-    return {line.timeline: timelines.show(line), **missing}
+    return {history.timeline: timelines.show(history), **missing}
 
 
 def describe_other_owner(
-    tool: PgBackRest, archive: Archive, cluster: Cluster, state: RepositoryState, line: TimelineHistory
+    tool: PgBackRest, archive: Archive, cluster: Cluster, state: RepositoryState, history: TimelineHistory
 ) -> str | None:
-    """Describes the timeline of another owner, unless that is gone and this cluster continues it. Raises ServerError."""
-    known = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
-    if known.last_record is None or known.last_record.owner in (state.owner, state.former_owner):
+    """Describes the timeline of another cluster that owns the repository. Raises ServerError.
+
+    Returns None if there is no other owner, or if that shows no sign of life and this cluster continues its history.
+    """
+    archive_histories = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
+    if archive_histories.last_record is None or archive_histories.last_record.owner in (state.owner, state.former_owner):
         return None
-    theirs = known.history(known.last_record.timeline)
-    is_continued = theirs in timelines.lineage(line) and not known.loses_wal(theirs, line)
+    their_history = archive_histories.history(archive_histories.last_record.timeline)
+    is_continued = their_history in timelines.lineage(history) and not archive_histories.loses_wal(their_history, history)
     if not is_continued or state.displaced_by:
-        return known.describe(theirs)
-    stored = service.last_known([archive], tool.repository.passphrase)
-    own_urls = [each.api_url or "" for each in cluster.members]
-    sign = signs_of_life.find_running_member(stored, [archive.identifier], tool.instance.clock, excluded_urls=own_urls)
-    return sign and f"{known.describe(theirs)}, and {sign}"
+        return archive_histories.describe(their_history)
+    their_service = service.last_known([archive], tool.repository.passphrase)
+    our_urls = [member.api_url or "" for member in cluster.members]
+    sign_of_life = signs_of_life.find_running_member(
+        their_service, [archive.identifier], tool.instance.clock, excluded_urls=our_urls
+    )
+    return f"{archive_histories.describe(their_history)}, and {sign_of_life}" if sign_of_life else None
 
 
 def guard_standby(handle: RepositoryHandle, view: ReadView) -> None:
-    """Decides beforehand whether a standby archives at once after a promotion, or only after `claim`. Raises ServerError."""
+    """Marks a standby's repository read-only if it must not archive right after a promotion. Raises ServerError."""
     read_only = must_await_claim(view, handle.ordinal)
     if read_only is not None and handle.key_digest():
         handle.tool(handle.services.server.instance).set_read_only(read_only)
 
 
 def must_await_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
-    """Returns None if nothing is to change. Only a planned switch is sure to make a standby cluster the owner."""
+    """Returns whether this standby, once promoted, may archive only after `claim`; None to leave the mark as it is.
+
+    In a standby cluster only a planned switchover is sure to make it the owner, and that needs contact with the partner.
+    """
     if view.server.phase is not Phase.STANDBY or ordinal not in repository.configured_locations(view.settings.postgresql):
         return None
     if view.settings.standby_cluster is None:
@@ -133,4 +154,4 @@ def must_await_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
     if pair is None or (pair.is_primary and pair.term.forced):
         return True
     heard_at = superseded.partner_contact(view).heard_at
-    return heard_at is None or view.since(heard_at) > _IN_CONTACT_FOR
+    return heard_at is None or view.since(heard_at) > _PARTNER_UNREACHABLE_AFTER

@@ -1,4 +1,4 @@
-"""The jobs that read backups: point-in-time recovery, in place or beside a primary, and the replay before a promotion."""
+"""Runs the jobs that read backups: point-in-time recovery, and the replay of archived WAL before a promotion."""
 
 import logging
 from collections.abc import Callable
@@ -28,11 +28,14 @@ from pgctl.primitives.errors import NotBegun, ServerError
 log = logging.getLogger(__name__)
 
 restored_from: list[str] = []
-"""The archive of this agent's last restore, for the command: the result of a job is gone after one cycle."""
+"""The name of the archive of this agent's last restore. The command asks for it after the job's result is gone."""
 
 
 def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
-    """Follows only the partner's timelines. A later one of this cluster was given up."""
+    """Replays the WAL that the repositories have beyond this standby's, before a standby cluster is promoted.
+
+    It follows only the timelines of the paired cluster. A later timeline of this cluster itself was abandoned.
+    """
     ordinals = repository.configured_locations(job.conf.postgresql)
     reconfigure = partial(_change_restore_command, steps)
     return catch_up.run(steps.server, job.conf, ordinals, lambda timeline: not job.pair.may_open(timeline), reconfigure)
@@ -50,41 +53,49 @@ def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
 
 
 def recover_in_place(steps: Steps, job: Recover) -> str:
-    """Without `job.line` the backup is restored already, and an interrupted replay continues."""
-    used = None
+    """Replaces this member's data with a backup, recovers it to the target, and starts it as a standby.
+
+    Without `job.line` the backup is restored already, and an interrupted replay continues.
+    """
+    used_source = None
     if (history := job.line) is not None:
-        used = _from_any_archive(steps, job, history, lambda wanted: _restore(steps, job, wanted))
+        used_source = _restore_from_any_archive(steps, job, history, lambda restore: _restore_in_place(steps, job, restore))
     conf = replace(job.conf, standby=False)
     instance = steps.server.configured(conf)
     postmasters.stop(instance)
-    invalid = recover.replay(instance, conf, job.timeline)
+    invalid_databases = recover.replay(instance, conf, job.timeline)
     steps.tell("starting the server")
-    started = steps.start_standby(job.conf)
-    recover.require_valid(invalid, job.to)  # after the start: the other databases may be what is wanted
-    return _result_with_source(used, started)
+    start_result = steps.start_standby(job.conf)
+    recover.require_valid(invalid_databases, job.to)  # only now: the user may want the other databases
+    return _result_with_source(used_source, start_result)
 
 
 def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
-    """Stops the primary only when the restored data is complete. An earlier failure changes nothing."""
+    """Recovers in a second directory while the primary runs, and then restarts the primary on that data.
+
+    A failure before the restored data are complete changes nothing.
+    """
     server = steps.server
     recover_beside.require_no_tablespaces(server.instance.data_dir)
 
-    def restore(wanted: Restore) -> None:
+    def run_restore(restore: Restore) -> None:
         steps.tell_state(State.RUNNING)
-        recover_beside.restore(server.configured(job.conf), wanted, job.conf, job.timeline)
+        recover_beside.restore(server.configured(job.conf), restore, job.conf, job.timeline)
 
-    used = _from_any_archive(steps, job, job.line or TimelineHistory(1), restore)
+    used_source = _restore_from_any_archive(steps, job, job.line or TimelineHistory(1), run_restore)
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
     steps.take(Owns.DATA)
     steps.tell_state(State.RESTARTING)
     with steps.clients_waiting():
         steps.shut_down(60.0)
-    kept = _change_over(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
+    old_data_path = _swap_data(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
-    return _result_with_source(used, f"the data from before the recovery is in {kept}")
+    return _result_with_source(used_source, f"the data from before the recovery is in {old_data_path}")
 
 
-def _from_any_archive(steps: Steps, job: Recover, history: TimelineHistory, restore: Callable[[Restore], None]) -> Source:
+def _restore_from_any_archive(
+    steps: Steps, job: Recover, history: TimelineHistory, run_restore: Callable[[Restore], None]
+) -> Source:
     """Checks the backup and the WAL of one archive after the other, and restores from the first one that can serve.
 
     `history` is today's history. Raises ServerError, and NotBegun if nothing was changed.
@@ -93,9 +104,9 @@ def _from_any_archive(steps: Steps, job: Recover, history: TimelineHistory, rest
     goal = Goal(job.to, history, job.served, job.leader)
 
     def attempt(source: Source) -> Source:
-        wanted = base_backup.prepare(instance, goal, source)
-        log.info("restoring the backup %s from %s", wanted.backup.label, source)
-        restore(wanted)
+        restore = base_backup.prepare(instance, goal, source)
+        log.info("restoring the backup %s from %s", restore.backup.label, source)
+        run_restore(restore)
         restored_from[:] = [str(source)]
         return source
 
@@ -106,13 +117,13 @@ def _from_any_archive(steps: Steps, job: Recover, history: TimelineHistory, rest
     return sources.try_in_order(instance, archives, attempt)
 
 
-def _result_with_source(used: Source | None, result: str) -> str:
-    """The result of the job, which says which repository has served if there was a choice."""
-    had_choice = isinstance(used, sources.OwnRepository) and used.fallback_directory is not None
-    return "; ".join(filter(None, (f"restored from {used}", result))) if had_choice else result
+def _result_with_source(used_source: Source | None, result: str) -> str:
+    """Returns the result of the job, which names the repository that was used if there are two."""
+    had_choice = isinstance(used_source, sources.OwnRepository) and used_source.fallback_directory is not None
+    return "; ".join(filter(None, (f"restored from {used_source}", result))) if had_choice else result
 
 
-def _restore(steps: Steps, job: Recover, wanted: Restore) -> None:
+def _restore_in_place(steps: Steps, job: Recover, restore: Restore) -> None:
     server = steps.server
     steps.tell_state(State.CREATING_REPLICA)
     steps.stop_at_once()
@@ -122,11 +133,11 @@ def _restore(steps: Steps, job: Recover, wanted: Restore) -> None:
     server.end_orphans()
     host_files.save(server.configured())
     reason = f"{job.rule}: point-in-time recovery to {job.to.isoformat()}"
-    recover.restore(server.configured(), wanted, reason, job.permission)
+    recover.restore(server.configured(), restore, reason, job.permission)
     server.forget_problem()
 
 
-def _change_over(server: Server, reason: str) -> str:
+def _swap_data(server: Server, reason: str) -> str:
     """Replaces the stopped server's data with those restored beside them. Returns where the old data are kept.
 
     Raises ServerError; the old data are then unchanged, or set aside.
@@ -135,9 +146,9 @@ def _change_over(server: Server, reason: str) -> str:
     host_files.save(server.configured())
     recover_beside.mark_replaced(server.instance.data_dir)
     try:
-        kept = server.set_data_aside(reason, required=True)
+        old_data_path = server.set_data_aside(reason, required=True)
     except ServerError:
         recover_beside.unmark_replaced(server.instance.data_dir)
         raise
     recover_beside.move_in(server.instance)
-    return kept
+    return old_data_path

@@ -39,20 +39,20 @@ def check_archive(services: SharedServices, command: Command[Target]) -> Archive
 
 
 def list_for_target(services: SharedServices, command: Command[Target]) -> BackupList:
-    """Lists the backups of the first archive that can serve the target, and the timeline of that time."""
+    """Lists the backups of the first archive that can reach the recovery target, with the history that leads there."""
     goal = _goal(services, command.body.to)
     instance = services.instance()
     archives = sources.all_configured(instance)
 
-    def listed(source: Source) -> BackupList:
-        """An archive without a backup for the goal is passed over. Of a single one the command explains that itself."""
+    def list_source(source: Source) -> BackupList:
+
         backups = read_backups(services.server, services.tasks.stopped, source).backups
         history = base_backup.find_history(instance, goal, backups, source)
-        if len(archives) > 1:
+        if len(archives) > 1:  # raises without a suitable backup, so that the next archive is tried
             base_backup.choose(instance, goal, source, backups, history)
         return BackupList(str(source), backups, history)
 
-    return sources.try_in_order(instance, archives, listed)
+    return sources.try_in_order(instance, archives, list_source)
 
 
 def task(services: SharedServices) -> Task:
@@ -74,13 +74,13 @@ def task(services: SharedServices) -> Task:
 
 
 def read_backups(server: Server, cancelled: Cancelled, source: Source | None = None) -> BackupList:
-    """The base backups in this or the first archive, of any cluster.
+    """Returns the base backups in `source` or else in the first archive, including those of other clusters.
 
-    May take long: call it in a thread of its own. From then on `Server.probe` reports the last one. Raises ServerError, also
-    without an archive.
+    It also notes the time of the last backup, which `Server.probe` reports from then on. It may take long, so call it
+    outside the loop. Raises ServerError, also if no archive is configured.
     """
     instance = replace(server.configured(), cancelled=cancelled)
-    if source is not None and source.lags:  # the server's state tells of the first repository
+    if source is not None and source.lags:  # the server's state reports only on the first repository
         return BackupList(str(source), base_backup.read_backups(instance, source)[1])
     try:
         source, backups = base_backup.read_backups(instance, source)

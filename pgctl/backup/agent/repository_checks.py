@@ -1,10 +1,17 @@
-"""Reads a repository now and then, publishes what can be restored from it, and gets its keys for a member without them."""
+"""Checks a repository periodically, publishes what can be restored from it, and gets its keys for a member without them.
+
+The primary reads the backups and the WAL. A standby checks only that it could use the repository. A *symptom* is a sign that
+the last check may no longer hold, such as a failing archiver, and makes the next check come sooner. Between two checks the
+primary lists old WAL directories (see `survey`).
+"""
 
 import logging
 import threading
 from collections import defaultdict
 from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
 from pathlib import Path
 
 from pgctl.backup import contents, histories, kinds, operations, ownership, repository, schedule
@@ -33,9 +40,10 @@ _CHECK_EVERY = 300.0
 """Seconds between two checks of the repository, as a rule."""
 CHECK_SOON = 30.0
 """Seconds between two checks while something is wrong, or the primary is new."""
-_CHECKS_APART = 2.0
+_MIN_CHECK_INTERVAL = 2.0
 """The least seconds between two checks, however often the symptoms change."""
 _NEW_FOR = 120.0
+"""Seconds for which a primary counts as new."""
 _ARCHIVED_WITHIN = 5.0
 """Seconds after which a waiting segment is a symptom. An archive_command that hangs reports no failure."""
 _RELOAD_WITHIN = 5.0
@@ -45,79 +53,97 @@ BUSY_EVERY = 1.0
 """Seconds between two ticks of a task that has work waiting."""
 
 
+@dataclass
+class _Findings:
+    """This is what one check has found so far. It is published even if a later step fails."""
+
+    contents: Contents | None = None
+    key_digest: str = ""
+    key_expiry: datetime | None = None
+    repository_error: str = ""
+    archiving_error: str | None = None
+    """None leaves the published error as it is. For the second repository the forwarder publishes it."""
+    pending_files: Collection[str] = ()
+    """The WAL files that are about to be archived, and so are no hole."""
+
+
 def check(handle: RepositoryHandle, view: ReadView) -> tuple[RepositoryState, Archive | None]:
-    """On the primary: reads the repository, and publishes what it finds. Raises StoreUnreachable, OutcomeUnknown."""
+    """On the primary: reads the repository, and publishes what it finds. Raises StoreUnreachable, OutcomeUnknown.
+
+    Returns the new state, and the current archive if it could be read.
+    """
     services = handle.services
     instance = handle.instance()
-    line = view.server.history
-    assert line is not None
-    began = services.clock.wall()
-    contents_read: Contents | None = None
-    digest = ""
-    error = ""
-    archived = ""
-    expiry = None
-    archiver = None
-    stalled = None  # of the second repository the forwarder reports that
-    on_their_way: Collection[str] = ()
+    began_at = services.clock.wall()
+    findings = _Findings()
     try:
-        if handle.ordinal is Ordinal.FIRST:
-            waiting = pgbackrest.read_unarchived_files(instance)
-            on_their_way = {*waiting, *archive_holes.pending_segments(instance)}
-            stalled = pgbackrest.backlog_error(instance, waiting)
-            archiver = pgbackrest.read_archiver(instance)
-            stalled = archiver.error or stalled
-            archived = "" if archiver.error else archiver.last_archived
-        else:
-            on_their_way = forwarding.local_files(instance, line)
-        tool = handle.tool(instance)
-        expiry = kinds.expiry(tool.repository.options)
-        digest = tool.repository.digest
-        tool.write_files()
-        archive = ensure_current_archive(
-            tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000
-        )
-        archive = contents.without_deleted(tool.ask, archive)
-        inventory = handle.survey.read(tool.ask, digest, archive)
-        if not history_record.is_claim_current(handle, view, tool, archive, inventory.top_level_names):
-            history_record.claim(handle, tool, archive)
-            inventory = handle.survey.read(tool.ask, digest, archive)
-        if Histories(tool.ask, archive, inventory).needs_first_segment(line):
-            pgbackrest.switch_wal(instance)
-        contents_read = contents.read_restorable(inventory, archive, line, archived)
-        if archived.startswith(f"{line.timeline:08X}"):  # the server keeps all later segments until they are archived
-            contents_read = contents_read._replace(restorable=contents_read.restorable.ignoring_hole_after(archived))
-        if archiver is not None and archiver.error not in ("", handle.state(view).archiving_error):
-            stalled = _await_reload(instance).error
+        _read_repository(handle, view, instance, findings)
     except ServerError as failure:
         if services.tasks.stopped() or not is_primary(handle.view()):
             return handle.state(view), None
-        error = f"the repository cannot be used: {failure}"
+        findings.repository_error = f"the repository cannot be used: {failure}"
 
     def change(state: RepositoryState) -> RepositoryState:
-        if began < state.checked_at <= services.clock.wall():  # another thread has read it since
+        if began_at < state.checked_at <= services.clock.wall():  # another thread has read it since
             return state
-        if error and error != state.repository_error:
-            log.error("%s", handle.ordinal.about(error))
-        present = {name: why for name, why in state.member_errors.items() if view.cluster.member(name) is not None}
+        if findings.repository_error and findings.repository_error != state.repository_error:
+            log.error("%s", handle.ordinal.about(findings.repository_error))
+        member_errors = {name: text for name, text in state.member_errors.items() if view.cluster.member(name) is not None}
         state = state._replace(
             repository=handle.location(view),
-            configuration=state.configuration or digest,  # after a loss of the DCS
-            checked_at=round(began, 3),
-            repository_error=error,
-            key_expires_at=expiry.timestamp() if expiry else 0,
-            archiving_error=state.archiving_error if stalled is None else stalled,
-            member_errors=present,
+            configuration=state.configuration or findings.key_digest,  # it is empty after a loss of the DCS
+            checked_at=round(began_at, 3),
+            repository_error=findings.repository_error,
+            key_expires_at=findings.key_expiry.timestamp() if findings.key_expiry else 0,
+            archiving_error=state.archiving_error if findings.archiving_error is None else findings.archiving_error,
+            member_errors=member_errors,
         )
         state = schedule.with_member_error(state, view.me, "")
-        if contents_read is not None:
-            state = schedule.with_contents(state, contents_read, on_their_way)
-        return state._replace(overdue=schedule.describe_overdue(state, view.settings, began))
+        if findings.contents is not None:
+            state = schedule.with_contents(state, findings.contents, findings.pending_files)
+        return state._replace(overdue=schedule.describe_overdue(state, view.settings, began_at))
 
     state = handle.update(change)
     if handle.ordinal is Ordinal.FIRST:
         services.server.note_last_backup(LastBackup(state.last_backup.ended if state.last_backup else None))
-    return state, contents_read.archive if contents_read else None
+    return state, findings.contents.archive if findings.contents else None
+
+
+def _read_repository(handle: RepositoryHandle, view: ReadView, instance: Instance, findings: _Findings) -> None:
+    """Reads the archiver and the repository into `findings`, and claims the repository if need be. Raises ServerError."""
+    history = view.server.history
+    assert history is not None
+    archiver = None
+    last_archived = ""
+    if handle.ordinal is Ordinal.FIRST:
+        waiting = pgbackrest.read_unarchived_files(instance)
+        findings.pending_files = {*waiting, *archive_holes.pending_segments(instance)}
+        findings.archiving_error = pgbackrest.backlog_error(instance, waiting)
+        archiver = pgbackrest.read_archiver(instance)
+        findings.archiving_error = archiver.error or findings.archiving_error
+        last_archived = "" if archiver.error else archiver.last_archived
+    else:
+        findings.pending_files = forwarding.local_files(instance, history)
+
+    tool = handle.tool(instance)
+    findings.key_expiry = kinds.expiry(tool.repository.options)
+    findings.key_digest = tool.repository.digest
+    tool.write_files()
+    archive = ensure_current_archive(tool, view.cluster, view.server.system_identifier or "", view.server.version // 10000)
+    archive = contents.without_deleted(tool.ask, archive)
+    inventory = handle.survey.read(tool.ask, findings.key_digest, archive)
+    if not history_record.is_claim_current(handle, view, tool, archive, inventory.top_level_names):
+        history_record.claim(handle, tool, archive)
+        inventory = handle.survey.read(tool.ask, findings.key_digest, archive)
+    if Histories(tool.ask, archive, inventory).needs_first_segment(history):
+        pgbackrest.switch_wal(instance)
+
+    findings.contents = contents.read_restorable(inventory, archive, history, last_archived)
+    if last_archived.startswith(f"{history.timeline:08X}"):  # the server keeps all later segments until they are archived
+        restorable = findings.contents.restorable.ignoring_hole_after(last_archived)
+        findings.contents = findings.contents._replace(restorable=restorable)
+    if archiver is not None and archiver.error not in ("", handle.state(view).archiving_error):
+        findings.archiving_error = _await_reload(instance).error  # a new error may only mean that a reload is under way
 
 
 def _await_reload(instance: Instance) -> Archiver:
@@ -133,13 +159,16 @@ def _await_reload(instance: Instance) -> Archiver:
         instance.clock.sleep(Seconds(0.25))
 
 
-def ensure_current_archive(tool: PgBackRest, cluster: Cluster, own: str, major: int) -> Archive:
-    """The archive of the primary's data, which is begun after a major upgrade or its rollback. Raises ServerError."""
+def ensure_current_archive(tool: PgBackRest, cluster: Cluster, identifier: str, major: int) -> Archive:
+    """Returns the archive for the data with this system identifier. Raises ServerError.
+
+    After a major upgrade or its rollback there is none yet, and stanza-upgrade creates it.
+    """
     archive = tool.read_current()
-    if archive.identifier == own:
+    if archive.identifier == identifier:
         return archive
-    if not schedule.is_repository_of_cluster(cluster, archive.identifier, own):
-        raise contents.foreign_repository_error(f"its system identifier is {archive.identifier}, and {own} here")
+    if not schedule.is_repository_of_cluster(cluster, archive.identifier, identifier):
+        raise contents.foreign_repository_error(f"its system identifier is {archive.identifier}, and {identifier} here")
     tool.check_program(major)
     with _UPGRADING[tool.directory]:
         tool.change_stanza("stanza-upgrade")
@@ -154,62 +183,92 @@ class RepositoryChecker:
     def __init__(self, handle: RepositoryHandle, forwarder: Forwarder | None) -> None:
         self._handle = handle
         self._forwarder = forwarder
-        self._subject: object = None
-        """What the last check was of. A change calls for the next one at once."""
-        self._since = 0.0
-        self._checked = 0.0
-        self._asked = 0.0
-        self._has_news = False
-        """Whether the slow pass has found something since the last check."""
+        self._checked_for: object = None
+        """The keys, the role and the timeline that the last check was made with. A change makes the next one due."""
+        self._changed_at = 0.0
+        self._checked_at = 0.0
+        self._asked_for_keys_at = 0.0
+        self._survey_found_change = False
+        """Whether the survey has found a changed directory since the last check."""
         self._symptoms: tuple[object, ...] = ()
-        """Those at the beginning of the last check."""
+        """The symptoms at the beginning of the last check."""
 
     def tick(self) -> float | None:
         """Does what is due. Returns the seconds until the next tick, if more work is waiting."""
         handle = self._handle
         view = handle.view()
         now = handle.services.clock.now()
-        if was_read(view) and not handle.location(view) and view.leads and handle.state(view).repository:  # turned off
+        was_turned_off = was_read(view) and not handle.location(view) and view.leads and handle.state(view).repository
+        if was_turned_off:
             with suppress(StoreUnreachable, OutcomeUnknown):
                 handle.update(schedule.without_repository)
-        # The members of a paired standby cluster get the keys and check them, as they may have to use them at any time.
-        if not was_read(view) or not (
-            handle.location(view) or repository.location_after_promotion(view.settings, handle.ordinal)
-        ):
-            self._subject = None
+        if not was_read(view) or not self._needs_keys(view):
+            self._checked_for = None
             return None
         state = handle.state(view)
-        primary = is_primary(view) and bool(handle.location(view))
-        own = handle.key_digest()
-        recorded = (view.server.system_identifier, ownership.draft_record(view.cluster, view.server.timeline or 0, 0))
-        subject = (own, state.configuration, primary and (recorded, state.take_over))
-        if subject != self._subject:
-            self._subject = subject
-            self._since = now
-            self._checked = -_CHECK_EVERY
-            handle.survey.forget()
-        if not own or state.configuration not in ("", own):
-            if now - self._asked > min(CHECK_SOON, (now - self._since) / 10):
-                self._asked = now
+        as_primary = is_primary(view) and bool(handle.location(view))
+        key_digest = handle.key_digest()
+        self._start_afresh_if_changed(view, key_digest, now, as_primary=as_primary)
+        has_current_keys = key_digest != "" and state.configuration in ("", key_digest)
+        if not has_current_keys:
+            waited_s = now - self._changed_at
+            if now - self._asked_for_keys_at > min(CHECK_SOON, waited_s / 10):
+                self._asked_for_keys_at = now
                 self._ask_for_keys(view)
-            if now - self._since < CHECK_SOON:  # they are on their way
+            if waited_s < CHECK_SOON:  # the keys are on their way, so their absence is not reported yet
                 return BUSY_EVERY
-        unsettled = (state.problems or now - self._since < _NEW_FOR) if primary else view.me in state.member_errors
-        partner_is_silent = view.leads and bool(
+        return self._check_if_due(view, now, as_primary=as_primary)
+
+    def _needs_keys(self, view: ReadView) -> bool:
+        """Returns whether the cluster uses the repository, or is a paired standby cluster that may have to at any time."""
+        handle = self._handle
+        return bool(handle.location(view) or repository.location_after_promotion(view.settings, handle.ordinal))
+
+    def _start_afresh_if_changed(self, view: ReadView, key_digest: str, now: float, *, as_primary: bool) -> None:
+        """Makes a check due at once if the keys have changed, or the role, or what the primary records in the repository."""
+        state = self._handle.state(view)
+        draft = ownership.draft_record(view.cluster, view.server.timeline or 0, 0)
+        to_record = (view.server.system_identifier, draft, state.take_over) if as_primary else None
+        checked_for = (key_digest, state.configuration, to_record)
+        if checked_for != self._checked_for:
+            self._checked_for = checked_for
+            self._changed_at = now
+            self._checked_at = -_CHECK_EVERY
+            self._handle.survey.forget()
+
+    def _check_if_due(self, view: ReadView, now: float, *, as_primary: bool) -> float | None:
+        """Checks the repository if that is due, and else continues the survey. Returns what `tick` returns."""
+        handle = self._handle
+        state = handle.state(view)
+        if as_primary:
+            needs_attention = bool(state.problems) or now - self._changed_at < _NEW_FOR
+        else:
+            needs_attention = view.me in state.member_errors
+        # Only the repository shows whether an unreachable partner was promoted.
+        is_partner_unreachable = view.leads and bool(
             superseded.partner_contact(view).failure
-        )  # only the repository shows what it does
-        symptoms = (partner_is_silent, *(self._read_symptoms(view) if primary else ()))
-        interval = CHECK_SOON if unsettled or self._has_news or any(symptoms) else _CHECK_EVERY
-        if now - self._checked >= (interval if symptoms == self._symptoms else _CHECKS_APART):
+        )
+        symptoms = (is_partner_unreachable, *(self._read_symptoms(view) if as_primary else ()))
+        if symptoms != self._symptoms:
+            interval = _MIN_CHECK_INTERVAL
+        elif needs_attention or self._survey_found_change or any(symptoms):
+            interval = CHECK_SOON
+        else:
+            interval = _CHECK_EVERY
+        if now - self._checked_at >= interval:
             self._symptoms = symptoms
-            self._has_news = False
-            self._checked = now
+            self._survey_found_change = False
+            self._checked_at = now
             with suppress(StoreUnreachable, OutcomeUnknown):  # the loop reports it
-                check(handle, view) if primary else self._check_as_standby(view)
-            self._checked = handle.services.clock.now()  # so that slow checks leave time for the pass
-        elif primary and not state.repository_error:
-            self._has_news |= handle.survey.step(now)
-        return BUSY_EVERY if symptoms != self._symptoms or (primary and handle.survey.is_due(now)) else None
+                if as_primary:
+                    check(handle, view)
+                else:
+                    self._check_as_standby(view)
+            self._checked_at = handle.services.clock.now()  # so that slow checks leave time for the survey
+        elif as_primary and not state.repository_error:
+            self._survey_found_change |= handle.survey.step(now)
+        has_work_waiting = symptoms != self._symptoms or (as_primary and handle.survey.is_due(now))
+        return BUSY_EVERY if has_work_waiting else None
 
     def _read_symptoms(self, view: ReadView) -> tuple[object, ...]:
         """Returns the signs that the last check may no longer hold. When one begins or ends, the next check is due."""
@@ -220,23 +279,30 @@ class RepositoryChecker:
         if self._forwarder is not None:
             return not self._forwarder.is_current()
         instance = self._handle.instance()
-        overdue = instance.clock.wall() - _ARCHIVED_WITHIN
+        overdue_before = instance.clock.wall() - _ARCHIVED_WITHIN
         return bool(view.server.archive_failure) or any(
-            at < overdue for at in pgbackrest.read_unarchived_files(instance).values()
+            waiting_since < overdue_before for waiting_since in pgbackrest.read_unarchived_files(instance).values()
         )
 
     def _ask_for_keys(self, view: ReadView) -> None:
-        """No answer holds a secret: a member that has them sends them to the address that the DCS has for this one."""
-        others = (each for each in view.cluster.members if each.name != view.me and each.api_url)
-        of_partner = [each for each in view.cluster.partner_members if each.api_url]
-        for member in sorted(others, key=lambda each: each.name != view.cluster.leader_name) + of_partner:
+        """Asks the other members for the repository's keys, the leader first, until one has sent them.
+
+        No answer holds a secret: a member that has the keys sends them to the address that the DCS has for this member.
+        """
+        others = (peer for peer in view.cluster.members if peer.name != view.me and peer.api_url)
+        partner_members = [peer for peer in view.cluster.partner_members if peer.api_url]
+        for member in sorted(others, key=lambda peer: peer.name != view.cluster.leader_name) + partner_members:
             call = ApiCall.for_operation(member, operations.SHARE_KEYS, RepositoryRequest(self._handle.ordinal, view.me))
             with suppress(PgctlError):
                 if self._handle.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:
                     return
 
     def _check_as_standby(self, view: View) -> None:
-        """The leader of a standby cluster also notes the timelines, because its partner may be lost and tell it of none."""
+        """Checks that this member can read the repository, and publishes its error if not.
+
+        The leader of a standby cluster also notes the highest timeline there, because its partner may be lost before it
+        reports one.
+        """
         error = ""
         highest = 0
         try:

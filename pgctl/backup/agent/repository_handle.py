@@ -1,4 +1,4 @@
-"""One of the cluster's repositories, as the agent's threads reach it: its keys on this member, and its state in the DCS."""
+"""Gives the agent's threads access to one of the cluster's repositories: its keys here, and its state in the DCS."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -21,16 +21,18 @@ from pgctl.primitives.units import Seconds
 STORE_WITHIN = Seconds(5.0)
 _TRIES = 10
 _surveys: WeakKeyDictionary[Tasks, dict[Ordinal, Survey]] = WeakKeyDictionary()
-"""All handles of an agent share them, also those that are made for one request."""
+"""The surveys of each agent, keyed by its `Tasks`. All its handles share them, also those made for one request."""
 
 
 class RepositoryHandle:
+    """Stands for the first or the second repository, whether or not the cluster uses it."""
+
     def __init__(self, services: SharedServices, ordinal: Ordinal) -> None:
         self.services = services
         self.ordinal = ordinal
         self.survey = _surveys.setdefault(services.tasks, {}).setdefault(ordinal, Survey())
         self._digest: tuple[View | None, str] = (None, "")
-        """With the view at which it was read. Threads replace it as a whole."""
+        """The view during which the digest was read, and the digest. Threads replace the pair as a whole."""
 
     def view(self) -> View:
         """The view of the last cycle."""
@@ -40,17 +42,17 @@ class RepositoryHandle:
         return self.services.instance()
 
     def tool(self, instance: Instance | None = None) -> PgBackRest:
-        """Raises ServerError if this member lacks the keys."""
+        """Returns pgBackRest, set up for this repository. Raises ServerError if this member lacks the keys."""
         return PgBackRest.of(instance or self.instance(), self.ordinal)
 
     def key_digest(self) -> str:
-        """The digest of the keys that this member has. It is empty without them; the checks report why.
+        """Returns the digest of the keys that this member has. It is empty without them; the checks report why.
 
-        It is asked for every second, and read once in a cycle.
+        It is asked for every second, so the file is read only once in a cycle.
         """
         view = self.view()
-        read_at, digest = self._digest
-        if read_at is not view:
+        cached_view, digest = self._digest
+        if cached_view is not view:
             digest = ""
             with suppress(ServerError):
                 digest = self.tool(self.services.server.instance).repository.digest
@@ -58,14 +60,17 @@ class RepositoryHandle:
         return digest
 
     def location(self, view: View) -> str:
-        """Empty if the cluster does not use this repository."""
+        """Returns the repository's URL or directory; empty if the cluster does not use it."""
         return repository.location_in_use(view.settings, self.ordinal)
 
     def state(self, view: ReadView) -> RepositoryState:
         return view.cluster.backup.of(self.ordinal)
 
     def update(self, change: Callable[[RepositoryState], RepositoryState]) -> RepositoryState:
-        """Changes its state in the DCS, and returns that. Raises StoreUnreachable, OutcomeUnknown."""
+        """Applies `change` to the state in the DCS, and returns the new state. Raises StoreUnreachable, OutcomeUnknown.
+
+        `change` is called again if another member has written meanwhile.
+        """
         store = self.services.store
         for _ in range(_TRIES):
             state, revision = store.read_backup(budget=STORE_WITHIN)
@@ -76,8 +81,8 @@ class RepositoryHandle:
 
 
 def is_primary(view: View) -> TypeGuard[ReadView]:
-    """Whether this member leads with the cluster's data. A server in the midst of an upgrade does not."""
+    """Returns whether this member is the leader, and runs as a primary on the cluster's data, unlike during an upgrade."""
     server = view.server
     cluster = view.cluster
-    known = cluster is not None and server.system_identifier == cluster.known_identifier
-    return known and view.leads and server.phase is Phase.PRIMARY and server.history is not None
+    has_cluster_data = cluster is not None and server.system_identifier == cluster.known_identifier
+    return has_cluster_data and view.leads and server.phase is Phase.PRIMARY and server.history is not None

@@ -1,7 +1,7 @@
-"""Answers the requests of `pgctl backup`, and those of members that lack the repository's keys.
+"""Answers the requests of `pgctl backup`, and those of members that lack a repository's keys.
 
-Secrets travel only in the body of a request. A member takes them only if the DCS names their hash, so an API without
-accounts cannot be told to send the cluster's data elsewhere.
+The *keys* are the repository's options and secrets. They travel only in the body of a request. A member accepts them only if
+the DCS has their digest, so an API without accounts cannot be told to send the cluster's data elsewhere.
 """
 
 import os
@@ -28,7 +28,7 @@ from pgctl.postgresql.config import own_file
 from pgctl.postgresql.instance import Instance
 from pgctl.primitives.errors import RequestRefused, ServerError
 
-_ARCHIVING = ("archive_mode", "archive_command", "archive_library")
+_ARCHIVING_PARAMETERS = ("archive_mode", "archive_command", "archive_library")
 
 
 def require_enabled(change: ChangeRequest[RunRequest] | ChangeRequest[RepositoryRequest]) -> None:
@@ -61,48 +61,52 @@ def request_run(services: SharedServices, command: Command[RunRequest]) -> RunRe
 
 
 def read_repository(services: SharedServices, command: Command[RepositoryRequest]) -> RepositoryListing:
-    """Reads the repository, and answers with its part of the document and with its backups."""
+    """Checks the repository now, and answers with its state and its backups."""
     handle = RepositoryHandle(services, command.body.which)
     view = handle.view()
     if not is_primary(view):
         raise ServerError("only the primary checks the repository")
     state, archive = repository_checks.check(handle, view)
-    return RepositoryListing(state, tuple(each.run for each in archive.stored_backups) if archive else (), handle.ordinal)
+    return RepositoryListing(
+        state, tuple(stored.run for stored in archive.stored_backups) if archive else (), handle.ordinal
+    )
 
 
 def try_proposal(
     step: Callable[[PgBackRest, ReadView, RepositoryState], HostCheck], services: SharedServices, command: Command[Proposal]
 ) -> HostCheck:
-    """Takes a step of `pgctl backup enable` with a repository that is not in use yet."""
-    given = command.body.repository
+    """Runs one step of `pgctl backup enable` on a repository that is not in use yet. A failure is part of the answer."""
+    proposed = command.body.repository
     handle, view, state = _read_state(services, command.body.which)
-    _require_named(given, state.proposed)
+    _require_digest(proposed, state.proposed)
     try:
-        _require_apart(handle, view, given)
-        with _proposed(handle.instance(), given) as tool:
+        _require_no_overlap(handle, view, proposed)
+        with _temporary_tool(handle.instance(), proposed) as tool:
             return step(tool, view, state)
     except ServerError as error:
-        return HostCheck(str(error), error.hint, isinstance(error, contents.WrongPassphrase))
+        return HostCheck(error=str(error), hint=error.hint, locked=isinstance(error, contents.WrongPassphrase))
 
 
 def install_keys(services: SharedServices, command: Command[Proposal]) -> HostCheck:
+    """Writes the keys in the request to this member's files."""
     handle, _, state = _read_state(services, command.body.which)
-    _require_named(command.body.repository, state.configuration)
+    _require_digest(command.body.repository, state.configuration)
     instance = handle.instance()
     PgBackRest(instance, command.body.repository, pgbackrest.directory_of(instance, handle.ordinal)).write_files()
     return HostCheck()
 
 
 def share_keys(services: SharedServices, command: Command[RepositoryRequest]) -> HostCheck:
+    """Sends this member's keys to the member that the request names, which may be in the paired cluster."""
     ordinal, name = command.body
     _, view, state = _read_state(services, ordinal)
-    own = pgbackrest.read_keys(services.server.instance, ordinal)
+    keys = pgbackrest.read_keys(services.server.instance, ordinal)
     member = view.cluster.member_of_pair(name)
-    if own is None or own.digest != state.configuration or member is None or not member.api_url:
+    if keys is None or keys.digest != state.configuration or member is None or not member.api_url:
         raise ServerError("this member does not have the current keys, or does not know that member")
-    failed = f"{name} did not take the keys"
+    failure_message = f"{name} did not take the keys"
     return services.client.ask(
-        member, operations.INSTALL_KEYS, Proposal(own, ordinal), budget=STORE_WITHIN, otherwise=failed
+        member, operations.INSTALL_KEYS, Proposal(keys, ordinal), budget=STORE_WITHIN, otherwise=failure_message
     )
 
 
@@ -114,27 +118,27 @@ def _read_state(services: SharedServices, ordinal: Ordinal) -> tuple[RepositoryH
     return handle, view, services.store.read_backup(budget=STORE_WITHIN)[0].of(ordinal)
 
 
-def _require_named(given: Repository, digest: str) -> None:
-    if given.digest != digest:
+def _require_digest(proposed: Repository, digest: str) -> None:
+    if proposed.digest != digest:
         raise RequestRefused("the DCS does not name this repository", hint="Another `pgctl backup enable` may be running.")
 
 
-def _require_apart(handle: RepositoryHandle, view: ReadView, given: Repository) -> None:
+def _require_no_overlap(handle: RepositoryHandle, view: ReadView, proposed: Repository) -> None:
     """Raises ServerError if the cluster's other repository is at the same place. Each would expire the other's backups."""
 
-    def resolved(each: Repository) -> Repository:
-        return each._replace(location=os.path.realpath(each.location)) if each.is_directory else each
+    def resolved(candidate: Repository) -> Repository:
+        return candidate._replace(location=os.path.realpath(candidate.location)) if candidate.is_directory else candidate
 
     for ordinal in repository.configured_locations(view.settings.postgresql).keys() - {handle.ordinal}:
         other = pgbackrest.read_keys(handle.services.server.instance, ordinal)
-        if other is not None and other.parts.kind is given.parts.kind and resolved(given).overlaps(resolved(other)):
+        if other is not None and other.parts.kind is proposed.parts.kind and resolved(proposed).overlaps(resolved(other)):
             raise ServerError(f"the {ordinal} repository is there already", hint="Name a place that does not fail with it.")
 
 
 @contextmanager
-def _proposed(instance: Instance, given: Repository) -> Iterator[PgBackRest]:
-    """pgBackRest with files that replace none of those in use."""
-    tool = PgBackRest(instance, given, pgbackrest.directory_of(instance) / "proposed")
+def _temporary_tool(instance: Instance, proposed: Repository) -> Iterator[PgBackRest]:
+    """Yields pgBackRest with a temporary configuration, which leaves the one in use alone."""
+    tool = PgBackRest(instance, proposed, pgbackrest.directory_of(instance) / "proposed")
     try:
         tool.write_files()
         yield tool
@@ -143,46 +147,56 @@ def _proposed(instance: Instance, given: Repository) -> Iterator[PgBackRest]:
 
 
 def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> HostCheck:
-    """Reads and writes the repository. The leader goes first, and leaves a mark by which the others know it for the same."""
+    """Checks that this member can read and write the repository, and reports the state of its archiver.
+
+    The leader is checked first, and leaves a mark there. By that mark the others know that they reach the same repository.
+    """
     instance = tool.instance
-    given = tool.repository
-    own = view.server.system_identifier or ""
+    proposed = tool.repository
+    identifier = view.server.system_identifier or ""
     tool.check_program(view.server.version // 10000)
-    if given.is_directory and not Path(given.location).is_dir():
+    if proposed.is_directory and not Path(proposed.location).is_dir():
         hint = "Mount the same directory on every member, for the user who runs PostgreSQL."
-        raise ServerError(f"there is no directory {given.location}", hint=hint)
-    if given.is_directory and Path(given.location).resolve().is_relative_to(instance.data_dir.resolve()):
-        raise ServerError(f"{given.location} is inside the data directory")
-    _require_unpinned(instance)
+        raise ServerError(f"there is no directory {proposed.location}", hint=hint)
+    if proposed.is_directory and Path(proposed.location).resolve().is_relative_to(instance.data_dir.resolve()):
+        raise ServerError(f"{proposed.location} is inside the data directory")
+    _require_no_override(instance)
     archives = contents.read_archives(tool.ask)
-    if view.leads and archives and not schedule.is_repository_of_cluster(view.cluster, archives[-1].identifier, own):
-        raise contents.foreign_repository_error(f"its system identifier is {archives[-1].identifier}, and {own} here")
-    mark = probe.PREFIX + given.digest[:12]
+    if view.leads and archives and not schedule.is_repository_of_cluster(view.cluster, archives[-1].identifier, identifier):
+        raise contents.foreign_repository_error(f"its system identifier is {archives[-1].identifier}, and {identifier} here")
+    mark = probe.PREFIX + proposed.digest[:12]
     if not view.leads and mark not in probe.list_marks(tool):
         hint = "All members need the same repository: a bucket, or a directory that each of them mounts."
-        raise ServerError(f"{given.location} is not the same as on the leader", hint=hint)
+        raise ServerError(f"{proposed.location} is not the same as on the leader", hint=hint)
     probe.write_mark(tool, mark if view.leads else f"{mark}-{view.me}")
     if not view.server.running:
         return HostCheck()
     archiver = pgbackrest.read_archiver(instance)
-    foreign = archiver.mode != "off" and (bool(archiver.library) or repository.archives_elsewhere(archiver.command))
-    line = view.server.history if view.leads and archives and archives[-1].identifier == own else None
-    other = history_record.describe_other_owner(tool, archives[-1], view.cluster, state, line) if line is not None else None
-    return HostCheck(foreign_archive=foreign, needs_restart=archiver.mode != "on", other_history=other or "")
+    has_foreign_archive = archiver.mode != "off" and (
+        bool(archiver.library) or repository.archives_elsewhere(archiver.command)
+    )
+    holds_our_data = bool(archives) and archives[-1].identifier == identifier
+    other_owner = None
+    if view.leads and holds_our_data and view.server.history is not None:
+        other_owner = history_record.describe_other_owner(tool, archives[-1], view.cluster, state, view.server.history)
+    return HostCheck(
+        foreign_archive=has_foreign_archive, needs_restart=archiver.mode != "on", other_history=other_owner or ""
+    )
 
 
-def _require_unpinned(instance: Instance) -> None:
+def _require_no_override(instance: Instance) -> None:
     """Raises ServerError if this member would not use the cluster's parameters for archiving."""
-    places = {
+    parameters_by_origin = {
         "ALTER SYSTEM": own_file.values(instance.data_dir / "postgresql.auto.conf"),
         "this member's own file": json_values.fields(instance.section.local.get("parameters")),
         **{f"parameters_{role}": values for role, values in instance.options.role_parameters.items()},
     }
-    for place, values in places.items():
-        for name in _ARCHIVING:
-            if name in values and (name != "archive_mode" or str(values[name]).lower() not in ("on", "true")):
+    for origin, values in parameters_by_origin.items():
+        for name in _ARCHIVING_PARAMETERS:
+            is_harmless = name == "archive_mode" and str(values.get(name)).lower() in ("on", "true")
+            if name in values and not is_harmless:
                 hint = "Remove it there and run `pgctl reload`: it would override the cluster's setting."
-                raise ServerError(f"{name} is set by {place}", hint=hint)
+                raise ServerError(f"{name} is set by {origin}", hint=hint)
 
 
 def create_stanza(tool: PgBackRest, view: ReadView, _state: RepositoryState) -> HostCheck:

@@ -1,4 +1,8 @@
-"""Takes the backups of one repository and tests its restores, when `schedule` says that they are due."""
+"""Takes the backups of one repository and tests its restores, when `schedule` says that they are due.
+
+A *run* is a backup or a restore test. One that is *cut short*, as by a switchover or a stopping agent, has not failed, and
+is repeated.
+"""
 
 import logging
 import threading
@@ -24,26 +28,27 @@ log = logging.getLogger(__name__)
 
 
 class Runner:
-    """Runs what is due, one at a time. So a run that the document names as this member's at a tick was cut short.
+    """Runs what is due, one run at a time. So if a tick finds a run claimed by this member, that run was cut short.
 
-    The repositories take turns: a server takes one backup at a time, and a disk has space for one restore test.
+    The runners of both repositories share `run_lock`: a server takes one backup at a time, and a disk has space for one
+    restore test.
     """
 
-    def __init__(self, handle: RepositoryHandle, turn: threading.Lock, forwarder: Forwarder | None) -> None:
+    def __init__(self, handle: RepositoryHandle, run_lock: threading.Lock, forwarder: Forwarder | None) -> None:
         self._handle = handle
         self._services = handle.services
-        self._turn = turn
+        self._run_lock = run_lock
         self._forwarder = forwarder
         self.has_cleaned_up = False
-        self._not_before = 0.0
-        self._refusals = 0
-        self._copy = ServiceCopy(handle.services.own.read, self._claimed_tool, handle.services.clock)
+        self._archiver_check_due_at = 0.0
+        self._archiver_errors = 0
+        self._service_copy = ServiceCopy(handle.services.own.read, self._claimed_tool, handle.services.clock)
 
     def tick(self) -> float | None:
         """Does what is due. Returns the seconds until the next tick, if a backup is due."""
         handle = self._handle
         if not self.has_cleaned_up:
-            self._clear()
+            self._clean_up()
         view = handle.view()
         if was_read(view):
             with suppress(ServerError):  # the checks report files that cannot be written
@@ -51,47 +56,51 @@ class Runner:
         if not was_read(view) or not handle.location(view):
             return None
         state = handle.state(view)
-        now = self._wall()
+        now = self._wall_time()
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
             if schedule.release_test(state, view.me) != state:
                 state = handle.update(lambda stored: schedule.release_test(stored, view.me))
-            self._keep_service(view)
+            self._refresh_service_copy(view)
             if is_primary(view) and schedule.due_backup_kind(state, view.settings, now):
-                if self._has_keys(state) and self._gets_wal(view):
-                    self._in_turn(self._back_up, view)
+                if self._has_keys(state) and self._repository_gets_wal(view):
+                    self._run_exclusively(self._back_up, view)
                 return repository_checks.BUSY_EVERY
             if schedule.begin_test(state, view.cluster, view.me, now) != state and self._has_keys(state):
-                self._in_turn(self._test, view)
+                self._run_exclusively(self._test_restore, view)
         return None
 
     def _claimed_tool(self) -> PgBackRest:
-        """Raises PgctlError if another cluster with the same data owns the repository, or if that is not known."""
+        """Returns pgBackRest after claiming the repository. Raises PgctlError if another cluster owns it, or may own it."""
         tool = self._handle.tool()
         archive = tool.read_current()
         if archive.identifier == self._handle.view().server.system_identifier:
             history_record.claim(self._handle, tool, archive)
         return tool
 
-    def _in_turn(self, work: Callable[[ReadView], None], view: ReadView) -> None:
-        if self._turn.acquire(blocking=False):
+    def _run_exclusively(self, work: Callable[[ReadView], None], view: ReadView) -> None:
+        """Runs `work`, unless the other repository's runner is busy. Then a later tick tries again."""
+        if self._run_lock.acquire(blocking=False):
             try:
                 work(view)
             finally:
-                self._turn.release()
+                self._run_lock.release()
 
-    def _keep_service(self, view: View) -> None:
-        """Raises StoreUnreachable, OutcomeUnknown."""
-        copy = self._copy
+    def _refresh_service_copy(self, view: View) -> None:
+        """On the primary: updates the settings and secrets that the repository keeps.
+
+        Raises StoreUnreachable, OutcomeUnknown.
+        """
+        service_copy = self._service_copy
         if not is_primary(view) or self._handle.state(view).displaced_by:
-            copy.forget()
+            service_copy.forget()
         elif self._has_keys(self._handle.state(view)):
-            copy.keep(view.cluster, self._handle.ordinal)
-            if copy.error != self._handle.state(view).settings_error:
-                if copy.error:  # so that it never stands beside a restorable period that the same cause has ended
+            service_copy.refresh(view.cluster, self._handle.ordinal)
+            if service_copy.error != self._handle.state(view).settings_error:
+                if service_copy.error:  # the same cause may have ended the restorable period, so publish that first
                     repository_checks.check(self._handle, view)
-                self._handle.update(lambda state: state._replace(settings_error=copy.error))
+                self._handle.update(lambda state: state._replace(settings_error=service_copy.error))
 
-    def _clear(self) -> None:
+    def _clean_up(self) -> None:
         self.has_cleaned_up = True
         instance = self._handle.instance()
         try:
@@ -101,33 +110,35 @@ class Runner:
             log.warning("could not clean up after a backup or a restore test: %s", error)
 
     def _has_keys(self, state: RepositoryState) -> bool:
-        own = self._handle.key_digest()
-        return own != "" and own == state.configuration
+        key_digest = self._handle.key_digest()
+        return key_digest != "" and key_digest == state.configuration
 
-    def _gets_wal(self, view: View) -> bool:
+    def _repository_gets_wal(self, view: View) -> bool:
         """Whether the server's WAL reaches the repository, as a backup waits for that. The checks report it if not."""
         now = self._services.clock.now()
-        if now < self._not_before or any(each.name == "archive_mode" for each in view.server.pending_restart):
+        if now < self._archiver_check_due_at or any(
+            parameter.name == "archive_mode" for parameter in view.server.pending_restart
+        ):
             return False
         if self._forwarder is not None and not self._forwarder.is_current():
             return False
         with suppress(ServerError):
             if not pgbackrest.read_archiver(self._handle.instance()).error:
-                self._refusals = 0
+                self._archiver_errors = 0
                 return True
-        self._refusals += 1
-        self._not_before = now + min(self._refusals - 1, repository_checks.CHECK_SOON)
+        self._archiver_errors += 1
+        self._archiver_check_due_at = now + min(self._archiver_errors - 1, repository_checks.CHECK_SOON)
         return False
 
     def _back_up(self, view: ReadView) -> None:
         handle = self._handle
-        run = handle.update(lambda state: schedule.begin_backup(state, view.settings, view.me, self._wall())).running
+        run = handle.update(lambda state: schedule.begin_backup(state, view.settings, view.me, self._wall_time())).running
         if run is None:
             return
-        watch = _Watch(handle, run, lambda now: now.server.phase in (Phase.PRIMARY, Phase.HUNG))
+        monitor = _RunMonitor(handle, run, lambda later: later.server.phase in (Phase.PRIMARY, Phase.HUNG))
         log.info("%s  kind=%s", handle.ordinal.about("a backup begins"), run.kind)
         try:
-            tool = handle.tool(watch.instance)
+            tool = handle.tool(monitor.instance)
             major = view.server.version // 10000
             archive = repository_checks.ensure_current_archive(
                 tool, view.cluster, view.server.system_identifier or "", major
@@ -136,62 +147,69 @@ class Runner:
             tool.make_scratch()
             tool.back_up(run.kind, repository.retention(view.settings, handle.ordinal))
         except ServerError as error:
-            run = run._replace(error=watch.given_up or str(error))
-        run = run._replace(ended=self._wall())
-        self._clear()
-        if run.error and not watch.given_up and self._was_cut_short(watch.instance):
+            run = run._replace(error=monitor.abort_reason or str(error))
+        run = run._replace(ended=self._wall_time())
+        self._clean_up()
+        if run.error and not monitor.abort_reason and self._was_cut_short(monitor.instance):
             log.info("%s", handle.ordinal.about("the backup was cut short, and the next primary repeats it"))
             return
         self._log_end(run, "backup")
-        self._copy.forget()
-        self._insist(lambda: self._keep_service(handle.view()))  # before a command says that the backup is done
-        self._insist(lambda: repository_checks.check(handle, view))
-        self._insist(lambda: handle.update(lambda state: schedule.end_backup(state, run)))
+        self._service_copy.forget()
+        self._retry_until_written(
+            lambda: self._refresh_service_copy(handle.view())
+        )  # before a command says that the backup is done
+        self._retry_until_written(lambda: repository_checks.check(handle, view))
+        self._retry_until_written(lambda: handle.update(lambda state: schedule.end_backup(state, run)))
 
     def _was_cut_short(self, instance: Instance) -> bool:
-        """pgBackRest may notice before the loop does that the server stops."""
+        """Returns whether a backup failed because the server is stopping, which pgBackRest may notice before the loop."""
         with suppress(ServerError):
             pgbackrest.read_archiver(instance)
             return instance.cancelled()
         return True
 
-    def _test(self, view: ReadView) -> None:
+    def _test_restore(self, view: ReadView) -> None:
         handle = self._handle
         cluster = view.cluster
-        line = view.server.history
-        if line is None:
+        history = view.server.history
+        if history is None:
             return
-        run = handle.update(lambda state: schedule.begin_test(state, cluster, view.me, self._wall())).testing
+        run = handle.update(lambda state: schedule.begin_test(state, cluster, view.me, self._wall_time())).testing
         if run is None or run.member != view.me:
             return
-        # A standby that is promoted, or reinitialized, needs its disk.
-        watch = _Watch(handle, run, lambda now: now.leads <= view.leads and now.server.phase is not Phase.EMPTY)
+
+        def may_continue(later: View) -> bool:
+            """A standby that is promoted or reinitialized needs its disk, so the test ends then."""
+            was_promoted = later.leads and not view.leads
+            return not was_promoted and later.server.phase is not Phase.EMPTY
+
+        monitor = _RunMonitor(handle, run, may_continue)
         log.info("%s  backup=%s", handle.ordinal.about("a restore test begins"), run.label)
         failure: Exception | None = None
         try:
-            backup = replay.run_restore_test(handle.tool(watch.instance), lambda: handle.view().server.history or line)
+            backup = replay.run_restore_test(handle.tool(monitor.instance), lambda: handle.view().server.history or history)
             run = run._replace(label=backup.label, size=backup.size)
         except (ServerError, OSError) as error:
             failure = error
-            run = run._replace(error=watch.given_up or str(error))
-        run = run._replace(ended=self._wall())
-        cut_short = failure is not None and not watch.given_up and watch.instance.cancelled()
-        self._clear()
+            run = run._replace(error=monitor.abort_reason or str(error))
+        run = run._replace(ended=self._wall_time())
+        was_cut_short = failure is not None and not monitor.abort_reason and monitor.instance.cancelled()
+        self._clean_up()
 
         def change(state: RepositoryState) -> RepositoryState:
-            if cut_short or isinstance(failure, replay.NewTablespace):
-                return schedule.postpone_test(state, run, backup="" if cut_short else INCREMENTAL)
+            if was_cut_short or isinstance(failure, replay.NewTablespace):
+                return schedule.postpone_test(state, run, backup="" if was_cut_short else INCREMENTAL)
             if failure is not None and (isinstance(failure, replay.RestoreTestDeclined) or view.me in state.member_errors):
                 return schedule.decline_test(state, run, schedule.restore_testers(cluster))
             return schedule.end_test(state, run)
 
         self._log_end(run, "restore test")
-        self._insist(lambda: handle.update(change))
+        self._retry_until_written(lambda: handle.update(change))
 
-    def _wall(self) -> float:
+    def _wall_time(self) -> float:
         return round(self._services.clock.wall(), 3)
 
-    def _insist(self, write: Callable[[], object]) -> None:
+    def _retry_until_written(self, write: Callable[[], object]) -> None:
         """Writes the result of a run once the DCS is back: hours of work would be repeated without it."""
         while True:
             with suppress(StoreUnreachable, OutcomeUnknown):
@@ -201,54 +219,56 @@ class Runner:
                 return
             self._services.clock.sleep(STORE_WITHIN)
 
-    def _log_end(self, run: Run, what: str) -> None:
+    def _log_end(self, run: Run, run_name: str) -> None:
         about = self._handle.ordinal.about
         if run.error:
-            log.error("%s: %s", about(f"the {what} did not succeed"), run.error)
+            log.error("%s: %s", about(f"the {run_name} did not succeed"), run.error)
         else:
-            log.info("%s  took=%s", about(f"the {what} is done"), show_duration(run.duration, compact=True))
+            log.info("%s  took=%s", about(f"the {run_name} is done"), show_duration(run.duration, compact=True))
 
 
-class _Watch:
-    """Gives a run an instance that publishes its progress, and that ends its programs unless the run `goes_on`."""
+class _RunMonitor:
+    """Provides the `instance` for a run, which publishes the run's progress and cancels its programs when need be."""
 
-    def __init__(self, handle: RepositoryHandle, run: Run, goes_on: Callable[[View], bool]) -> None:
+    def __init__(self, handle: RepositoryHandle, run: Run, may_continue: Callable[[View], bool]) -> None:
         self._handle = handle
         self._run = run
-        self._goes_on = goes_on
+        self._may_continue = may_continue
         self._clock = handle.services.clock
-        self._shown = ""
-        self._shown_at = self._clock.now()
-        self.given_up = ""
-        """Why the run was ended as a failure. One that was only cut short is repeated at once instead."""
-        self.instance = replace(handle.services.server.configured(), progress=self._publish, cancelled=self._cancelled)
+        self._last_progress = ""
+        self._progressed_at = self._clock.now()
+        self.abort_reason = ""
+        """Why the run was cancelled as a failure. It is empty for a run that was only cut short."""
+        self.instance = replace(
+            handle.services.server.configured(), progress=self._publish_progress, cancelled=self._cancelled
+        )
 
-    def _publish(self, text: str) -> None:
-        if text == self._shown:
+    def _publish_progress(self, text: str) -> None:
+        if text == self._last_progress:
             return
-        self._shown = text
-        self._shown_at = self._clock.now()
+        self._last_progress = text
+        self._progressed_at = self._clock.now()
         with suppress(StoreUnreachable, OutcomeUnknown):
             self._handle.update(lambda state: schedule.with_progress(state, self._run, text, round(self._clock.wall())))
 
     def _cancelled(self) -> bool:
         handle = self._handle
         view = self._handle.view()
-        if (silent := self._clock.now() - self._shown_at) > schedule.GIVEN_UP_AFTER:
-            self.given_up = f"it made no progress for {show_duration(silent)}"
-        elif was_read(view) and is_primary(view) and self._is_in_the_way(view):
-            self.given_up = handle.state(view).repository_error
-        taken_over = was_read(view) and self._run.kind == RESTORE_TEST and self._has_lost_claim(handle.state(view))
-        ends = handle.services.tasks.stopped() or not self._goes_on(view) or not handle.location(view)
-        return bool(self.given_up) or taken_over or ends
+        if (idle_s := self._clock.now() - self._progressed_at) > schedule.GIVEN_UP_AFTER:
+            self.abort_reason = f"it made no progress for {show_duration(idle_s)}"
+        elif was_read(view) and is_primary(view) and self._blocks_other_repository(view):
+            self.abort_reason = handle.state(view).repository_error
+        was_taken_over = was_read(view) and self._run.kind == RESTORE_TEST and self._has_lost_claim(handle.state(view))
+        must_end = handle.services.tasks.stopped() or not self._may_continue(view) or not handle.location(view)
+        return bool(self.abort_reason) or was_taken_over or must_end
 
     def _has_lost_claim(self, state: RepositoryState) -> bool:
         return state.testing is not None and state.testing.number > self._run.number
 
-    def _is_in_the_way(self, view: ReadView) -> bool:
+    def _blocks_other_repository(self, view: ReadView) -> bool:
         """Whether this repository has failed meanwhile, and a backup of the other one waits for its turn."""
         state = self._handle.state(view)
         if not state.repository_error or state.checked_at < self._run.started:
             return False
-        (other,) = (view.cluster.backup.of(each) for each in Ordinal if each is not self._handle.ordinal)
+        (other,) = (view.cluster.backup.of(ordinal) for ordinal in Ordinal if ordinal is not self._handle.ordinal)
         return not other.repository_error and bool(schedule.due_backup_kind(other, view.settings, self._clock.wall()))

@@ -1,8 +1,8 @@
-"""The tasks that look after the WAL archive and the repositories.
+"""Lists the agent's tasks that look after the WAL archive and the repositories.
 
-They are no jobs: they own nothing, and no cycle, switchover or failover waits for them. They read the view of the last
-cycle, and end their programs when it says that the server has changed its role. Each repository has tasks of its own, so
-one that hangs does not keep the other from being checked.
+They are tasks rather than jobs, so no cycle, switchover or failover waits for them. They read the view of the last cycle,
+and end their programs when the server has changed its role. Each repository has tasks of its own, so one that hangs does not
+keep the other from being checked.
 """
 
 import threading
@@ -26,28 +26,32 @@ _EVERY = 5.0
 def tasks(services: SharedServices) -> Iterator[Task]:
     second = RepositoryHandle(services, Ordinal.SECOND)
     forwarder = Forwarder(second)
-    turn = threading.Lock()
+    run_lock = threading.Lock()
     yield archive_watch.task(services)
     yield listing.task(services)
-    yield from _of_repository("", RepositoryHandle(services, Ordinal.FIRST), turn, None)
-    yield from _of_repository("second ", second, turn, forwarder)
+    yield from _repository_tasks("", RepositoryHandle(services, Ordinal.FIRST), run_lock, None)
+    yield from _repository_tasks("second ", second, run_lock, forwarder)
     yield forwarder.task
 
 
-def _of_repository(
-    prefix: str, handle: RepositoryHandle, turn: threading.Lock, forwarder: Forwarder | None
+def _repository_tasks(
+    prefix: str, handle: RepositoryHandle, run_lock: threading.Lock, forwarder: Forwarder | None
 ) -> Iterator[Task]:
-    runs = Runner(handle, turn, forwarder)
-    circumstances = partial(_circumstances, handle)
-    yield Task(f"{prefix}backups", runs.tick, _EVERY, lambda view: circumstances(view) or not runs.has_cleaned_up)
-    yield Task(f"{prefix}repository", RepositoryChecker(handle, forwarder).tick, _EVERY, circumstances)
+    runner = Runner(handle, run_lock, forwarder)
+    trigger = partial(_trigger, handle)
+    yield Task(f"{prefix}backups", runner.tick, _EVERY, lambda view: trigger(view) or not runner.has_cleaned_up)
+    yield Task(f"{prefix}repository", RepositoryChecker(handle, forwarder).tick, _EVERY, trigger)
 
 
-def _circumstances(handle: RepositoryHandle, view: View) -> object:
-    """Returns what the tasks of a repository react to at once. That is None unless the DCS has its setting or its state."""
+def _trigger(handle: RepositoryHandle, view: View) -> object:
+    """Returns the values whose change makes a repository's tasks run at once.
+
+    It returns None, which pauses them, if the DCS was not read or has neither a setting nor a state for this repository.
+    """
     if not was_read(view):
         return None
-    if handle.ordinal not in repository.configured_locations(view.settings.postgresql) and not handle.state(view).repository:
+    is_configured = handle.ordinal in repository.configured_locations(view.settings.postgresql)
+    if not is_configured and not handle.state(view).repository:
         return None
     role = (view.leads, view.server.phase, view.server.history, history_record.must_await_claim(view, handle.ordinal))
     return view.cluster.backup, view.cluster.config, role, view.server.archive_failure

@@ -1,6 +1,7 @@
-"""What the primary's agent remembers of an archive's WAL, and the slow pass that keeps it true.
+"""Remembers the listings of an archive's WAL directories on the primary, and renews them slowly.
 
-A check lists only what is new. The pass lists the other directories one at a time, and so finds WAL that was lost later.
+A check of the repository lists only the newest directories. Between the checks, the survey lists the others, one at a time,
+and so finds WAL that was lost after it had been archived.
 """
 
 import math
@@ -20,67 +21,72 @@ class Survey:
     """Only one thread calls `step` and `forget`. Each attribute that it shares with others is replaced as a whole."""
 
     def __init__(self) -> None:
-        self._known: tuple[object, ListingCache] = (None, {})
-        self._last: tuple[Inventory, Archive] | None = None
-        self._failed = ""
-        """A directory that the pass could not list. The next check tries that again, and reports the error."""
+        self._cache: tuple[object, ListingCache] = (None, {})
+        """Which repository and archive the listings are of, and the listings."""
+        self._last_check: tuple[Inventory, Archive] | None = None
+        self._failed_directory = ""
+        """A directory that `step` could not list. The next check tries it again, and reports the error."""
         self._planned_for: Inventory | None = None
         self._listed_at: dict[str, float] = {}
         self._plan: list[tuple[float, str]] = []
         """When each directory is due, the next one last."""
 
-    def known(self, digest: str, archive: Archive) -> ListingCache:
+    def listing_cache(self, digest: str, archive: Archive) -> ListingCache:
         """Returns the listings so far. Those of another repository or archive are forgotten."""
-        subject = (digest, archive.name, archive.identifier)
-        remembered, known = self._known
-        if remembered != subject:
-            known = {}
-            self._known = (subject, known)
-        return known
+        cache_key = (digest, archive.name, archive.identifier)
+        cached_for, cache = self._cache
+        if cached_for != cache_key:
+            cache = {}
+            self._cache = (cache_key, cache)
+        return cache
 
     def read(self, ask: AskPgBackRest, digest: str, archive: Archive) -> Inventory:
-        """Reads the archive for a check. The pass continues with the directories that it has now. Raises ServerError."""
-        inventory = contents.read_inventory(ask, archive, self.known(digest, archive))
-        inventory.read([self._failed])
-        self._failed = ""
-        self._last = (inventory, archive)
+        """Returns an inventory for a check. The survey continues with its directories. Raises ServerError."""
+        inventory = contents.read_inventory(ask, archive, self.listing_cache(digest, archive))
+        inventory.read([self._failed_directory])
+        self._failed_directory = ""
+        self._last_check = (inventory, archive)
         return inventory
 
     def forget(self) -> None:
-        """While another member is the primary, the listings get out of date."""
-        self._known = (None, {})
-        self._last = None
+        """Drops the listings, which get out of date while another member is the primary."""
+        self._cache = (None, {})
+        self._last_check = None
 
     def is_due(self, now: float) -> bool:
-        """Returns whether the pass has a directory to list."""
+        """Returns whether `step` has a directory to list."""
         return bool(self._plan) and self._plan[-1][0] <= now
 
     def step(self, now: float) -> bool:
         """Lists one directory, if one is due. Returns whether a check would now find something new."""
-        if self._last is None:
+        if self._last_check is None:
             return False
-        inventory, archive = self._last
+        inventory, archive = self._last_check
         if inventory is not self._planned_for:
             self._make_plan(inventory, archive, now)
         if not self.is_due(now):
             return False
-        due, directory = self._plan.pop()
+        due_at, directory = self._plan.pop()
         try:
             differs = inventory.read_again(directory)
         except ServerError:
-            self._failed = directory
+            self._failed_directory = directory
             self._plan = []
             return True
         self._listed_at[directory] = now
-        return differs or (due == -math.inf and not inventory.unread)
+        was_last_unread = due_at == -math.inf and not inventory.unread
+        return differs or was_last_unread
 
     def _make_plan(self, inventory: Inventory, archive: Archive, now: float) -> None:
-        """Unread directories go first, beginning with the newest."""
-        recent = directory_of(archive.first_segment(archive.stored_backups[-1].backup)) if archive.stored_backups else ""
+        """Plans when each directory is listed next. Unread directories go first, beginning with the newest."""
+        first_recent_directory = (
+            directory_of(archive.first_segment(archive.stored_backups[-1].backup)) if archive.stored_backups else ""
+        )
         self._listed_at = {name: self._listed_at.get(name, now) for name in inventory.directories - inventory.unread}
 
-        def due(name: str) -> float:
-            return self._listed_at.get(name, -math.inf) + (_RECENT_EVERY if name >= recent else _OLD_EVERY)
+        def due_at(name: str) -> float:
+            interval = _RECENT_EVERY if name >= first_recent_directory else _OLD_EVERY
+            return self._listed_at.get(name, -math.inf) + interval
 
-        self._plan = [(due(name), name) for name in sorted(inventory.directories, key=lambda name: (-due(name), name))]
+        self._plan = [(due_at(name), name) for name in sorted(inventory.directories, key=lambda name: (-due_at(name), name))]
         self._planned_for = inventory

@@ -1,8 +1,10 @@
 """Closes the holes that a change of the primary leaves in the WAL archive. `archive_backlog` says how they come about.
 
-The agent runs archive_command itself: many commands refuse a file that the archive has, and PostgreSQL's archiver would
-then try that file forever, and archive nothing else. Where a restore_command reads the archive, only what is missing is
-archived. Without one, all is offered, oldest first, and refusals before the first success count as duplicates.
+The *held* segments are those that a promoted server has received from its former primary, and keeps until they are known to
+be archived. The agent runs archive_command for them itself: many commands refuse a file that the archive has, and
+PostgreSQL's archiver would then try that file forever, and archive nothing else. Where a restore_command can read the
+archive, only what is missing is archived. Without one, every segment is tried, oldest first, and the refusals before the
+first success count as duplicates.
 """
 
 import logging
@@ -46,7 +48,10 @@ def pending_segments(instance: Instance) -> tuple[str, ...]:
 
 
 def unblock_archiver(instance: Instance, backlog: Backlog) -> None:
-    """Takes the held segments from the archiver, to which a checkpoint has given them. Raises ServerError."""
+    """Removes the `.ready` marks that a checkpoint has put on held segments, which would block the archiver.
+
+    Raises ServerError.
+    """
     ready_files = [path for name in backlog.held if (path := status_file(instance, name, "ready")).exists()]
     if not ready_files or not archive_command(instance):
         return
@@ -66,41 +71,42 @@ def wake_archiver(instance: Instance) -> None:
                 os.kill(pid, signal.SIGUSR1)
 
 
-def fill(instance: Instance, backlog: Backlog, *, first: bool) -> Backlog:
-    """Archives what the archive lacks, and returns what is left. Raises ServerError.
+def fill(instance: Instance, backlog: Backlog, *, is_first_attempt: bool) -> Backlog:
+    """Archives the held segments that the archive lacks, and returns the backlog that is left. Raises ServerError.
 
-    A failure of the `first` attempt is not reported if the archive can be asked again: the former primary may be
-    archiving the same file.
+    If a restore_command can ask the archive again later, a failure of the first attempt is not reported as `missing`: the
+    former primary may be archiving the same file.
     """
     if not status_file(instance, continuity.history_name(backlog.timeline), "done").exists():
-        return backlog  # the archiver begins with this file, so the archive is out of reach, and says nothing about ours
+        return backlog  # the archiver begins with this file, so the archive is unreachable, and a refusal would mean nothing
     in_pg_wal = (name for name in backlog.held if (instance.wal_dir / name).exists())
     held = [name for name in in_pg_wal if not status_file(instance, name, "done").exists()]
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
-        first = first and bool(fetcher.command)
-        if fetcher.command and fetcher.history(backlog.timeline) is not None:
+        tolerates_failure = is_first_attempt and bool(fetcher.command)
+        can_read_archive = bool(fetcher.command) and fetcher.history(backlog.timeline) is not None
+        if can_read_archive:
             unarchived = _find_unarchived(fetcher, held)
             has_earlier_wal = len(unarchived) < len(held) or not backlog.before or _is_archived(fetcher, backlog.before)
             remaining = [name for name in unarchived if not _archive_and_verify(fetcher, name)]
             before = "" if has_earlier_wal else backlog.before
-        elif backlog.missing or first:
-            remaining = [name for name in held if not _offer(instance, name)]
+        elif backlog.missing or tolerates_failure:
+            remaining = [name for name in held if not _try_archiving(instance, name)]
             before = backlog.before
         else:
-            refused = [name for name in held if not _offer(instance, name)]
-            # The refusals before the first success are taken for duplicates.
+            refused = [name for name in held if not _try_archiving(instance, name)]
+            # The refusals before the first success are taken for duplicates. They have the same index in both lists.
             remaining = [name for index, name in enumerate(refused) if name != held[index]]
             before = ""
     if not archive_command(instance):  # an archive_library, which only the archiver can call
         held = [name for name in held if not status_file(instance, name, "ready").exists()]
     missing = remaining[-1] if remaining else before
-    if missing and not first and _backed_up_after(instance, missing):
+    if missing and not tolerates_failure and _has_backup_after(instance, missing):  # the hole no longer matters
         remaining = []
         before = ""
         missing = ""
     for name in set(held) - set(remaining):
         _mark_done(instance, name)
-    return Backlog(backlog.timeline, tuple(remaining), before, "" if first else missing)
+    return Backlog(backlog.timeline, held=tuple(remaining), before=before, missing="" if tolerates_failure else missing)
 
 
 def _find_unarchived(fetcher: Fetcher, held: Sequence[str]) -> list[str]:
@@ -125,16 +131,17 @@ def _is_archived(fetcher: Fetcher, name: str) -> bool:
 
 def _archive_and_verify(fetcher: Fetcher, name: str) -> bool:
     """Archives a segment, and returns whether that worked. Some commands report success, but keep an incomplete file."""
-    if _offer(fetcher.instance, name) and (_is_archived(fetcher, name) or not fetcher.file.exists()):
+    if _try_archiving(fetcher.instance, name) and (_is_archived(fetcher, name) or not fetcher.file.exists()):
         log.info("archived a segment that the former primary had not  segment=%s", name)
         return True
     files.remove_if_there(status_file(fetcher.instance, name, "done"))
     return False
 
 
-def _offer(instance: Instance, name: str) -> bool:
-    """Runs archive_command, and returns whether it accepts the file. Without such a command the file is left to the
-    archiver.
+def _try_archiving(instance: Instance, name: str) -> bool:
+    """Runs archive_command, and returns whether it accepts the file.
+
+    Without such a command the file is marked `.ready` for the archiver, and counts as accepted.
     """
     command = archive_command(instance)
     ready = status_file(instance, name, "ready")
@@ -156,20 +163,25 @@ def _mark_done(instance: Instance, name: str) -> None:
     files.remove_if_there(status_file(instance, name, "ready"))
 
 
-def _backed_up_after(instance: Instance, segment: str) -> bool:
+def _has_backup_after(instance: Instance, segment: str) -> bool:
     """Whether a base backup needs only later WAL. Each that is taken from this server leaves a `.backup` file in pg_wal."""
     wal = continuity.Wal(TimelineHistory(0), segments.size(instance))
     starts = [wal.number(path.name) for path in instance.wal_dir.glob("*.backup") if segments.is_name(path.name[:24])]
     with suppress(ServerError):
-        own = ("", controldata.identifier(instance))
-        starts += [wal.needed_by(each)[0] for each in base_backup.read_backups(instance)[1] if each.identifier in own]
+        our_identifiers = ("", controldata.identifier(instance))
+        starts += [
+            wal.needed_by(backup)[0]
+            for backup in base_backup.read_backups(instance)[1]
+            if backup.identifier in our_identifiers
+        ]
     return max(starts, default=0) > wal.number(segment)
 
 
 def archive_history(instance: Instance, timeline: int) -> bool:
-    """Archives the history file of a primary's timeline, if it is missing. Returns whether it is settled.
+    """Archives the history file of a primary's timeline if it is missing. Returns False if it must be tried again.
 
-    The archiver offers it only once. Archiving may have been off then, or gone elsewhere. Raises ServerError.
+    The archiver offers it only once. Archiving may have been off then, or gone elsewhere. Without a restore_command, a
+    refusal counts as a duplicate. Raises ServerError.
     """
     name = continuity.history_name(timeline)
     if status_file(instance, name, "ready").exists() and not status_file(instance, name, "done").exists():
@@ -177,7 +189,7 @@ def archive_history(instance: Instance, timeline: int) -> bool:
     _mark_done(instance, name)  # so that a `.ready` beside it is known as the agent's, if that is killed
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         is_archived = bool(fetcher.command) and fetcher.history(timeline) is not None
-        return is_archived or _offer(instance, name) or not fetcher.command
+        return is_archived or _try_archiving(instance, name) or not fetcher.command
 
 
 def unarchived_as_primary(instance: Instance) -> list[str]:
@@ -186,13 +198,15 @@ def unarchived_as_primary(instance: Instance) -> list[str]:
     history = timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1) if ready else None
     if history is None:
         return []
-    oldest = min(name[8:] for name in ready)
-    recent = takewhile(lambda name: name[8:] >= oldest, archive_backlog.inherited_segments(history, segments.size(instance)))
+    oldest_position = min(name[8:] for name in ready)
+    recent = takewhile(
+        lambda name: name[8:] >= oldest_position, archive_backlog.inherited_segments(history, segments.size(instance))
+    )
     return sorted(ready.intersection(recent))
 
 
 def archive_segments(instance: Instance, names: Sequence[str]) -> bool:
-    """Archives them in order, as the new primary may not have the oldest. False if one fails. Raises ServerError."""
+    """Archives segments in order, as the new primary may lack the oldest. Returns False if one fails. Raises ServerError."""
     command = archive_command(instance)
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         for name in names:
