@@ -28,12 +28,8 @@ def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
         first, second = reading.cluster.backup
         now = reading.now.timestamp()
         settings = reading.cluster.settings
-        yield (
-            "Backups",
-            _summary(first, now)
-            if first.repository or repository.location_in_use(settings)
-            else _describe_unmanaged_backups(reading),
-        )
+        is_managed = first.repository or repository.location_in_use(settings)
+        yield "Backups", _summary(first, now) if is_managed else _describe_unmanaged_backups(reading)
         if second.repository or repository.location_in_use(settings, Ordinal.SECOND):
             yield "Backups 2", _summary(second, now)
         if expiring := [finding.problem for finding in checks.expiring_keys(reading.cluster, reading, _KEY_SHOWN_WITHIN)]:

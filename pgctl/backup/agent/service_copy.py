@@ -82,9 +82,8 @@ def _read_service(settings: Mapping[str, object], configuration: Configuration) 
     """Returns the service, with the CA if `pgctl setup` made one. Raises PgctlError."""
     if not renewal.has_ca(configuration):
         return service.from_configuration(settings, configuration)
-    if (
-        configuration.bootstrap is not None and configuration.bootstrap.method == origin.BOOTSTRAP_METHOD
-    ):  # it still needs what the repository has
+    # An unfinished restore still needs the copy that the repository has.
+    if configuration.bootstrap is not None and configuration.bootstrap.method == origin.BOOTSTRAP_METHOD:
         raise PgctlError("`pgctl setup --from-backup` has not ended; run it again")
     layout = admission.layout_of(configuration)
     return service.from_configuration(

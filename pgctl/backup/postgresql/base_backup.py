@@ -51,20 +51,21 @@ FROM pg_stat_archiver
 
 
 class Restore(NamedTuple):
-    """What to restore, and up to which recovery target. `line` is the timeline history that leads there."""
+    """This is a checked plan of what to restore, and up to which recovery target."""
 
     source: Source
     backup: Backup
     to: datetime
     history: TimelineHistory
+    """The timeline history that leads to the target."""
     wal: CheckedWal
     restore_command: str
-    """By which the WAL was checked."""
+    """The command that fetched the WAL when it was checked."""
     redact: Callable[[str], str] = str
     """Takes the repository's secrets out of a text."""
 
     def explain(self, lines: Sequence[str]) -> str:
-        """See `Source.explain`."""
+        """Returns why the restore that printed these lines failed, without secrets; empty if that is not known."""
         return self.source.explain([self.redact(line) for line in lines])
 
 
@@ -77,8 +78,9 @@ def has_archive(options: Options) -> bool:
 
 
 def read_backups(instance: Instance, source: Source | None = None) -> tuple[Source, tuple[Backup, ...]]:
-    """Returns `source` or else the first archive, and its backups of any cluster. Raises ServerError, also without an
-    archive.
+    """Returns `source` or else the first archive, with its backups, including those of other clusters.
+
+    Raises ServerError, also if no archive is configured.
     """
     source = source or sources.all_configured(instance)[0]
 
@@ -89,7 +91,7 @@ def read_backups(instance: Instance, source: Source | None = None) -> tuple[Sour
 
 
 def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry_run: bool = False) -> Restore:
-    """Chooses the backup in this or the first archive, and checks it and the WAL up to the target. Raises NotBegun.
+    """Chooses the backup in `source` or the first archive, and checks it and the WAL up to the target. Raises NotBegun.
 
     A backup whose restore verifies it is read beforehand only in a `dry_run`.
     """
@@ -99,7 +101,7 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
         keys = pgbackrest.read_keys(instance, source.ordinal if isinstance(source, OwnRepository) else Ordinal.FIRST)
         history = find_history(instance, goal, backups, source)
         backup = choose(instance, goal, source, backups, history)
-        source.restore(backup, instance.data_dir)  # refuses what it could not restore
+        source.restore(backup, instance.data_dir)  # only builds the commands, and raises if it cannot
         _require_disk_space(instance.data_dir, backup)
         if not (command := archived_wal.restore_command(instance, source)):
             hint = "Set postgresql.recovery_conf.restore_command, with which WAL comes from the archive."
@@ -107,31 +109,51 @@ def prepare(instance: Instance, goal: Goal, source: Source | None = None, *, dry
         with archived_wal.fetching(instance, command) as fetcher:
             wal = _check_wal(fetcher, source, backup, history, goal)
         if dry_run or not source.restore_verifies:
-            instance.progress(f"verifying the backup {backup.label}")
-            if damage := source.verify(backup, partial(_run_to_end, instance)):
-                hint = "Remove it from the archive: the recovery then begins with the backup before it."
-                raise ServerError(f"the backup {backup.label} is damaged", detail=damage, hint=hint)
-        if not dry_run and goal.leader is not None:  # so that a second recovery can reach any time until now
-            until = instance.after(_COMMITTED_WITHIN)
-            with suppress(ServerError), connection.remote(instance, goal.leader, instance.section.superuser, until) as conn:
-                _commit(conn, until)
+            _verify_backup(instance, source, backup)
+        if not dry_run and goal.leader is not None:
+            _try_commit_on_leader(instance, goal.leader)
     except ServerError as error:
         raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
-    return Restore(source, backup, goal.to, history, wal, command, keys.redact if keys else str)
+    return Restore(
+        source=source,
+        backup=backup,
+        to=goal.to,
+        history=history,
+        wal=wal,
+        restore_command=command,
+        redact=keys.redact if keys else str,
+    )
+
+
+def _verify_backup(instance: Instance, source: Source, backup: Backup) -> None:
+    """Reads the whole backup. Raises ServerError if it is damaged."""
+    instance.progress(f"verifying the backup {backup.label}")
+    if damage := source.verify(backup, partial(_run_without_deadline, instance)):
+        hint = "Remove it from the archive: the recovery then begins with the backup before it."
+        raise ServerError(f"the backup {backup.label} is damaged", detail=damage, hint=hint)
+
+
+def _try_commit_on_leader(instance: Instance, leader: Upstream) -> None:
+    """Commits a transaction on the leader, so that a second recovery can reach any target until now."""
+    deadline = instance.after(_COMMITTED_WITHIN)
+    with suppress(ServerError), connection.remote(instance, leader, instance.section.superuser, deadline) as conn:
+        _commit(conn, deadline)
 
 
 def choose(instance: Instance, goal: Goal, source: Source, backups: Sequence[Backup], history: TimelineHistory) -> Backup:
     """Returns the backup that the recovery begins with. Raises ServerError if none is old enough."""
-    own = _of_this_cluster(instance, backups)
-    backup = catalog.choose(own, goal.to, history)
+    cluster_backups = _of_this_cluster(instance, backups)
+    backup = catalog.choose(cluster_backups, goal.to, history)
     if backup is None:
-        raise ServerError(f"{source} has no backup from before {goal.to}", detail=_describe_earliest_target(own, history))
+        raise ServerError(
+            f"{source} has no backup from before {goal.to}", detail=_describe_earliest_target(cluster_backups, history)
+        )
     return backup
 
 
 def find_history(instance: Instance, goal: Goal, backups: Sequence[Backup], source: Source | None = None) -> TimelineHistory:
     """Returns the timeline history that leads to the recovery target. Raises ServerError."""
-    present = goal.current_history._replace(
+    current_history = goal.current_history._replace(
         timeline=goal.current_history.timeline or segments.newest_timeline(instance) or 1
     )
     with archived_wal.fetching(instance, archived_wal.restore_command(instance, source)) as fetcher:
@@ -142,7 +164,7 @@ def find_history(instance: Instance, goal: Goal, backups: Sequence[Backup], sour
             return local if is_known_locally or not fetcher.command else fetcher.history(timeline)
 
         history = served.history_at_target(
-            goal._replace(current_history=present), _of_this_cluster(instance, backups), history_of
+            goal._replace(current_history=current_history), _of_this_cluster(instance, backups), history_of
         )
     if history is None:
         raise ServerError(f"the archive lacks the history file of the timeline that served at {goal.to}")
@@ -155,13 +177,14 @@ def _of_this_cluster(instance: Instance, backups: Sequence[Backup]) -> list[Back
     return [backup for backup in backups if backup.identifier in ("", identifier) or not identifier]
 
 
-def _run_to_end(instance: Instance, command: Sequence[str]) -> Finished:
+def _run_without_deadline(instance: Instance, command: Sequence[str]) -> Finished:
     """Runs a program without a deadline, and keeps all its lines."""
     lines: list[str] = []
     return Finished(instance.run_script(command, None, on_line=lines.append).status, tuple(lines))
 
 
 def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: TimelineHistory, goal: Goal) -> CheckedWal:
+    """Checks the archived WAL up to the target, and has the leader archive its newest if some is missing."""
     instance = fetcher.instance
 
     def archive_newest() -> None:
@@ -189,36 +212,36 @@ def _describe_earliest_target(backups: list[Backup], history: TimelineHistory) -
 
 def _require_disk_space(data_dir: Path, backup: Backup) -> None:
     """Raises if there is too little disk space. The present data may be removed."""
-    room = files.disk_space(data_dir)
-    if room is None:
+    disk = files.disk_space(data_dir)
+    if disk is None:
         return
-    usable = room.free - clone_plan.reserved_bytes(room.total)
+    usable = disk.free - clone_plan.reserved_bytes(disk.total)
     if backup.size > usable and backup.size > usable + files.size_of(data_dir):
         raise ServerError(
             f'the backup does not fit on the disk of "{data_dir}"',
-            detail=f"it has {show_bytes(backup.size)}, and {show_bytes(room.free)} are free",
+            detail=f"it has {show_bytes(backup.size)}, and {show_bytes(disk.free)} are free",
         )
 
 
-def _commit(conn: Connection, until: Instant) -> None:
+def _commit(conn: Connection, deadline: Instant) -> None:
     """Commits a transaction, whose record shows a recovery that the WAL reaches the present time."""
-    conn.row("SELECT set_config('synchronous_commit', 'local', false)", None, until)
-    conn.row("SELECT txid_current()", None, until)
+    conn.row("SELECT set_config('synchronous_commit', 'local', false)", None, deadline)
+    conn.row("SELECT txid_current()", None, deadline)
 
 
-def _switch_wal(conn: Connection, until: Instant) -> str:
-    """Commits a transaction, ends its segment, and returns the name of that."""
-    _commit(conn, until)
-    return str(conn.row("SELECT pg_walfile_name(pg_switch_wal())", None, until)[0])
+def _switch_wal(conn: Connection, deadline: Instant) -> str:
+    """Commits a transaction, switches to a new WAL segment, and returns the name of the completed one."""
+    _commit(conn, deadline)
+    return str(conn.row("SELECT pg_walfile_name(pg_switch_wal())", None, deadline)[0])
 
 
 def _await_forwarding(fetcher: Fetcher, leader: Upstream) -> None:
     """Waits for a while until the leader's agent has forwarded its newest WAL. The caller reports what is missing."""
     instance = fetcher.instance
-    until = instance.after(_ARCHIVED_WITHIN)
-    with connection.remote(instance, leader, instance.section.superuser, until) as conn:
-        segment = _switch_wal(conn, until)
-    while fetcher.fetch(segment) is None and instance.clock.now() < until:
+    deadline = instance.after(_ARCHIVED_WITHIN)
+    with connection.remote(instance, leader, instance.section.superuser, deadline) as conn:
+        segment = _switch_wal(conn, deadline)
+    while fetcher.fetch(segment) is None and instance.clock.now() < deadline:
         instance.clock.sleep(Seconds(1.0))
 
 
@@ -227,12 +250,12 @@ def _await_archiving(instance: Instance, leader: Upstream, to: datetime) -> None
 
     Raises ServerError if the archive then still lacks WAL for the recovery target `to`.
     """
-    until = instance.after(_ARCHIVED_WITHIN)
-    with connection.remote(instance, leader, instance.section.superuser, until) as conn:
-        segment = _switch_wal(conn, until)
+    deadline = instance.after(_ARCHIVED_WITHIN)
+    with connection.remote(instance, leader, instance.section.superuser, deadline) as conn:
+        segment = _switch_wal(conn, deadline)
         previously_archived_at = None
         while True:
-            is_archiving, is_archived, last_archived_at = conn.row(_ARCHIVER, (segment,), until)
+            is_archiving, is_archived, last_archived_at = conn.row(_ARCHIVER, (segment,), deadline)
             if is_archived:
                 return
             if not is_archiving:
@@ -240,8 +263,8 @@ def _await_archiving(instance: Instance, leader: Upstream, to: datetime) -> None
                 return
             if last_archived_at != previously_archived_at:  # it works off a backlog
                 previously_archived_at = last_archived_at
-                until = instance.after(_ARCHIVED_WITHIN)
-            if instance.cancelled() or instance.clock.now() > until - 1:
+                deadline = instance.after(_ARCHIVED_WITHIN)
+            if instance.cancelled() or instance.clock.now() > deadline - 1:
                 break
             instance.clock.sleep(_POLL_INTERVAL)
     if last_archived_at is None or last_archived_at < to:

@@ -45,17 +45,19 @@ SILENT_AFTER = Seconds(5.0)
 _STALLED_AFTER = 60.0
 """Seconds for which the server's replay may stand still."""
 _POLL_INTERVAL = Seconds(0.05)
-_OFFERED = "pg_wal/pgctl_offered"
-_RESTORE_COMMAND = f"test -f {_OFFERED}/%f && mv {_OFFERED}/%f %p"
-_REPLAY = """
+_OFFER_DIRECTORY = "pg_wal/pgctl_offered"
+_RESTORE_COMMAND = f"test -f {_OFFER_DIRECTORY}/%f && mv {_OFFER_DIRECTORY}/%f %p"
+_REPLAY_STATUS_SQL = """
 SELECT (pg_last_wal_replay_lsn() - '0/0')::bigint, wait_event = 'RecoveryRetrieveRetryInterval'
 FROM pg_stat_activity WHERE backend_type = 'startup'"""
 
 
 class _Listing(NamedTuple):
+    """This is the WAL of one repository, with the histories of the later timelines that the standby may follow."""
+
     tool: PgBackRest
     files: WalFiles
-    later: tuple[TimelineHistory, ...]
+    later_histories: tuple[TimelineHistory, ...]
 
 
 def run(
@@ -71,14 +73,16 @@ def run(
     """
     instance = server.configured(conf)
     before = server.positions(SILENT_AFTER)
-    own = timeline_history.local_if_readable(instance, before.timeline or 0)
-    if own is None or before.lsn is None:
+    own_history = timeline_history.local_if_readable(instance, before.timeline or 0)
+    if own_history is None or before.lsn is None:
         raise ServerError("the position of the server is not known")
     instance.progress("asking the backup repository for WAL")
-    listings, omissions = _list_all(instance, ordinals, lambda timeline: timeline > own.timeline and may_follow(timeline))
-    later = list(dict.fromkeys(line for listing in listings for line in listing.later))
+    listings, omissions = _list_all(
+        instance, ordinals, lambda timeline: timeline > own_history.timeline and may_follow(timeline)
+    )
+    later_histories = list(dict.fromkeys(history for listing in listings for history in listing.later_histories))
     archived = reduce(or_, (listing.files for listing in listings), WalFiles())
-    to_replay = continuation.find(Wal(own, segments.size(instance)), before.lsn, later, archived)
+    to_replay = continuation.find(Wal(own_history, segments.size(instance)), before.lsn, later_histories, archived)
     after = before
     if to_replay.files:
         try:
@@ -86,7 +90,7 @@ def run(
             omissions += _replay(instance, to_replay, [listing.tool for listing in listings])
             after = server.positions(SILENT_AFTER)
         finally:
-            shutil.rmtree(instance.data_dir / _OFFERED, ignore_errors=True)
+            shutil.rmtree(instance.data_dir / _OFFER_DIRECTORY, ignore_errors=True)
             reconfigure(conf)
     omissions += to_replay.omissions
     for sentence in omissions:
@@ -95,20 +99,20 @@ def run(
 
 
 def _describe(before: Positions, after: Positions, omissions: list[str]) -> str:
-    gained = lsns.lag(after.lsn or Lsn(0), before.lsn or Lsn(0))
-    if not gained:
+    replayed_bytes = lsns.lag(after.lsn or Lsn(0), before.lsn or Lsn(0))
+    if not replayed_bytes:
         return " ".join(omissions) or "The backup repository has no later WAL."
     last_commit = json_values.timestamp(after.replay_timestamp)[0]
     until = "" if last_commit is None else f", up to a commit of {show_moment(last_commit)}"
-    rest = " ".join(omissions) or "Nothing was left there."
-    return f"{show_bytes(gained)} of WAL were replayed from the backup repository{until}. {rest}"
+    remarks = " ".join(omissions) or "Nothing was left there."
+    return f"{show_bytes(replayed_bytes)} of WAL were replayed from the backup repository{until}. {remarks}"
 
 
 def _list_all(
     instance: Instance, ordinals: Iterable[Ordinal], is_later: Callable[[int], bool]
 ) -> tuple[list[_Listing], list[str]]:
     """Lists the repositories at the same time. Returns the listings, and a sentence for each one that has failed."""
-    calls = {ordinal: Call(partial(_list, instance, ordinal, is_later), "listing") for ordinal in ordinals}
+    calls = {ordinal: Call(partial(_list_repository, instance, ordinal, is_later), "listing") for ordinal in ordinals}
     listings = []
     failures = []
     for ordinal, call in calls.items():
@@ -121,7 +125,7 @@ def _list_all(
     return listings, failures
 
 
-def _list(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool]) -> _Listing:
+def _list_repository(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool]) -> _Listing:
     """Lists one repository. It gets more time for that once it has answered a small request. Raises ServerError."""
     tool = PgBackRest.of(instance, ordinal)
     inventory.list_names(lambda words, _: tool.ask(words, SILENT_AFTER), "archive")
@@ -132,11 +136,11 @@ def _list(instance: Instance, ordinal: Ordinal, is_later: Callable[[int], bool])
 
 
 def _replay(instance: Instance, to_replay: Continuation, tools: list[PgBackRest]) -> list[str]:
-    """Fetches each file while the server replays the one before. Returns a sentence if one cannot be had."""
-    offered = (instance.data_dir / _OFFERED).absolute()
-    incoming = offered / "incoming"
+    """Fetches each file while the server replays the one before. Returns a sentence if a file could not be fetched."""
+    offer_directory = (instance.data_dir / _OFFER_DIRECTORY).absolute()
+    incoming = offer_directory / "incoming"
     omissions = []
-    with files.writing(offered), connection.local(instance, "promotion", instance.after(SILENT_AFTER)) as conn:
+    with files.writing(offer_directory), connection.local(instance, "promotion", instance.after(SILENT_AFTER)) as conn:
         incoming.mkdir(mode=0o700, parents=True, exist_ok=True)
         conn.row("SELECT pg_wal_replay_resume()", None, instance.after(SILENT_AFTER))
         for number, name in enumerate(to_replay.files, 1):
@@ -147,7 +151,7 @@ def _replay(instance: Instance, to_replay: Continuation, tools: list[PgBackRest]
                 )
                 break
             _write_histories(instance, to_replay.wal.history, int(name[:8], 16))
-            segment = (incoming / name).rename(offered / name.removesuffix(".partial"))
+            segment = (incoming / name).rename(offer_directory / name.removesuffix(".partial"))
             _await_server(instance, conn, segment, Lsn((to_replay.wal.number(name) + 1) * to_replay.wal.segment_size))
         _await_server(instance, conn)
     return omissions
@@ -171,7 +175,7 @@ def _fetch_from_any(tools: list[PgBackRest], path: Path) -> ServerError | None:
 
 
 def _fetch(tool: PgBackRest, path: Path) -> None:
-    """Copies the file of that name for as long as it grows. Raises ServerError."""
+    """Fetches the WAL file that `path` names, and gives up when the download stops growing. Raises ServerError."""
     instance = tool.instance
     size = 0
     deadline = instance.after(SILENT_AFTER)
@@ -179,8 +183,8 @@ def _fetch(tool: PgBackRest, path: Path) -> None:
     def cancelled() -> bool:
         nonlocal size, deadline
         with suppress(FileNotFoundError):
-            if (latest := sum(each.stat().st_size for each in path.parent.iterdir())) != size:
-                size = latest
+            if (current_size := sum(entry.stat().st_size for entry in path.parent.iterdir())) != size:
+                size = current_size
                 deadline = instance.after(SILENT_AFTER)
         if instance.clock.now() >= deadline:
             raise ServerError("the repository does not answer", detail=f"not within {show_duration(SILENT_AFTER)}")
@@ -189,13 +193,13 @@ def _fetch(tool: PgBackRest, path: Path) -> None:
     replace(tool, instance=replace(instance, cancelled=cancelled)).fetch_wal(path.name, path)
 
 
-def _write_histories(instance: Instance, line: TimelineHistory, timeline: int) -> None:
-    """Lets the server find that timeline of `line`. It needs a file for every number on the way. Raises ServerError."""
-    current = segments.newest_timeline(instance) or timeline
-    for history in timelines.lineage(line):
-        if current < history.timeline <= timeline:
-            files.write(instance.wal_dir / continuity.history_name(history.timeline), timelines.show(history))
-    reserved_timelines.write_files(instance, reserved_timelines.missing_files(instance, current, timeline), ())
+def _write_histories(instance: Instance, history: TimelineHistory, timeline: int) -> None:
+    """Writes the history files by which the server finds `timeline`, one for every number up to it. Raises ServerError."""
+    current_timeline = segments.newest_timeline(instance) or timeline
+    for ancestor in timelines.lineage(history):
+        if current_timeline < ancestor.timeline <= timeline:
+            files.write(instance.wal_dir / continuity.history_name(ancestor.timeline), timelines.show(ancestor))
+    reserved_timelines.write_files(instance, reserved_timelines.missing_files(instance, current_timeline, timeline), ())
 
 
 def _await_server(instance: Instance, conn: Connection, segment: Path | None = None, end: int = 0) -> None:
@@ -206,7 +210,7 @@ def _await_server(instance: Instance, conn: Connection, segment: Path | None = N
     replayed = 0
     deadline = instance.after(_STALLED_AFTER)
     while segment is None or segment.exists():
-        position, waits_for_wal = conn.row(_REPLAY, None, instance.after(_STALLED_AFTER))
+        position, waits_for_wal = conn.row(_REPLAY_STATUS_SQL, None, instance.after(_STALLED_AFTER))
         is_done = waits_for_wal if segment is None else position >= end
         if is_done:
             return

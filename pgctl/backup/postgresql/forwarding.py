@@ -32,46 +32,47 @@ ReadInventory = Callable[[Ordinal, PgBackRest, Archive], Inventory]
 """Begins a reading of one of the repositories. Raises ServerError."""
 
 
-def _wal(instance: Instance, history: TimelineHistory) -> Wal:
+def _wal_of_history(instance: Instance, history: TimelineHistory) -> Wal:
     return Wal(timelines.with_ordered_switches(history), segments.size(instance) or continuity.SEGMENT_SIZE)
 
 
 def local_files(instance: Instance, history: TimelineHistory) -> set[str]:
     """The history files and the complete segments in pg_wal that belong to this timeline history. Raises ServerError."""
     with explained(f'could not read "{instance.wal_dir}"'):
-        marked = [name.rpartition(".")[0] for name in os.listdir(instance.wal_dir / "archive_status")]
-    wal = _wal(instance, history)
-    complete = map(wal.name, wal.numbers([*marked, *archive_holes.pending_segments(instance)]))
+        with_archive_status = [name.rpartition(".")[0] for name in os.listdir(instance.wal_dir / "archive_status")]
+    wal = _wal_of_history(instance, history)
+    complete = map(wal.name, wal.numbers([*with_archive_status, *archive_holes.pending_segments(instance)]))
     histories = map(continuity.history_name, (history.timeline, *(switch.timeline for switch in history.switches)))
     return {name for name in (*histories, *complete) if (instance.wal_dir / name).exists()}
 
 
-def in_wal_order(wanted: WalFiles) -> list[str]:
+def in_wal_order(wal_files: WalFiles) -> list[str]:
     """Returns the history files first, and then the segments in the order of the WAL. Pure."""
-    return [*sorted(wanted.histories), *sorted(wanted.segments(), key=lambda name: (name[8:], name))]
+    return [*sorted(wal_files.histories), *sorted(wal_files.segments(), key=lambda name: (name[8:], name))]
 
 
-def oldest_needed(archive: Archive, stored: WalFiles, local: WalFiles) -> str:
-    """The first segment that a repository needs. Pure.
+def oldest_needed(archive: Archive, archived: WalFiles, local: WalFiles) -> str:
+    """Returns the first segment that a repository needs. Pure.
 
     That is the one in which its oldest backup began. Before the first backup the WAL is continued from where it begins in
     the repository, or begun with the newest complete segment.
     """
     if archive.stored_backups:
         return archive.first_segment(archive.stored_backups[0].backup)
-    return next(stored.segments(), max(local.ends, default=""))
+    return next(archived.segments(), max(local.ends, default=""))
 
 
 def read_lacking(second: Inventory, first: Inventory | None, local: WalFiles, oldest: str) -> WalFiles:
-    """Returns what the second repository lacks from `oldest` on. Raises ServerError if that one cannot be read.
+    """Returns the files from `oldest` on that the second repository lacks, and that the first one or pg_wal has.
 
-    It lists only the directories in which the two seem to differ, and those of `local` that were never listed. A hole in
-    another directory is filled after a check or the slow pass has found it.
+    It lists only the directories in which the two repositories seem to differ, and those of `local` that were never listed.
+    Each listing may change the result, so it repeats until nothing is left to list. A hole in another directory is filled
+    after a check or the survey has found it. Raises ServerError if the second repository cannot be read.
     """
     second.read(second.unread.intersection(local.directories))
     while True:
-        offered = local if first is None else local | first.files
-        lacking = (offered - second.files).since(oldest)
+        available = local if first is None else local | first.files
+        lacking = (available - second.files).since(oldest)
         try:
             if first is not None and first.read(lacking.directories):
                 continue
@@ -87,39 +88,42 @@ def _is_history(name: str) -> bool:
 
 
 class Forwarding:
-    """Compares the repositories once, and then follows the server. After a failure a new one begins with the comparison."""
+    """Compares the repositories once, and then forwards each segment that the server completes.
 
-    def __init__(self, second: PgBackRest, history: TimelineHistory, identifier: str, read: ReadInventory) -> None:
-        """Raises ServerError."""
+    After a failure the caller makes a new one, which begins with the comparison.
+    """
+
+    def __init__(self, second: PgBackRest, history: TimelineHistory, identifier: str, read_inventory: ReadInventory) -> None:
+        """Compares the repositories, and queues what the second one lacks. Raises ServerError."""
         self._second = second
         self._instance = second.instance
-        self._line = history
-        self._wal = _wal(self._instance, history)
+        self._history = history
+        self._wal = _wal_of_history(self._instance, history)
         self._spool_dir = (second.directory / "forwarding").absolute()
         archive = second.read_current()
         if archive.identifier != identifier:
             raise ServerError("the repository is not yet prepared for these data")
-        stored = read(Ordinal.SECOND, second, archive)
-        self._oldest_at_start = self._read_oldest_kept()
+        in_second = read_inventory(Ordinal.SECOND, second, archive)
+        self._oldest_at_start = self._read_oldest_local()
         # In this order, a segment that is archived and recycled meanwhile is in at least one of the two lists.
         local = WalFiles.of(local_files(self._instance, history))
-        oldest = oldest_needed(archive, stored.files, local)
+        oldest = oldest_needed(archive, in_second.files, local)
         self._first: PgBackRest | None = None
-        in_first = self._read_first(identifier, read)
+        in_first = self._read_first(identifier, read_inventory)
         # Without an oldest one no segment is complete yet, and the WAL begins with the next one.
-        lacking = read_lacking(stored, in_first, local, oldest) if oldest else local - stored.files
+        lacking = read_lacking(in_second, in_first, local, oldest) if oldest else local - in_second.files
         self._queue = in_wal_order(lacking)
-        offered = local | in_first.files if in_first and oldest else local
-        self._newest = max((run[-1] for run in self._wal.runs(offered)), default=None)
+        available = local | in_first.files if in_first and oldest else local
+        self._newest_number = max((run[-1] for run in self._wal.runs(available)), default=None)
         """The number of the last segment that was queued, or found to be stored."""
 
-    def _read_first(self, identifier: str, read: ReadInventory) -> Inventory | None:
+    def _read_first(self, identifier: str, read_inventory: ReadInventory) -> Inventory | None:
         """Returns what the first repository has of these data; None if it cannot be read, which the checks report."""
         with suppress(ServerError):
             first = PgBackRest.of(self._instance, Ordinal.FIRST)
             archive = first.read_current()
             if archive.identifier == identifier:
-                inventory = read(Ordinal.FIRST, first, archive)
+                inventory = read_inventory(Ordinal.FIRST, first, archive)
                 self._first = first
                 return inventory
         return None
@@ -127,31 +131,30 @@ class Forwarding:
     def forward(self) -> Iterator[int]:
         """Forwards all that is complete by now. Yields before each file how many are left. Raises ServerError."""
         # With a small pg_wal a segment can be archived and recycled between two calls, and so is never seen there.
-        complete = self._wal.numbers(local_files(self._instance, self._line)) or self._read_recycled()
-        if complete and (self._newest is None or complete[-1] > self._newest):
-            begin = complete[0] if self._newest is None else self._newest + 1
+        complete = self._wal.numbers(local_files(self._instance, self._history)) or self._read_recycled()
+        if complete and (self._newest_number is None or complete[-1] > self._newest_number):
+            begin = complete[0] if self._newest_number is None else self._newest_number + 1
             self._queue += map(self._wal.name, range(begin, complete[-1] + 1))
-            self._newest = complete[-1]
+            self._newest_number = complete[-1]
         queue = self._queue
         self._queue = []
-        for done, name in enumerate(queue):
-            yield len(queue) - done
+        for index, name in enumerate(queue):
+            yield len(queue) - index
             with files.writing(self._spool_dir):
                 shutil.rmtree(self._spool_dir, ignore_errors=True)
                 self._spool_dir.mkdir(mode=0o700)
                 try:
-                    if self._copy_local(name, self._spool_dir / name) or self._fetch_from_first(
-                        name, self._spool_dir / name
-                    ):
-                        self._second.push_wal(self._spool_dir / name)
+                    path = self._spool_dir / name
+                    if self._copy_local(name, path) or self._fetch_from_first(name, path):
+                        self._second.push_wal(path)
                 finally:
                     shutil.rmtree(self._spool_dir, ignore_errors=True)
 
     def _read_recycled(self) -> Sequence[int]:
         """Returns the segments that have left pg_wal since the comparison. Raises ServerError."""
-        return range(self._oldest_at_start, self._read_oldest_kept()) if self._oldest_at_start else ()
+        return range(self._oldest_at_start, self._read_oldest_local()) if self._oldest_at_start else ()
 
-    def _read_oldest_kept(self) -> int:
+    def _read_oldest_local(self) -> int:
         """Returns the number of the first segment in pg_wal, or 0 if it has none of this history. Raises ServerError."""
         with explained(f'could not read "{self._instance.wal_dir}"'):
             return min(self._wal.numbers(os.listdir(self._instance.wal_dir)), default=0)
@@ -162,7 +165,7 @@ class Forwarding:
         A checkpoint renames a segment before it is written again. So the copy is complete if the name still exists
         afterwards.
         """
-        if not _is_history(name) and not self._wal.numbers([name]):  # here it may be a recycled file, or a part
+        if not _is_history(name) and not self._wal.numbers([name]):  # it may be recycled or incomplete
             return False
         source = self._instance.wal_dir / name
         try:

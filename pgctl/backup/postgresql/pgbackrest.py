@@ -1,4 +1,4 @@
-"""This member's pgBackRest: its files beside the data directory, its commands, and the state of the server's archiver."""
+"""Runs this member's pgBackRest, writes its files beside the data directory, and reads the state of the server's archiver."""
 
 import math
 import os
@@ -41,7 +41,8 @@ _REPORT_EVERY = 1.0
 """Seconds. pgBackRest prints a percentage for each file, and each report is a write to the DCS."""
 _REPORT_FRACTION_AFTER = 60.0
 """Seconds. One percent of a large database can take so long that the run would count as stuck."""
-_PERCENT = re.compile(r" (?:backup|restore|match|checksum resumed) file .* (\d+)(\.\d+)?%\)")
+_PROGRESS_LINE = re.compile(r" (?:backup|restore|match|checksum resumed) file .* (\d+)(\.\d+)?%\)")
+"""Matches a line such as `DETAIL: backup file base/5/1259 (112KB, 42.17%)`. The groups are `42` and `.17`."""
 _ARCHIVER = """
 SELECT current_setting('archive_mode'), reset_val, coalesce(current_setting('archive_library', true), ''),
   coalesce((SELECT left(last_archived_wal, 24) FROM pg_stat_archiver WHERE last_archived_wal ~ '^[0-9A-F]{24}$'), '')
@@ -60,20 +61,21 @@ def read_keys(instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> Repositor
 
 
 def _read_keys_in(directory: Path) -> Repository | None:
-    stored = repository.read(json_values.load(files.read_versioned(directory / repository.KEYS_FILE) or ""))
-    return stored if stored.location else None
+    keys = repository.read(json_values.load(files.read_versioned(directory / repository.KEYS_FILE) or ""))
+    return keys if keys.location else None
 
 
 def low_priority(instance: Instance) -> list[str]:
     """Returns the prefix of a command that gives it a lower priority than the server, for processors and disks."""
-    commands = (["nice", "-n", "10"], ["ionice", "-t", "-c", "2", "-n", "7"])
-    return [
-        word for command in commands if shutil.which(command[0], path=instance.environment.get("PATH")) for word in command
-    ]
+    prefix = []
+    for command in (["nice", "-n", "10"], ["ionice", "-t", "-c", "2", "-n", "7"]):
+        if shutil.which(command[0], path=instance.environment.get("PATH")):
+            prefix += command
+    return prefix
 
 
 class CopyProgress:
-    """Reports how far a backup or a restore is. Files that are only compared count too, as all are after a failover."""
+    """Reports how far a backup or a restore is. Files that are only compared count too, as happens after a failover."""
 
     def __init__(self, instance: Instance) -> None:
         self._instance = instance
@@ -81,7 +83,7 @@ class CopyProgress:
         self._reported_at = -math.inf
 
     def read_line(self, line: str) -> None:
-        if match := _PERCENT.search(line):
+        if match := _PROGRESS_LINE.search(line):
             percent, fraction = match.groups("")
             is_new = percent != self._percent
             now = self._instance.clock.now()
@@ -93,7 +95,7 @@ class CopyProgress:
 
 @dataclass(frozen=True)
 class PgBackRest:
-    """pgBackRest with the files in `directory`. Each method raises ServerError."""
+    """Runs pgBackRest on one repository, with the configuration in `directory`. Each method raises ServerError."""
 
     instance: Instance
     repository: Repository
@@ -104,14 +106,15 @@ class PgBackRest:
 
     @classmethod
     def of(cls, instance: Instance, ordinal: Ordinal = Ordinal.FIRST) -> "PgBackRest":
-        if (own := read_keys(instance, ordinal)) is None:
+        """Returns pgBackRest for the cluster's first or second repository, with the keys that this member has."""
+        if (keys := read_keys(instance, ordinal)) is None:
             hint = "It gets them from another member. If none has them, run `pgctl backup enable` again."
             raise ServerError("this member does not have the repository's keys", hint=hint)
-        return cls(instance, own, directory_of(instance, ordinal))
+        return cls(instance, keys, directory_of(instance, ordinal))
 
     @property
     def scratch(self) -> Path:
-        """Where long commands work, so that the next agent finds what a crash has left of them."""
+        """The working directory of long commands. By it the next agent finds the processes and files left by a crash."""
         return self.directory / self.scratch_name
 
     def write_files(self) -> None:
@@ -135,7 +138,7 @@ class PgBackRest:
         return os.path.exists(self.directory / backups.READ_ONLY_MARK)
 
     def set_read_only(self, read_only: bool) -> None:
-        """While the repository is read-only for this member, archive_command fails, and the server keeps its WAL."""
+        """Sets or removes the read-only mark. With it archive_command fails, and so the server keeps its WAL."""
         mark = self.directory / backups.READ_ONLY_MARK
         if read_only == self.is_read_only():
             return
@@ -169,7 +172,7 @@ class PgBackRest:
         self.repository.require_program(installed, major)
 
     def ask(self, arguments: Sequence[str], seconds: float = contents.ANSWER_WITHIN) -> Sequence[str]:
-        """Runs a short command on the repository, and returns the lines of its output. It is an `inventory.Ask`."""
+        """Runs a short command on the repository, and returns the lines of its output."""
         return self._run([*repository.base_command(self.directory, stanza=False), *arguments], seconds)
 
     def read_current(self) -> Archive:
@@ -182,15 +185,15 @@ class PgBackRest:
     def read_contents(self, archive: Archive, line: TimelineHistory, known: ListingCache | None = None) -> Contents:
         return contents.read_restorable(contents.read_inventory(self.ask, archive, known), archive, line)
 
-    def change_stanza(self, verb: str) -> None:
+    def change_stanza(self, command: str) -> None:
         """Runs stanza-create or stanza-upgrade, on the primary.
 
-        It has locks of its own. An asynchronous archive-push releases the usual one for its worker, and if another command
-        gets it first, nothing is archived for a minute. Source: pgBackRest 2.45, `cmdArchivePush`.
+        The command gets a lock directory of its own. An asynchronous archive-push releases the usual lock for its worker,
+        and if another command takes it first, nothing is archived for a minute. Source: pgBackRest 2.45, `cmdArchivePush`.
         """
         self._require_writable()
         self._run_with_login(
-            [f"--lock-path={self.directory.absolute()}/stanza-lock", verb], 2 * contents.ANSWER_WITHIN, None
+            [f"--lock-path={self.directory.absolute()}/stanza-lock", command], 2 * contents.ANSWER_WITHIN, None
         )
 
     def back_up(self, kind: str, retention: float) -> None:
@@ -223,7 +226,7 @@ class PgBackRest:
         return replace(self, instance=replace(self.instance, cancelled=cancelled), on_line=wait.read_line)
 
     def annotate(self, label: str, name: str, value: str) -> None:
-        """An empty value removes the annotation. It fails while a backup runs on this host."""
+        """Sets an annotation of a backup, or removes it if `value` is empty. It fails while a backup runs on this host."""
         self._require_writable()
         arguments = [contents.SHORT_IO_TIMEOUT, f"--set={label}", f"--annotation={name}={value}", "annotate"]
         self._run([*repository.base_command(self.directory), *arguments], contents.ANSWER_WITHIN)
@@ -247,19 +250,19 @@ class PgBackRest:
         finally:
             files.remove_if_there(path)
 
-    def restore(self, label: str, place: Path, *options: str, prefix: Sequence[str] = ()) -> None:
+    def restore(self, label: str, data_dir: Path, *options: str, prefix: Sequence[str] = ()) -> None:
         """Restores a backup without recovery settings. pgBackRest verifies the checksum of each file."""
         arguments = [
             f"--set={label}",
             *repository.RESTORE_OPTIONS,
-            f"--pg1-path={place}",
+            f"--pg1-path={data_dir}",
             *options,
             "--log-level-console=detail",
         ]
         self._run([*prefix, *repository.base_command(self.directory), *arguments, "restore"], None, self.scratch)
-        auto_conf = place / "postgresql.auto.conf"
+        auto_conf = data_dir / "postgresql.auto.conf"
         files.write(auto_conf, config_text.without_settings(files.read_text(auto_conf) or "", parameters.RECOVERY)[0])
-        files.remove_if_there(place / "standby.signal")
+        files.remove_if_there(data_dir / "standby.signal")
 
     def _run_with_login(
         self, arguments: Sequence[str], seconds: float | None, cwd: Path | None, prefix: Sequence[str] = ()
@@ -269,15 +272,21 @@ class PgBackRest:
         role = self.instance.section.superuser
         host = connection.local_host(instance, socket=instance.options.use_unix_socket)
         port = listening.read(instance).port
-        variables = {
+        variables = {  # sslmode becomes PGSSLMODE, and so on; libpq has no variable for sslpassword
             f"PG{name.replace('_', '').upper()}": value for name, value in role.options.items() if name != "sslpassword"
         }
-        variables |= {name: value for name, value in (("PGHOST", host), ("PGUSER", role.username)) if value}
+        if host:
+            variables["PGHOST"] = host
+        if role.username:
+            variables["PGUSER"] = role.username
         variables["PGOPTIONS"] = own_sessions.options(files.known_major(instance.data_dir), superuser=True)
-        server = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
+        server_options = [f"--pg1-port={port}", f"--pg1-database={instance.section.database}"]
         with login.files_for([(host or "localhost", port), ("localhost", port)], role) as passwords:
             self._run(
-                [*prefix, *repository.base_command(self.directory), *server, *arguments], seconds, cwd, variables | passwords
+                [*prefix, *repository.base_command(self.directory), *server_options, *arguments],
+                seconds,
+                cwd,
+                variables | passwords,
             )
 
     def _run(
@@ -298,23 +307,23 @@ class PgBackRest:
 
         def report(line: str) -> None:
             self.on_line(line)
-            if cwd is None:  # a question, whose whole answer counts
+            if cwd is None:  # a short command, whose output is its result
                 lines.append(line)
             else:
                 progress.read_line(line)
 
         inherited = script_environment(instance.environment)  # pgBackRest would prefer its variables to the file
         environment = {name: value for name, value in inherited.items() if not name.startswith("PGBACKREST_")}
-        until = None if seconds is None else instance.after(seconds)
+        deadline = None if seconds is None else instance.after(seconds)
         try:
-            done = run.run(arguments, clock=instance.clock, environment={**environment, **(variables or {})}, deadline=until,
+            result = run.run(arguments, clock=instance.clock, environment={**environment, **(variables or {})}, deadline=deadline,
                            on_line=report, cancelled=instance.cancelled, cwd=cwd)  # fmt: skip
         except ServerError as error:
-            if until is not None and instance.clock.now() >= until:
+            if deadline is not None and instance.clock.now() >= deadline:
                 raise ServerError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error
             raise
-        if not done.ok:
-            raise self._error_from_output(done.lines)
+        if not result.ok:
+            raise self._error_from_output(result.lines)
         return lines
 
     def _error_from_output(self, lines: Sequence[str]) -> ServerError:
@@ -352,16 +361,16 @@ class Archiver(NamedTuple):
 
 def read_archiver(instance: Instance) -> Archiver:
     """Returns the state of the local server's archiver. Raises ServerError."""
-    until = instance.after(_SQL_WITHIN)
-    with connection.local(instance, "backup", until) as conn:
-        return Archiver(*conn.row(_ARCHIVER, None, until))
+    deadline = instance.after(_SQL_WITHIN)
+    with connection.local(instance, "backup", deadline) as conn:
+        return Archiver(*conn.row(_ARCHIVER, None, deadline))
 
 
 def switch_wal(instance: Instance) -> None:
     """Ends the primary's current segment, so that it is archived. Raises ServerError."""
-    until = instance.after(_SQL_WITHIN)
-    with connection.local(instance, "backup", until) as conn:
-        conn.row("SELECT pg_switch_wal()", None, until)
+    deadline = instance.after(_SQL_WITHIN)
+    with connection.local(instance, "backup", deadline) as conn:
+        conn.row("SELECT pg_switch_wal()", None, deadline)
 
 
 def read_unarchived_files(instance: Instance) -> dict[str, float]:
@@ -376,7 +385,10 @@ def read_unarchived_files(instance: Instance) -> dict[str, float]:
 
 
 def backlog_error(instance: Instance, waiting: Mapping[str, float]) -> str:
-    """Says for how long the disk lasts if archiving is stuck, whether its command fails or hangs; else empty."""
+    """Returns an error if archiving is stuck, with the time until the disk is full; else an empty text.
+
+    It goes by the age of the `waiting` files, so it also notices an archive_command that hangs.
+    """
     age = instance.clock.wall() - min(waiting.values(), default=math.inf)
     if age < _STALLED_AFTER:
         return ""

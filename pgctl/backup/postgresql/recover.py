@@ -35,34 +35,34 @@ from pgctl.primitives.errors import ServerError
 log = logging.getLogger(__name__)
 
 _ASK_WITHIN = 10.0
-_COMMANDS = ("restore_command", "recovery_end_command")
+_RECOVERY_COMMANDS = ("restore_command", "recovery_end_command")
 """Settings that a restore may leave in postgresql.auto.conf for its own use."""
 
 
-def restore(instance: Instance, wanted: Restore, reason: str, permission: Permission | None) -> None:
+def restore(instance: Instance, plan: Restore, reason: str, permission: Permission | None) -> None:
     """Replaces the data with the backup. Raises ServerError; the data are then unchanged, or gone and can be cloned again.
 
     The old data are removed when the backup is complete. If both do not fit on the disk, they are removed as soon as its
     first files arrive. Only a restore into an empty directory needs no `permission`.
     """
     data_dir = instance.data_dir
-    with files.writing(data_dir), ExitStack() as at_the_end:
-        at_the_end.callback(discard_unfinished_restore, data_dir)
+    with files.writing(data_dir), ExitStack() as cleanup:
+        cleanup.callback(discard_unfinished_restore, data_dir)
         staged = staging.prepare(data_dir, [], 0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
-        measured = script.measuring(disk_space.guarded_in_place(instance), staged, wanted.backup.size)
-        both_fit = _has_room_for_both(data_dir, wanted.backup)
+        measuring_instance = script.measuring(disk_space.guarded_in_place(instance), staged, plan.backup.size)
+        both_fit = _has_room_for_both(data_dir, plan.backup)
 
         def free_space_and_poll() -> bool:
             if not both_fit and any(staged.iterdir()):
                 _remove_replaced_data(staged, reason, permission)
-            return measured.cancelled()
+            return measuring_instance.cancelled()
 
-        what = f"the restore of the backup {wanted.backup.label}"
-        for command in wanted.source.restore(wanted.backup, staged):
-            script.run_command(replace(instance, cancelled=free_space_and_poll), what, command, {}, wanted.explain)
-        _prepare_for_recovery(instance, wanted, staged)
+        description = f"the restore of the backup {plan.backup.label}"
+        for command in plan.source.restore(plan.backup, staged):
+            script.run_command(replace(instance, cancelled=free_space_and_poll), description, command, {}, plan.explain)
+        _prepare_for_recovery(instance, plan, staged)
         _remove_replaced_data(staged, reason, permission)
         staging.finish(staged)
         files.remove_if_there(data_dir / "standby.signal")
@@ -79,8 +79,9 @@ def discard_unfinished_restore(data_dir: Path) -> None:
 
 
 def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
-    room = files.disk_space(data_dir)
-    return room is not None and backup.size > 0 and room.free - clone_plan.reserved_bytes(room.total) > 1.1 * backup.size
+    """Returns whether the backup fits on the disk beside the present data, with a margin."""
+    disk = files.disk_space(data_dir)
+    return disk is not None and backup.size > 0 and disk.free - clone_plan.reserved_bytes(disk.total) > 1.1 * backup.size
 
 
 def _remove_replaced_data(staged: Path, reason: str, permission: Permission | None) -> None:
@@ -90,25 +91,25 @@ def _remove_replaced_data(staged: Path, reason: str, permission: Permission | No
         data_removal.remove(staged.parent, reason, permission, keep=staged.name)
 
 
-def _prepare_for_recovery(instance: Instance, wanted: Restore, staged: Path) -> None:
+def _prepare_for_recovery(instance: Instance, plan: Restore, staged: Path) -> None:
     """Prepares the restored files for recovery, before they become the data directory. Raises ServerError, OSError."""
     if not (staged / files.PG_CONTROL).is_file():
-        raise ServerError(f"the backup {wanted.backup.label} holds no data directory")
+        raise ServerError(f"the backup {plan.backup.label} holds no data directory")
     data_dir = instance.data_dir
     commands = _take_recovery_commands(staged, data_dir)
-    if wanted.source.restore_command:
-        commands = {"restore_command": wanted.source.restore_command}
+    if plan.source.restore_command:
+        commands = {"restore_command": plan.source.restore_command}
     if not commands.get("restore_command"):
-        commands["restore_command"] = wanted.restore_command
+        commands["restore_command"] = plan.restore_command
     staged.chmod(staged.stat().st_mode & 0o750)
-    stop_lsn = wanted.wal.stop
-    timeline = wanted.wal.timeline
-    history = TimelineHistory(timeline, tuple(switch for switch in wanted.history.switches if switch.timeline < timeline))
+    stop_lsn = plan.wal.stop
+    timeline = plan.wal.timeline
+    history = TimelineHistory(timeline, tuple(switch for switch in plan.history.switches if switch.timeline < timeline))
     target = {"recovery_target_lsn": lsns.show(stop_lsn)} if stop_lsn else {"recovery_target": "immediate"}
     target |= {"recovery_target_inclusive": "on", "recovery_target_timeline": str(history.timeline)}
     if history.switches:  # PostgreSQL reads it here if the archive lacks it
         files.write(staged / "pg_wal" / continuity.history_name(history.timeline), timelines.show(history))
-    recovery_target.write(staged, wanted.to, commands | target)
+    recovery_target.write(staged, plan.to, commands | target)
     for mark in (files.unfinished_marker(staged), staged / "recovery.signal"):
         files.write(mark, "")
     files.remove_if_there(staged / "standby.signal")
@@ -116,13 +117,13 @@ def _prepare_for_recovery(instance: Instance, wanted: Restore, staged: Path) -> 
     settings_copy.remove(staged)
 
 
-def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[str, ...] = ()) -> set[str]:
+def replay(instance: Instance, conf: ServerConfig, timeline: int, server_options: tuple[str, ...] = ()) -> set[str]:
     """Recovers restored data to their target, and begins `timeline`. Continues an interrupted attempt.
 
     Returns the databases that are invalid there. Raises ServerError, for example if the archive lacks WAL.
     """
     recovery = recovery_target.recovery_settings(instance.data_dir)
-    signal = instance.data_dir / "recovery.signal"
+    recovery_signal = instance.data_dir / "recovery.signal"
     target_timeline = recovery.get("recovery_target_timeline", "")
     control = controldata.read(instance)
     # Only the end of the recovery begins a timeline. The signal is also gone after a start as a standby.
@@ -135,30 +136,30 @@ def replay(instance: Instance, conf: ServerConfig, timeline: int, extra: tuple[s
         invalid.update(invalid_databases(instance, host))
         _set_current_passwords(instance, host)
 
-    if is_short_of_target or signal.exists():
-        files.write(signal, "")
+    if is_short_of_target or recovery_signal.exists():
+        files.write(recovery_signal, "")
         files.remove_if_there(instance.data_dir / "standby.signal")
-        extra = ("--archive_mode=off", *outside_links.NO_WORKERS, *extra)
-        restored.replay(instance, recovery, conf, timeline, extra, at_target)
+        server_options = ("--archive_mode=off", *outside_links.NO_WORKERS, *server_options)
+        restored.replay(instance, recovery, conf, timeline, server_options, at_target)
     return invalid
 
 
 def _set_current_passwords(instance: Instance, host: str) -> None:
     """Gives the agents' roles today's passwords. After a target before their last change, no agent could log in."""
-    until = instance.after(_ASK_WITHIN)
+    deadline = instance.after(_ASK_WITHIN)
     try:
-        with connection.local(instance, "recovery", until, host=host) as conn:
-            conn.keep_unlogged(until)
-            roles.set_passwords(conn, instance.section, until)
+        with connection.local(instance, "recovery", deadline, host=host) as conn:
+            conn.keep_unlogged(deadline)
+            roles.set_passwords(conn, instance.section, deadline)
     except ServerError as error:
         log.warning("the agent's roles keep the passwords of the recovery target  why=%s", error)
 
 
 def invalid_databases(instance: Instance, host: str = "") -> set[str]:
     """Returns the databases whose DROP DATABASE has begun and not ended; none if the server cannot be asked."""
-    until = instance.after(_ASK_WITHIN)
-    with suppress(ServerError), connection.local(instance, "recovery", until, host=host) as conn:
-        return {name for (name,) in conn.rows("SELECT datname FROM pg_database WHERE datconnlimit = -2", None, until)}
+    deadline = instance.after(_ASK_WITHIN)
+    with suppress(ServerError), connection.local(instance, "recovery", deadline, host=host) as conn:
+        return {name for (name,) in conn.rows("SELECT datname FROM pg_database WHERE datconnlimit = -2", None, deadline)}
     return set()
 
 
@@ -177,6 +178,6 @@ def _take_recovery_commands(staged: Path, data_dir: Path) -> dict[str, str]:
     Returns the commands among them, with the final path of the data.
     """
     path = staged / "postgresql.auto.conf"
-    found = own_file.values(path)
+    settings = own_file.values(path)
     files.write(path, config_text.without_settings(files.read_text(path) or "", parameters.RECOVERY)[0])
-    return {name: found[name].replace(str(staged), str(data_dir)) for name in _COMMANDS if name in found}
+    return {name: settings[name].replace(str(staged), str(data_dir)) for name in _RECOVERY_COMMANDS if name in settings}

@@ -1,4 +1,4 @@
-"""Point-in-time recovery in a second directory while the server runs. The recovered data then replace the current ones.
+"""Performs a point-in-time recovery in a second directory while the server runs, and then swaps the data.
 
 The old data are kept. They are put back if the agent dies before the new ones are in place.
 """
@@ -21,7 +21,8 @@ from pgctl.primitives.errors import NotBegun, ServerError
 log = logging.getLogger(__name__)
 
 _STAGED = f"{staging.PREFIX}-recovered"
-_REPLACED = "recovery.replaced"
+_REPLACED_MARK = "recovery.replaced"
+"""This file marks the old data while they are being replaced."""
 
 
 def require_no_tablespaces(data_dir: Path) -> None:
@@ -36,15 +37,16 @@ def require_no_tablespaces(data_dir: Path) -> None:
         )
 
 
-def restore(instance: Instance, wanted: Restore, conf: ServerConfig, timeline: int) -> None:
+def restore(instance: Instance, plan: Restore, conf: ServerConfig, timeline: int) -> None:
     """Recovers beside the running server. The second server listens nowhere, and uses little memory. Raises ServerError."""
     second = _second_instance(instance)
-    own_settings = (f"--data_directory={second.data_dir}", "--shared_buffers=32MB")
+    server_options = (f"--data_directory={second.data_dir}", "--shared_buffers=32MB")
     _remove_second_instance(instance)
     try:
-        recover.restore(second, wanted, "it is made again", permission=None)
-        invalid = recover.replay(second, conf, timeline, own_settings)
-        recover.require_valid(invalid and invalid - recover.invalid_databases(instance), wanted.to)
+        recover.restore(second, plan, "it is made again", permission=None)
+        invalid_databases = recover.replay(second, conf, timeline, server_options)
+        if invalid_databases:  # those that are invalid in today's data too were not lost by the recovery
+            recover.require_valid(invalid_databases - recover.invalid_databases(instance), plan.to)
     except ServerError:
         _remove_second_instance(instance)
         raise
@@ -58,7 +60,7 @@ def clean_up_after_crash(instance: Instance) -> None:
     """
     _kill_second_server(instance)
     data_dir = instance.data_dir
-    replaced = [path for path in set_aside.kept_directories(data_dir) if (path / _REPLACED).exists()]
+    replaced = [path for path in set_aside.kept_directories(data_dir) if (path / _REPLACED_MARK).exists()]
     if replaced and not (data_dir / files.PG_CONTROL).exists():
         set_aside.take_back(data_dir, replaced[-1])
         log.warning("point-in-time recovery was interrupted: the server keeps its current data")
@@ -76,19 +78,19 @@ def _kill_second_server(instance: Instance) -> None:
 def _remove_second_instance(instance: Instance) -> None:
     """Removes what an interrupted attempt left. Raises ServerError."""
     _kill_second_server(instance)
-    if (place := _second_instance(instance).data_dir).is_dir():
-        files.remove_if_there(place / files.PG_CONTROL)
-        data_removal.remove_remains(place, "the restore beside the data was cut short")
+    if (data_dir := _second_instance(instance).data_dir).is_dir():
+        files.remove_if_there(data_dir / files.PG_CONTROL)
+        data_removal.remove_remains(data_dir, "the restore beside the data was cut short")
 
 
 def mark_replaced(data_dir: Path) -> None:
     """Marks the current data before they are set aside, so that they can be put back after a crash. Raises ServerError."""
-    files.write(data_dir / _REPLACED, "")
+    files.write(data_dir / _REPLACED_MARK, "")
 
 
 def unmark_replaced(data_dir: Path) -> None:
-    """Removes that mark, as the data stay."""
-    files.remove_if_there(data_dir / _REPLACED)
+    """Removes the mark of `mark_replaced` from data that stay where they are."""
+    files.remove_if_there(data_dir / _REPLACED_MARK)
 
 
 def move_in(instance: Instance) -> None:

@@ -1,8 +1,8 @@
 """Restores the last backup and replays the archived WAL: as a test in a scratch directory, or to make a new standby.
 
-That server runs with none of the cluster's configuration. It archives nothing, starts no background worker and no
-subscription, and has only a socket inside its data directory. A standby gets no restore_command for later: PostgreSQL asks
-that first and waits for it, so a repository that hangs would hold up a promotion.
+The server that replays the WAL runs with none of the cluster's configuration. It archives nothing, starts no background
+worker and no subscription, and has only a socket inside its data directory. A new standby gets no restore_command for later:
+PostgreSQL would run that first and wait for it, so a repository that hangs would hold up a promotion.
 """
 
 import logging
@@ -49,7 +49,7 @@ _HOLE_CLOSES_WITHIN = 30.0
 _LISTING_INTERVAL = Seconds(3)
 _POLL_INTERVAL = Seconds(0.2)
 _GB = 1024**3
-_TABLES = "SELECT count(*), sum(pg_relation_size(oid)) FROM pg_class"
+_READ_CATALOG_SQL = "SELECT count(*), sum(pg_relation_size(oid)) FROM pg_class"
 
 
 class RestoreTestDeclined(ServerError):
@@ -62,21 +62,28 @@ class NewTablespace(ServerError):
 
 def _last_backup_and_segment(listing: Contents) -> tuple[Backup, str]:
     """Returns the last backup and the last segment. Raises ServerError unless the WAL between them is complete."""
-    current = listing.restorable.current
-    if current is None:
+    period = listing.restorable.current
+    if period is None:
         holes = listing.restorable.holes
         raise ServerError(f"the archive lacks WAL {holes[-1]}" if holes else "the repository has no backup of these data")
-    return current.backups[-1], current.last
+    return period.backups[-1], period.last
 
 
 def _replay(
     tool: PgBackRest, restored: Instance, listing: Contents, settings: Mapping[str, str], prefix: Sequence[str] = ()
 ) -> bool:
-    """Recovers the data in `restored` into the last archived segment. Returns whether the server runs afterwards."""
-    (backup, last) = _last_backup_and_segment(listing)
+    """Starts a server on `restored`, which replays the WAL up to the start of the last archived segment.
+
+    Returns whether the server runs afterwards. `settings` are further parameters, and `prefix` goes before the command.
+    """
+    backup, last_segment = _last_backup_and_segment(listing)
     scratch = tool.scratch
-    target = listing.start_lsn_of(last)
-    timeline = int(last[:8], 16)
+    target_lsn = listing.start_lsn_of(last_segment)
+    timeline = int(last_segment[:8], 16)
+    if target_lsn > backup.end_lsn:
+        recovery_target = {"recovery_target_lsn": lsns.show(Lsn(target_lsn))}
+    else:
+        recovery_target = {"recovery_target": "immediate"}
     parameters = {
         **start.managed_parameters(restored, ServerConfig(standby=True)),
         "config_file": str(scratch / "postgresql.conf"),
@@ -96,7 +103,7 @@ def _replay(
         "max_logical_replication_workers": "0",
         "restore_command": repository.restore_command(tool.directory),
         "recovery_target_timeline": "current" if timeline == backup.timeline else str(timeline),
-        **({"recovery_target_lsn": lsns.show(Lsn(target))} if target > backup.end_lsn else {"recovery_target": "immediate"}),
+        **recovery_target,
         **settings,
     }
     if libraries := restored.options.parameters.get("shared_preload_libraries"):  # they may have WAL records of their own
@@ -109,7 +116,7 @@ def _replay(
         restored.program("postgres"),
         "-D",
         str(restored.data_dir),
-        *(f"--{k}={v}" for k, v in parameters.items()),
+        *(f"--{name}={value}" for name, value in parameters.items()),
     ]
     restored.progress("replaying WAL")
     environment = run.with_c_locale(start.server_environment(restored))
@@ -151,9 +158,9 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
     `read_history` gives the cluster's present history. Raises ServerError.
     """
     instance = tool.instance
-    data = tool.scratch / "data"
+    data_dir = tool.scratch / "data"
     listing = read_once_holes_close(tool, _await_restorable_history(tool, read_history))
-    backup, last = _last_backup_and_segment(listing)
+    backup, last_segment = _last_backup_and_segment(listing)
     if listing.archive.stored_backup(backup).has_checksum_errors:
         raise ServerError(
             f"the backup {backup.label} has pages with wrong checksums", detail="the primary's data is damaged"
@@ -161,9 +168,9 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
     tool.make_scratch()
     total, _, free = shutil.disk_usage(tool.scratch)
     reserve = min(total // 10, 5 * _GB)
-    if free < (needed := backup.size + min(backup.size, _GB) + reserve):
-        raise RestoreTestDeclined(f"it needs {show_bytes(needed)} of disk space, and {show_bytes(free)} are free")
-    _await_position(instance, max(listing.start_lsn_of(last), backup.end_lsn))
+    if free < (needed_bytes := backup.size + min(backup.size, _GB) + reserve):
+        raise RestoreTestDeclined(f"it needs {show_bytes(needed_bytes)} of disk space, and {show_bytes(free)} are free")
+    _await_position(instance, max(listing.start_lsn_of(last_segment), backup.end_lsn))
     tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
 
     def cancelled() -> bool:
@@ -173,11 +180,11 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
 
     tool = replace(tool, instance=replace(instance, cancelled=cancelled))
     low_priority = pgbackrest.low_priority(instance)
-    tool.restore(backup.label, data, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low_priority)
-    if tablespaces - set(os.listdir(data / "pg_tblspc")):
+    tool.restore(backup.label, data_dir, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low_priority)
+    if tablespaces - set(os.listdir(data_dir / "pg_tblspc")):
         raise NewTablespace("a tablespace is newer than the last backup")
-    files.write(data / "postgresql.auto.conf", "")
-    restored = tool.instance.at(data)
+    files.write(data_dir / "postgresql.auto.conf", "")
+    restored = tool.instance.at(data_dir)
     if not _replay(tool, restored, listing, {"recovery_target_action": "promote"}, low_priority):
         raise _recovery_error(tool)
     instance.progress("checking the databases")
@@ -188,7 +195,7 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
 def _await_restorable_history(tool: PgBackRest, read_history: Callable[[], TimelineHistory]) -> TimelineHistory:
     """Returns the cluster's history if a rebuild would choose it, or raises ServerError. A new primary gets some time."""
     instance = tool.instance
-    until = instance.after(_HOLE_CLOSES_WITHIN)
+    deadline = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
         archive = tool.read_current()
         histories = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
@@ -197,7 +204,7 @@ def _await_restorable_history(tool: PgBackRest, read_history: Callable[[], Timel
             histories.require(history)
             return history
         except ServerError:
-            if instance.cancelled() or instance.clock.now() >= until:
+            if instance.cancelled() or instance.clock.now() >= deadline:
                 raise
         instance.clock.sleep(_LISTING_INTERVAL)
 
@@ -209,33 +216,33 @@ def read_once_holes_close(tool: PgBackRest, history: TimelineHistory) -> Content
     a busy one uploads several at once. So only the holes of the first reading are awaited.
     """
     instance = tool.instance
-    known: ListingCache = {}
-    listing = tool.read_contents(tool.read_current(), history, known)
-    awaited = max((hole.last for hole in listing.restorable.holes), default="")
-    until = instance.after(_HOLE_CLOSES_WITHIN)
+    cache: ListingCache = {}
+    listing = tool.read_contents(tool.read_current(), history, cache)
+    last_awaited = max((hole.last for hole in listing.restorable.holes), default="")
+    deadline = instance.after(_HOLE_CLOSES_WITHIN)
     while True:
         ends_in_hole = listing.restorable.current is None and bool(listing.restorable.holes)
-        if not ends_in_hole or instance.cancelled() or instance.clock.now() >= until:
+        if not ends_in_hole or instance.cancelled() or instance.clock.now() >= deadline:
             return listing
         instance.progress("waiting for WAL to reach the archive")
         instance.clock.sleep(_LISTING_INTERVAL)
-        listing = tool.read_contents(tool.read_current(), history, known)
-        listing = listing._replace(restorable=listing.restorable.ignoring_hole_after(awaited))
+        listing = tool.read_contents(tool.read_current(), history, cache)
+        listing = listing._replace(restorable=listing.restorable.ignoring_hole_after(last_awaited))
 
 
 def _await_position(instance: Instance, lsn: int) -> None:
     """Waits until this member's own server has come as far as the test will, and so knows its tablespaces."""
     sql = "SELECT NOT pg_is_in_recovery() OR pg_last_wal_replay_lsn() >= %s::pg_lsn, pg_last_wal_replay_lsn()"
     replayed_before = None
-    until = instance.after(_TIMEOUT)
-    with suppress(ServerError), connection.local(instance, "backup", until) as conn:
+    deadline = instance.after(_TIMEOUT)
+    with suppress(ServerError), connection.local(instance, "backup", deadline) as conn:
         while not instance.cancelled():
-            has_arrived, replayed = conn.row(sql, [lsns.show(Lsn(lsn))], until)
+            has_arrived, replayed = conn.row(sql, [lsns.show(Lsn(lsn))], deadline)
             if has_arrived:
                 return
             if replayed != replayed_before:
                 replayed_before = replayed
-                until = instance.after(_TIMEOUT)
+                deadline = instance.after(_TIMEOUT)
             instance.clock.sleep(_POLL_INTERVAL)
     raise RestoreTestDeclined("its own server is behind the archive")
 
@@ -245,18 +252,19 @@ def _check_databases(restored: Instance) -> None:
     if (postmaster := postmasters.find(restored)) is None:
         raise ServerError("the restored server ended after its recovery")
     role = restored.section.superuser.username
-    keywords = {"host": f"/proc/{postmaster.pid}/cwd", "port": str(restored.section.port), "user": role}  # a short path
+    socket_directory = f"/proc/{postmaster.pid}/cwd"  # the real path may be too long for a Unix socket
+    keywords = {"host": socket_directory, "port": str(restored.section.port), "user": role}
     keywords["options"] = f"-c search_path=pg_catalog {connection.superuser_options(restored)}"
 
-    def ask(database: str, sql: str) -> list[connection.Row]:
-        until = restored.after(10 * _TIMEOUT)
-        with Connection({**keywords, "dbname": database}, restored.clock, until) as conn:
-            return conn.rows(sql, None, until)
+    def query(database: str, sql: str) -> list[connection.Row]:
+        deadline = restored.after(10 * _TIMEOUT)
+        with Connection({**keywords, "dbname": database}, restored.clock, deadline) as conn:
+            return conn.rows(sql, None, deadline)
 
-    ask(restored.section.database, "SELECT txid_current()")
-    for (name,) in ask(restored.section.database, queries.CONNECTABLE_DATABASES):
+    query(restored.section.database, "SELECT txid_current()")
+    for (name,) in query(restored.section.database, queries.CONNECTABLE_DATABASES):
         try:
-            ask(name, _TABLES)
+            query(name, _READ_CATALOG_SQL)
         except ServerError as error:
             raise ServerError(f'the restored database "{name}" cannot be read', detail=str(error)) from error
 
@@ -283,8 +291,8 @@ def clone(instance: Instance, source: Upstream | None) -> None:
 
 
 def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
-    until = instance.after(_KEYS_WITHIN)
-    while pgbackrest.read_keys(instance, ordinal) is None and instance.clock.now() < until and not instance.cancelled():
+    deadline = instance.after(_KEYS_WITHIN)
+    while pgbackrest.read_keys(instance, ordinal) is None and instance.clock.now() < deadline and not instance.cancelled():
         instance.clock.sleep(_POLL_INTERVAL)
     tool = replace(PgBackRest.of(instance, ordinal), scratch_name="clone")
     archive = tool.read_current()
@@ -294,14 +302,14 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
         physical_slots.create_on_upstream(instance, source, instance.after(_TIMEOUT))
     tool.make_scratch()
     with files.writing(instance.data_dir):
-        for left in instance.data_dir.glob(f"{staging.PREFIX}*"):  # the server of an interrupted clone
-            leftovers.end_all_in(instance, left)
+        for leftover in instance.data_dir.glob(f"{staging.PREFIX}*"):  # the server of an interrupted clone
+            leftovers.end_all_in(instance, leftover)
         staged = staging.prepare(instance.data_dir, [], 0)
         restored = instance.at(staged)
         try:
             tool.restore(backup.label, staged)
             listing = read_once_holes_close(tool, history)  # hours may have passed
-            _require_recent(instance, source, listing)
+            _require_no_gap_to_source(instance, source, listing)
             _replay(tool, restored, listing, {"recovery_target_action": "shutdown"})
             if (control := controldata.read(restored)) is None or control.state != "shut down in recovery":
                 raise _recovery_error(tool)
@@ -313,14 +321,16 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
             tool.clear_scratch()
 
 
-def _require_recent(instance: Instance, source: Upstream, listing: Contents) -> None:
+def _require_no_gap_to_source(instance: Instance, source: Upstream, listing: Contents) -> None:
     """Raises ServerError unless the source still has the WAL that follows the archive's."""
-    last = _last_backup_and_segment(listing)[1]
-    if int(last[:8], 16) != listing.history.timeline:
+    last_segment = _last_backup_and_segment(listing)[1]
+    if int(last_segment[:8], 16) != listing.history.timeline:
         raise ServerError(f"the archive has no WAL of timeline {listing.history.timeline} yet")
+    # The name of the source's oldest segment, without its timeline.
     sql = "SELECT min(right(name, 16)) FROM pg_ls_waldir() WHERE name ~ '^[0-9A-F]{24}$'"
-    until = instance.after(_TIMEOUT)
-    with connection.remote(instance, source, instance.section.superuser, until) as conn:
-        oldest = conn.row(sql, None, until)[0]
-    if listing.start_lsn_of(last[:8] + oldest) > listing.start_lsn_of(last) + listing.archive.segment_size:
-        raise ServerError(f"the archive ends at {last}, and {source.name} no longer has the WAL after it")
+    deadline = instance.after(_TIMEOUT)
+    with connection.remote(instance, source, instance.section.superuser, deadline) as conn:
+        oldest_on_source = conn.row(sql, None, deadline)[0]
+    archive_end_lsn = listing.start_lsn_of(last_segment) + listing.archive.segment_size
+    if listing.start_lsn_of(last_segment[:8] + oldest_on_source) > archive_end_lsn:
+        raise ServerError(f"the archive ends at {last_segment}, and {source.name} no longer has the WAL after it")

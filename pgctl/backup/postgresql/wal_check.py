@@ -1,8 +1,9 @@
-"""Reads the archived WAL that a recovery needs, and finds the record at which it is to stop.
+"""Reads the archived WAL that a recovery needs, and finds the record at which the recovery is to stop.
 
-With a time as its target PostgreSQL replays all that precedes the first later commit. That includes what this transaction
-did and no rollback undoes: DROP DATABASE removes its files before it commits. So the target is the last commit until then.
-pg_waldump verifies each record on the way. Source: PostgreSQL 15, xlogrecovery.c (recoveryStopsBefore), dbcommands.c.
+With a time as its target, PostgreSQL replays all that precedes the first later commit. That includes changes of that later
+transaction which no rollback undoes: DROP DATABASE removes its files before it commits. So pgctl uses an LSN as the target
+instead, that of the last transaction which ended by the requested time. pg_waldump verifies each record on the way. Source:
+PostgreSQL 15, xlogrecovery.c (recoveryStopsBefore), dbcommands.c.
 """
 
 import re
@@ -23,52 +24,55 @@ from pgctl.primitives.errors import ServerError
 
 _SEGMENTS_AT_ONCE = 4
 """Segments for each run of pg_waldump. It also gets the one before, in which a record may begin."""
-_PAGE = 8192
+_WAL_PAGE_SIZE = 8192
 _READ_WITHIN = 600.0
-_IDENTIFIER = struct.Struct("=24xQ")
-"""In the header of a segment."""
+_SYSTEM_IDENTIFIER = struct.Struct("=24xQ")
+"""Reads the system identifier from the header of a segment."""
 _TRANSACTION_END = re.compile(
     r"rmgr: Transaction .*?/ *(\d+), .*? lsn: (\w+/\w+), .*?desc: (COMMIT|ABORT|PREPARE)"
     r".*? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{6}) "
 )
+"""Matches pg_waldump's line for the end of a transaction. The groups are its length, LSN, kind and time."""
 _NO_RECORD = "could not find a valid record"
 
 
 class CheckedWal(NamedTuple):
-    """`stop` is where the last record to replay begins; None if the backup has all until the target."""
+    """This is where a recovery has to stop, according to the archived WAL."""
 
     stop: Lsn | None
+    """The LSN at which the last record to replay begins; None if the backup has all until the target."""
     timeline: int
-    """That of the last segment to replay. With a later one as its target, recovery would name a wrong parent."""
+    """The timeline of the last segment to replay. With a later one as its target, recovery would name a wrong parent."""
     segments: int
+    """How many segments are replayed."""
 
 
 class TargetSearch:
-    """Follows pg_waldump's lines up to the target. Times are compared as text, as there may be millions."""
+    """Reads pg_waldump's lines up to the target time. It compares times as text, as there may be millions of lines."""
 
     def __init__(self, to: datetime) -> None:
         self._to = to.astimezone(UTC).replace(tzinfo=None).isoformat(sep=" ", timespec="microseconds")
-        self.last = ""
-        """The position of the last transaction that ended, or was prepared, until the target."""
+        self.last_lsn = ""
+        """The LSN of the last transaction that ended, or was prepared, by the target time."""
         self.last_time = ""
         self.last_length = 0
-        self.later = ""
-        """The position of the first one after the target."""
+        self.first_later_lsn = ""
+        """The LSN of the first commit or abort after the target time."""
 
     def read(self, line: str) -> None:
-        if not self.later and (found := _TRANSACTION_END.match(line)):
-            length, position, kind, time = found.groups()
+        if not self.first_later_lsn and (match := _TRANSACTION_END.match(line)):
+            length, position, kind, time = match.groups()
             if time <= self._to:
-                self.last = position
+                self.last_lsn = position
                 self.last_time = time
                 self.last_length = int(length)
             elif kind != "PREPARE":
-                self.later = position
+                self.first_later_lsn = position
 
     @property
-    def reached(self) -> bool:
-        """Whether the WAL so far is known to have all until the target."""
-        return bool(self.later) or self.last_time == self._to
+    def has_reached_target(self) -> bool:
+        """Whether the WAL read so far is known to have every transaction up to the target time."""
+        return bool(self.first_later_lsn) or self.last_time == self._to
 
 
 def check(
@@ -82,31 +86,42 @@ def check(
     search = TargetSearch(to)
     needed = wal.needed_by(backup)
     has_asked_leader = False
-    first_kept = needed[0]
-    end = first_kept
-    while not search.later or end < needed.stop:
-        batch_start = end
-        problem = ""
-        while end < batch_start + _SEGMENTS_AT_ONCE and not (problem := _fetch(fetcher, wal, end, identifier)):
-            end += 1
-        if end > batch_start:
-            _scan_segments(fetcher, wal, range(first_kept, end), search, needed)
-            for number in range(first_kept, end - 1):
+    first_on_disk = needed[0]
+    next_segment = needed[0]
+    while not search.first_later_lsn or next_segment < needed.stop:
+        batch_start = next_segment
+        next_segment, problem = _fetch_batch(fetcher, wal, batch_start, identifier)
+        if next_segment > batch_start:
+            _scan_segments(fetcher, wal, range(first_on_disk, next_segment), search, needed)
+            for number in range(first_on_disk, next_segment - 1):  # the last one stays: a record may begin in it
                 _segment_path(fetcher, wal, number).unlink()
-            first_kept = end - 1
-        if not problem or (search.later and end >= needed.stop):
+            first_on_disk = next_segment - 1
+        is_consistent = next_segment >= needed.stop
+        if not problem or (search.first_later_lsn and is_consistent):
             continue
-        if has_asked_leader and search.reached and end >= needed.stop:
+        if not has_asked_leader:
+            archive_newest()
+            has_asked_leader = True
+        elif search.has_reached_target and is_consistent:
             break
-        if has_asked_leader:
-            raise _target_unreachable(problem, search, consistent=end >= needed.stop)
-        archive_newest()
-        has_asked_leader = True
-    stop = lsns.parse(search.last or "0/0")
-    last = max(
-        needed[-1], (waldump.end_of_record(stop, search.last_length, wal.segment_size, _PAGE) - 1) // wal.segment_size
+        else:
+            raise _target_unreachable(problem, search, consistent=is_consistent)
+    stop_lsn = lsns.parse(search.last_lsn or "0/0")
+    end_of_last_record = waldump.end_of_record(stop_lsn, search.last_length, wal.segment_size, _WAL_PAGE_SIZE)
+    last_segment = max(needed[-1], (end_of_last_record - 1) // wal.segment_size)
+    return CheckedWal(
+        stop=stop_lsn if stop_lsn >= backup.end_lsn else None,
+        timeline=wal.timeline(last_segment),
+        segments=last_segment + 1 - needed[0],
     )
-    return CheckedWal(stop if stop >= backup.end_lsn else None, wal.timeline(last), last + 1 - needed[0])
+
+
+def _fetch_batch(fetcher: Fetcher, wal: Wal, first: int, identifier: str) -> tuple[int, str]:
+    """Fetches a few segments from `first` on. Returns the first that it did not get, and what is wrong with it, if any."""
+    for number in range(first, first + _SEGMENTS_AT_ONCE):
+        if problem := _fetch_segment(fetcher, wal, number, identifier):
+            return number, problem
+    return first + _SEGMENTS_AT_ONCE, ""
 
 
 def _segment_path(fetcher: Fetcher, wal: Wal, number: int) -> Path:
@@ -114,7 +129,7 @@ def _segment_path(fetcher: Fetcher, wal: Wal, number: int) -> Path:
     return fetcher.directory / Wal(TimelineHistory(1), wal.segment_size).name(number)
 
 
-def _fetch(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
+def _fetch_segment(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
     """Fetches a segment. Returns what is wrong with it, or an empty text. Raises ServerError, OSError."""
     name = wal.name(number)
     fetcher.instance.progress(f"checking the WAL: {name}")
@@ -124,7 +139,7 @@ def _fetch(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
     if path.stat().st_size != wal.segment_size:
         return f"the WAL segment {name} in the archive is incomplete"
     with path.open("rb") as file:
-        (segment_identifier,) = _IDENTIFIER.unpack(file.read(_IDENTIFIER.size))
+        (segment_identifier,) = _SYSTEM_IDENTIFIER.unpack(file.read(_SYSTEM_IDENTIFIER.size))
     if identifier not in ("", str(segment_identifier)):
         return f"the WAL segment {name} in the archive is not of this cluster's data"
     path.rename(_segment_path(fetcher, wal, number))
@@ -132,21 +147,23 @@ def _fetch(fetcher: Fetcher, wal: Wal, number: int, identifier: str) -> str:
 
 
 def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: TargetSearch, needed: range) -> None:
-    """Feeds the segments' transactions to `search`. Raises ServerError for a damaged record, unless recovery stops before
-    it.
+    """Runs pg_waldump on these segments, and feeds its lines to `search`.
+
+    Raises ServerError for a damaged record, unless the recovery stops before it.
     """
     instance = fetcher.instance
     start, end = (lsns.show(number * wal.segment_size) for number in (numbers.start, numbers.stop))
     command = ["pg_waldump", f"--path={fetcher.directory}", "--rmgr=Transaction", f"--start={start}", f"--end={end}"]
-    until = instance.after(_READ_WITHIN)
-    done = instance.run(command, until, variables={"TZ": "UTC"}, on_line=search.read, cancelled=instance.cancelled)
-    errors = "; ".join(line for line in done.lines if line.startswith("pg_waldump"))
+    deadline = instance.after(_READ_WITHIN)
+    result = instance.run(command, deadline, variables={"TZ": "UTC"}, on_line=search.read, cancelled=instance.cancelled)
+    errors = "; ".join(line for line in result.lines if line.startswith("pg_waldump"))
+    # A huge record can span all these segments, so that none begins in them.
     within_one_record = _NO_RECORD in errors and numbers.start > needed.start
-    if done.ok or within_one_record:
+    if result.ok or within_one_record:
         return
     positions = re.findall(r"\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b", errors)
     damaged_segment = lsns.parse(positions[-1]) // wal.segment_size if positions else numbers.start
-    if not search.later or damaged_segment < needed.stop:
+    if not search.first_later_lsn or damaged_segment < needed.stop:
         raise _target_unreachable(
             f"the WAL in the archive is damaged, in or after {wal.name(damaged_segment)}",
             search,

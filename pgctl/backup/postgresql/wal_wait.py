@@ -13,41 +13,49 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 
 OPTION = "--archive-timeout=3600"
-"""It applies to each segment, and ends the wait for one that is missing between others."""
-_WITHOUT_PROGRESS = 60.0
-_EVERY = 10.0
+"""This lifts pgBackRest's own limit.
+
+It applies to each segment, and ends the wait for one that is missing between others.
+"""
+_STUCK_AFTER = 60.0
+_LIST_EVERY = 10.0
 
 
 class WalWait:
+    """Follows the output of a backup, and watches the archive while the backup waits for a segment."""
+
     def __init__(self, clock: Clock, read_inventory: Callable[[], Inventory]) -> None:
         self._clock = clock
         self._read_inventory = read_inventory
-        self._awaited = ""
-        self._reached = ""
+        self._awaited_segment = ""
+        self._newest_archived = ""
         self._progressed_at = 0.0
         self._read_at = 0.0
 
     def read_line(self, line: str) -> None:
         """Takes each line of the backup's output. The line after the one that announces a wait ends it."""
         announced = re.search(r"check archive for .*([0-9A-F]{24})$", line)
-        self._awaited = announced[1] if announced else ""
+        self._awaited_segment = announced[1] if announced else ""
         self._progressed_at = self._clock.now()
         self._read_at = self._progressed_at
 
     def stuck_at(self) -> str | None:
         """Returns the awaited segment if the archive has stopped coming closer to it. Reads the archive now and then."""
-        if not self._awaited or self._clock.now() - self._read_at < _EVERY:
+        if not self._awaited_segment or self._clock.now() - self._read_at < _LIST_EVERY:
             return None
         with suppress(ServerError):  # which is no progress
             self._note_progress(self._read_inventory())
         self._read_at = self._clock.now()
-        return self._awaited if self._awaited and self._read_at - self._progressed_at >= _WITHOUT_PROGRESS else None
+        return (
+            self._awaited_segment if self._awaited_segment and self._read_at - self._progressed_at >= _STUCK_AFTER else None
+        )
 
     def _note_progress(self, inventory: Inventory) -> None:
-        end = max((name for name in inventory.files.ends if name[:8] <= self._awaited[:8]), default="")
-        reached = min(end, self._awaited)
-        if reached == self._awaited and inventory.read_time(reached):
-            self._awaited = ""
-        elif reached > self._reached:
-            self._reached = reached
+        """Ends the wait if the awaited segment has arrived, and counts any newer segment before it as progress."""
+        archive_end = max((name for name in inventory.files.ends if name[:8] <= self._awaited_segment[:8]), default="")
+        newest_archived = min(archive_end, self._awaited_segment)
+        if newest_archived == self._awaited_segment and inventory.read_time(newest_archived):
+            self._awaited_segment = ""
+        elif newest_archived > self._newest_archived:
+            self._newest_archived = newest_archived
             self._progressed_at = self._clock.now()

@@ -1,5 +1,6 @@
-"""pgBackRest and Barman, as the command of a replica method calls them, here or over ssh.
+"""Reads and restores the backups that the user takes with pgBackRest or Barman.
 
+pgctl learns how to call these programs, here or over ssh, from the `command` of a replica method in the configuration.
 Source: pgBackRest's user guide and command reference, 2.45; barman(1), 3.4 and 3.19.
 """
 
@@ -19,6 +20,7 @@ from pgctl.primitives import quoting
 from pgctl.primitives.errors import ServerError
 
 _KEYS_OF_AGENT = frozenset({"command", "no_params", "keep_data", "no_leader"})
+"""The keys of a replica method's section that the agent reads itself. All others are passed on as options."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,34 +34,46 @@ class Command:
     options: tuple[str, ...]
     arguments: tuple[str, ...]
 
-    def options_in(self, names: Collection[str], *, others: bool = False) -> list[str]:
-        """The options with these names; with `others`, all the other options."""
-        return [option for option in self.options if (option.lstrip("-").partition("=")[0] in names) is not others]
+    def options_in(self, names: Collection[str]) -> list[str]:
+        return [option for option in self.options if _option_name(option) in names]
+
+    def options_except(self, names: Collection[str]) -> list[str]:
+        return [option for option in self.options if _option_name(option) not in names]
 
 
-def _split(section: Mapping[str, object], program: str, verbs: Collection[str], flags: Collection[str]) -> Command | None:
-    """Splits the section's command. Returns None unless it calls `program` with one of `verbs`.
+def _option_name(option: str) -> str:
+    return option.lstrip("-").partition("=")[0]
+
+
+def _parse_command(
+    section: Mapping[str, object], program: str, subcommands: Collection[str], flags: Collection[str]
+) -> Command | None:
+    """Splits the section's command. Returns None unless it calls `program` with one of `subcommands`.
 
     The name alone is not enough, as a user or a host may have the same one. `flags` are the options that take no value.
     """
     words = run.split(str(section.get("command") or ""))
-    for after_program in (position for position, word in enumerate(words, 1) if PurePath(word).name == program):
-        options, arguments = _options(words[after_program:], verbs, flags)
-        if arguments and arguments[0] in verbs:
+    for after_program, word in enumerate(words, 1):
+        if PurePath(word).name != program:
+            continue
+        options, arguments = _split_options(words[after_program:], subcommands, flags)
+        if arguments and arguments[0] in subcommands:
             options += [f"--{key}={value}" for key, value in section.items() if key not in _KEYS_OF_AGENT]
             return Command(tuple(words[:after_program]), tuple(options), tuple(arguments))
     return None
 
 
-def _options(words: list[str], verbs: Collection[str], flags: Collection[str]) -> tuple[list[str], list[str]]:
-    """Separates the options from the arguments."""
+def _split_options(words: list[str], subcommands: Collection[str], flags: Collection[str]) -> tuple[list[str], list[str]]:
+    """Returns the options and the arguments among these words. `--name value` becomes `--name=value`."""
     options: list[str] = []
     arguments: list[str] = []
     while words:
         word, *words = words
         if not word.startswith("-"):
             arguments.append(word)
-        elif "=" in word or word.lstrip("-") in flags or not words or (words[0] in verbs and not arguments):
+            continue
+        precedes_subcommand = bool(words) and words[0] in subcommands and not arguments
+        if "=" in word or word.lstrip("-") in flags or not words or precedes_subcommand:
             options.append(word)
         else:
             options.append(f"{word}={words.pop(0)}")
@@ -73,7 +87,7 @@ _PGBACKREST_GENERAL = ("stanza", "config", "repo", "log-path", "lock-path", "log
 """Prefixes of the options that every pgBackRest command accepts."""
 _PGBACKREST_BAD_OPTION = 31
 _PGBACKREST_UNREADABLE = 99
-_PGBACKREST_CHOSEN_HERE = frozenset({
+_PGBACKREST_OVERRIDDEN = frozenset({
     "set", "type", "target", "target-action", "target-exclusive", "target-timeline", "delta", "force", "pg1-path",
     "archive-mode", "link-all", "no-link-all", "link-map",
 })  # fmt: skip
@@ -82,7 +96,9 @@ _PGBACKREST_CHOSEN_HERE = frozenset({
 
 @dataclass(frozen=True, slots=True)
 class PgBackRest(Source):
-    words: Command
+    """This is a repository of pgBackRest, reached by the program and the options of `command`."""
+
+    command: Command
     restore_verifies: ClassVar[bool] = True
 
     def __str__(self) -> str:
@@ -90,38 +106,41 @@ class PgBackRest(Source):
 
     @property
     def _program(self) -> list[str]:
-        general = (option for option in self.words.options if option.lstrip("-").startswith(_PGBACKREST_GENERAL))
-        return [*self.words.program, *general]
+        general = (option for option in self.command.options if option.lstrip("-").startswith(_PGBACKREST_GENERAL))
+        return [*self.command.program, *general]
 
     @property
     def fetch_command(self) -> str:
-        """Not asynchronous, as the running standby uses the queue."""
+        """The restore_command that fetches WAL. It is not asynchronous, as the running standby uses the queue."""
         return f'{shlex.join(self._program).replace("%", "%%")} --pg1-path="$PWD" --no-archive-async archive-get %f %p'
 
     def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
         lines = ask([*self._program, "--output=json", "info"])
-        found = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
-        if found is None:
+        stanzas = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
+        if stanzas is None:
             raise ServerError("pgBackRest did not list its backups", detail=quoting.failure_summary(lines))
-        backups = tuple(backup for stanza in json_values.rows(found) for backup in _backups_of_stanza(stanza))
-        if not backups and (errors := [error for stanza in json_values.rows(found) for error in _repository_errors(stanza)]):
-            raise ServerError("pgBackRest cannot read its repository", detail=errors[0])
+        backups = tuple(backup for stanza in json_values.rows(stanzas) for backup in _backups_of_stanza(stanza))
+        if not backups:
+            errors = [error for stanza in json_values.rows(stanzas) for error in _repository_errors(stanza)]
+            if errors:
+                raise ServerError("pgBackRest cannot read its repository", detail=errors[0])
         return backups
 
     def verify(self, backup: Backup, run: RunProgram) -> str:
-        """Before version 2.55 it reads all backups. Its exit status says nothing about them."""
+        """Runs `pgbackrest verify`, and reads the backup's status from its output, as the exit status does not tell it."""
         words = [*self._program, "--output=text", "--verbose", "verify"]
-        done = run([*words, f"--set={backup.label}"])
-        done = run(words) if done.status == _PGBACKREST_BAD_OPTION else done
-        said = next((line.strip() for line in done.lines if f"backup: {backup.label}, status:" in line), None)
-        if said is None:
-            raise ServerError(f"pgBackRest did not verify the backup {backup.label}", detail=done.quote)
-        return "" if "status: valid" in said else said
+        result = run([*words, f"--set={backup.label}"])
+        if result.status == _PGBACKREST_BAD_OPTION:  # before version 2.55 it can only verify all backups
+            result = run(words)
+        status_line = next((line.strip() for line in result.lines if f"backup: {backup.label}, status:" in line), None)
+        if status_line is None:
+            raise ServerError(f"pgBackRest did not verify the backup {backup.label}", detail=result.quote)
+        return "" if "status: valid" in status_line else status_line
 
-    def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
+    def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
         """With --type=standby pgBackRest writes the restore_command that goes with this backup."""
-        words = [*self.words.program, *self.words.options_in(_PGBACKREST_CHOSEN_HERE, others=True)]
-        return ([*words, f"--set={backup.label}", *repository.RESTORE_OPTIONS, f"--pg1-path={place}", "restore"],)
+        words = [*self.command.program, *self.command.options_except(_PGBACKREST_OVERRIDDEN)]
+        return ([*words, f"--set={backup.label}", *repository.RESTORE_OPTIONS, f"--pg1-path={data_dir}", "restore"],)
 
     def explain(self, lines: Sequence[str]) -> str:
         """Only pgBackRest's own error is quoted, and nothing of a sudo or ssh before it."""
@@ -129,8 +148,9 @@ class PgBackRest(Source):
 
 
 def pgbackrest(section: Mapping[str, object]) -> PgBackRest | None:
-    words = _split(section, "pgbackrest", ("restore",), _PGBACKREST_FLAGS)
-    return PgBackRest(words) if words is not None else None
+    """Returns the archive of a replica method whose command is `pgbackrest restore`; None for any other method."""
+    command = _parse_command(section, "pgbackrest", ("restore",), _PGBACKREST_FLAGS)
+    return PgBackRest(command) if command is not None else None
 
 
 def _repository_errors(stanza: Mapping[str, object]) -> Iterator[str]:
@@ -152,8 +172,15 @@ def _backups_of_stanza(stanza: Mapping[str, object]) -> Iterator[Backup]:
             identifier = identifiers.get(part["database"].get("id"))
             size = json_values.number(part["info"].get("size"))
             start = lsns.parse(json_values.text(part["lsn"].get("start")) or "0/0")
-            # pgBackRest reports whole seconds.
-            yield Backup(label, ended + 1, int(segment[:8], 16), lsns.parse(end), size, str(identifier or ""), start)
+            yield Backup(
+                label=label,
+                ended=ended + 1,  # pgBackRest reports whole seconds
+                timeline=int(segment[:8], 16),
+                end_lsn=lsns.parse(end),
+                size=size,
+                identifier=str(identifier or ""),
+                start_lsn=start,
+            )
 
 
 # --- Barman -----------------------------------------------------------------------------------------------------------
@@ -163,7 +190,7 @@ _BARMAN_FLAGS = frozenset({
     "network-compression", "no-network-compression",
 })  # fmt: skip
 _BARMAN_GENERAL = frozenset({"c", "config"})
-_BARMAN_CHOSEN_HERE = frozenset({
+_BARMAN_OVERRIDDEN = frozenset({
     "target-tli", "target-time", "target-xid", "target-lsn", "target-name", "target-immediate", "target-action", "exclusive",
     "standby-mode", "get-wal", "no-get-wal",
 })  # fmt: skip
@@ -173,7 +200,7 @@ _BARMAN_CHOSEN_HERE = frozenset({
 class Barman(Source):
     """`server` is the name under which Barman knows the cluster."""
 
-    words: Command
+    command: Command
     server: str
     can_verify: ClassVar[bool] = False
 
@@ -190,50 +217,63 @@ class Barman(Source):
         return ([*self._program, "archive-wal", self.server],)
 
     def verify(self, backup: Backup, run: RunProgram) -> str:
-        """Barman has checksums only of some kinds of backups."""
+        """Reports no damage, because Barman has checksums only of some kinds of backups."""
         return ""
 
     def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
-        done = [row for row in json_values.rows(self._ask(ask, "list-backup", self.server)) if row.get("status") == "DONE"]
-        labels = [str(row.get("backup_id")) for row in done]
+        complete_rows = [
+            row for row in json_values.rows(self._ask(ask, "list-backup", self.server)) if row.get("status") == "DONE"
+        ]
+        labels = [str(row.get("backup_id")) for row in complete_rows]
         return tuple(
             backup
             for label in labels
             for backup in _read_barman_backup(label, self._ask(ask, "show-backup", self.server, label))
         )
 
-    def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
-        options = self.words.options_in(_BARMAN_CHOSEN_HERE | _BARMAN_GENERAL, others=True)
-        return ([*self._program, "recover", *options, "--get-wal", self.server, backup.label, str(place)],)
+    def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
+        options = self.command.options_except(_BARMAN_OVERRIDDEN | _BARMAN_GENERAL)
+        return ([*self._program, "recover", *options, "--get-wal", self.server, backup.label, str(data_dir)],)
 
     @property
     def _program(self) -> list[str]:
-        return [*self.words.program, *self.words.options_in(_BARMAN_GENERAL)]
+        return [*self.command.program, *self.command.options_in(_BARMAN_GENERAL)]
 
     def _ask(self, ask: AskProgram, *words: str) -> object:
         """Barman's answer about this server. Raises ServerError."""
         lines = ask([*self._program, "--format=json", *words])
-        for found in map(json_values.fields, map(json_values.load, lines)):
-            if self.server in found:
-                return found[self.server]
+        for document in map(json_values.fields, map(json_values.load, lines)):
+            if self.server in document:
+                return document[self.server]
         raise ServerError("Barman did not list its backups", detail=quoting.failure_summary(lines))
 
 
 def barman(section: Mapping[str, object]) -> Barman | None:
-    """Reads a Barman command. It ends with a server name, a backup and a directory; only the server name is used."""
-    words = _split(section, "barman", ("recover", "restore"), _BARMAN_FLAGS)
-    return Barman(words, words.arguments[1]) if words is not None and len(words.arguments) > 1 else None
+    """Returns the archive of a replica method whose command is `barman recover`; None for any other method.
+
+    The command ends with a server name, a backup and a directory, of which only the server name is used.
+    """
+    command = _parse_command(section, "barman", ("recover", "restore"), _BARMAN_FLAGS)
+    return Barman(command, command.arguments[1]) if command is not None and len(command.arguments) > 1 else None
 
 
-def _read_barman_backup(label: str, shown: object) -> Iterator[Backup]:
-    about = json_values.fields(shown)
-    base = json_values.fields(about.get("base_backup_information"))
+def _read_barman_backup(label: str, answer: object) -> Iterator[Backup]:
+    attributes = json_values.fields(answer)
+    base = json_values.fields(attributes.get("base_backup_information"))
     end = json_values.text(base.get("end_lsn"))
     ended = json_values.integer(base.get("end_time_timestamp"))
     if end and ended:
-        sizes = (about.get("cluster_size_bytes"), base.get("disk_usage_bytes"), base.get("backup_size_bytes"))
+        sizes = (attributes.get("cluster_size_bytes"), base.get("disk_usage_bytes"), base.get("backup_size_bytes"))
         size = next(filter(None, map(json_values.integer, sizes)), 0)  # the first is there from 3.11 on, the second before
         timeline = json_values.number(base.get("timeline"))
-        identifier = str(about.get("system_id") or "")
+        identifier = str(attributes.get("system_id") or "")
         start = lsns.parse(json_values.text(base.get("begin_lsn")) or "0/0")
-        yield Backup(label, ended + 1, timeline, lsns.parse(end), size, identifier, start)  # Barman reports whole seconds
+        yield Backup(
+            label=label,
+            ended=ended + 1,  # Barman reports whole seconds
+            timeline=timeline,
+            end_lsn=lsns.parse(end),
+            size=size,
+            identifier=identifier,
+            start_lsn=start,
+        )

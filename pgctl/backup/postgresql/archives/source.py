@@ -1,4 +1,7 @@
-"""The interface of an archive: it lists its base backups and restores one. `sources` finds the configured archive."""
+"""Defines the interface of an archive, which lists its base backups and restores one.
+
+`sources` finds the configured ones.
+"""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -22,12 +25,12 @@ class Source(Protocol):
 
     @property
     def lags(self) -> bool:
-        """Whether it gets a segment by another way than archive_command, and so possibly later."""
+        """Whether a segment may arrive later than archive_command reports, because the agent forwards it there."""
         return False
 
     @property
     def wal_import_commands(self) -> tuple[Sequence[str], ...]:
-        """The commands after which WAL that was just archived can be fetched."""
+        """The commands to run so that WAL which was just archived can be fetched, such as `barman archive-wal`."""
         return ()
 
     @property
@@ -46,8 +49,8 @@ class Source(Protocol):
     def verify(self, backup: Backup, run: RunProgram) -> str:
         """Reads the whole backup. Returns what is wrong with it; empty if nothing is. Raises ServerError."""
 
-    def restore(self, backup: Backup, place: Path) -> tuple[Sequence[str], ...]:
-        """The commands that restore the backup into the empty directory `place`. Raises ServerError if it cannot."""
+    def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
+        """The commands that restore the backup into the empty directory `data_dir`. Raises ServerError if it cannot."""
 
     def explain(self, lines: Sequence[str]) -> str:
         """Why the restore that printed these lines failed, in words that hold no secret; empty if that is not known."""

@@ -1,4 +1,4 @@
-"""Which archives are configured: the cluster's repositories, `backup_directory`, or a replica method's program."""
+"""Finds the configured archives: the cluster's repositories, `backup_directory`, or a replica method's program."""
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 R = TypeVar("R")
 S = TypeVar("S")
 
-_PROGRAMS: tuple[Callable[[Mapping[str, object]], Source | None], ...] = (programs.pgbackrest, programs.barman)
+_METHOD_PARSERS: tuple[Callable[[Mapping[str, object]], Source | None], ...] = (programs.pgbackrest, programs.barman)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +53,11 @@ class OwnRepository(programs.PgBackRest):
 
 
 def own_repositories(options: Options, data_dir: Path) -> list[OwnRepository]:
+    """Returns the repositories that `pgctl backup enable` has set up, the first one first."""
     locations = repository.configured_locations(options.section)
     directories = {
-        each: repository.directory_for(each, files.sibling_path(data_dir, repository.DIRECTORY_SUFFIX)) for each in locations
+        ordinal: repository.directory_for(ordinal, files.sibling_path(data_dir, repository.DIRECTORY_SUFFIX))
+        for ordinal in locations
     }
     repositories = []
     for ordinal, directory in directories.items():
@@ -67,9 +69,9 @@ def own_repositories(options: Options, data_dir: Path) -> list[OwnRepository]:
 
 
 def try_in_order(instance: Instance, archives: Sequence[S], attempt: Callable[[S], R]) -> R:
-    """Returns the result of the first attempt that succeeds. There must be at least one archive.
+    """Calls `attempt` with one archive after the other, and returns the first result. `archives` must not be empty.
 
-    Raises ServerError with the failure of each, and NotBegun if all of them are of that kind.
+    If all fail, it raises ServerError with each failure, or NotBegun if every failure was a NotBegun.
     """
     failures: list[ServerError] = []
     for archive in archives:
@@ -80,9 +82,9 @@ def try_in_order(instance: Instance, archives: Sequence[S], attempt: Callable[[S
                 raise
             log.warning("%s cannot serve: %s", archive, error)
             failures.append(error)
-    kind = NotBegun if all(isinstance(error, NotBegun) for error in failures) else ServerError
+    error_type = NotBegun if all(isinstance(error, NotBegun) for error in failures) else ServerError
     reasons = "; ".join(f"{archive}: {error}" for archive, error in zip(archives, failures, strict=True))
-    raise kind("neither repository can serve", detail=reasons, hint=failures[0].hint)
+    raise error_type("neither repository can serve", detail=reasons, hint=failures[0].hint)
 
 
 def all_configured(instance: Instance) -> Sequence[Source]:
@@ -98,13 +100,14 @@ def all_configured(instance: Instance) -> Sequence[Source]:
 
 
 def first_configured(options: Options, program: Callable[[str], str] = str, data_dir: Path = Path()) -> Source | None:
-    """The first configured archive, or None. A method counts even if `create_replica_methods` does not list it.
+    """Returns the first configured archive, or None. Raises ServerError.
 
-    `program` returns the path of a PostgreSQL program. Raises ServerError.
+    A replica method counts even if `create_replica_methods` does not list it. `program` returns the path of a PostgreSQL
+    program.
     """
     if repositories := own_repositories(options, data_dir):
         return repositories[0]
     if directory := options.section.get("backup_directory"):
         return Directory(Path(str(directory)), program)
     methods = [section for section in options.section.values() if isinstance(section, Mapping) and "command" in section]
-    return next((found for section in methods for read in _PROGRAMS if (found := read(section)) is not None), None)
+    return next((found for section in methods for read in _METHOD_PARSERS if (found := read(section)) is not None), None)

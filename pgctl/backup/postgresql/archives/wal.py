@@ -22,14 +22,17 @@ _FETCH_WITHIN = 120.0
 
 
 def restore_command(instance: Instance, source: Source | None = None) -> str:
-    """The command of this or the first archive, or else the configured one; empty without both. Raises ServerError."""
+    """Returns the restore_command for `source`, or else for the first archive. Raises ServerError.
+
+    If the archive has no command of its own, the server's configured one is returned, which may be empty.
+    """
     source = source or sources.first_configured(instance.options, instance.program, instance.data_dir)
     return (source.fetch_command if source is not None else "") or config_files.restore_command(instance)
 
 
 @dataclass(frozen=True, slots=True)
 class Fetcher:
-    """`place` is a private directory for the fetched files."""
+    """Fetches files from the archive with `command`, one at a time, into its private `directory`."""
 
     instance: Instance
     command: str
@@ -41,9 +44,9 @@ class Fetcher:
         return self.directory / "fetched"
 
     def fetch(self, name: str) -> Path | None:
-        """The file, until the next call; None if the command fails. Raises ServerError if it hangs or is cancelled.
+        """Fetches a file, and returns its path, which is valid until the next call; None if the command fails.
 
-        The command's output is dropped, as it may hold a secret.
+        Raises ServerError if the command hangs or is cancelled. Its output is dropped, as it may hold a secret.
         """
         instance = self.instance
         path = self.file
@@ -51,25 +54,25 @@ class Fetcher:
         text = archive.expand_placeholders(self.command, path=shlex.quote(str(path)), name=name, r="0" * 24)
         cwd = instance.data_dir if instance.data_dir.is_dir() else self.directory
         try:
-            done = instance.run(["/bin/sh", "-c", text], instance.after(_FETCH_WITHIN), cwd=cwd, own_locale=True,
+            result = instance.run(["/bin/sh", "-c", text], instance.after(_FETCH_WITHIN), cwd=cwd, own_locale=True,
                                 cancelled=instance.cancelled)  # fmt: skip
         except ServerError as error:
             raise ServerError(f"could not fetch {name} from the archive", detail=error.message) from error
-        return path if done.ok and path.is_file() else None
+        return path if result.ok and path.is_file() else None
 
     def history(self, timeline: int) -> TimelineHistory | None:
-        """None if the archive has no history file of this timeline, or only a placeholder. Raises ServerError."""
+        """Fetches and parses a timeline's history file; None if it is missing or a placeholder. Raises ServerError."""
         path = self.fetch(continuity.history_name(timeline))
-        found = timelines.parse(timeline, files.read_text(path) or "") if path is not None else None
-        return found if found is not None and found.switches else None
+        history = timelines.parse(timeline, files.read_text(path) or "") if path is not None else None
+        return history if history is not None and history.switches else None
 
 
 @contextmanager
 def fetching(instance: Instance, command: str) -> Iterator[Fetcher]:
-    """Raises ServerError, also for an OSError in the block."""
+    """Yields a `Fetcher` with a temporary directory. Raises ServerError, also for an OSError in the block."""
     hint = "TMPDIR must name a directory that this user may write, with space for a few WAL segments."
     with (
         explained("could not read WAL from the archive", hint=hint),
-        tempfile.TemporaryDirectory(prefix="pgctl-wal-", ignore_cleanup_errors=True) as place,
+        tempfile.TemporaryDirectory(prefix="pgctl-wal-", ignore_cleanup_errors=True) as directory,
     ):
-        yield Fetcher(instance, command, Path(place))
+        yield Fetcher(instance, command, Path(directory))
