@@ -63,7 +63,7 @@ def test_each_backup_reaches_what_a_recovery_reaches(archive):
 @given(archives())
 def test_holes_are_exactly_the_segments_lost_since_the_oldest_backup(archive):
     backups, line, names, whole = archive
-    found = continuity.check(backups, line, WalFiles.of(names), SIZE, archived=whole[LAST])
+    found = continuity.check(backups, line, WalFiles.of(names), SIZE, last_archived=whole[LAST])
     holes = [hole for hole in found.holes if not hole.first.endswith(".history")]
     listed = [each for hole in holes for each in whole[whole.index(hole.first) : whole.index(hole.last) + 1]]
     first = min(backup.start_lsn for backup in backups) // SIZE
@@ -76,7 +76,7 @@ def test_holes_are_exactly_the_segments_lost_since_the_oldest_backup(archive):
 def test_the_loss_of_the_newest_archived_segments_is_a_hole(lost):
     """No later file shows the gap: only the server knows that it has archived them."""
     backup, whole = Backup("monday", 10, 1, SIZE + 9), [name(1, number) for number in range(6)]
-    found = continuity.check([backup], TimelineHistory(1), WalFiles.of(whole[:-lost]), SIZE, archived=whole[-1])
+    found = continuity.check([backup], TimelineHistory(1), WalFiles.of(whole[:-lost]), SIZE, last_archived=whole[-1])
     assert found.holes == ((whole[-lost], whole[-1], lost),)
     assert found.current is None and found.periods[0].last == whole[-lost - 1]
 

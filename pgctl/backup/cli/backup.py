@@ -1,4 +1,4 @@
-"""`pgctl backup`: the backups that the cluster takes, and their restore tests."""
+"""Has `pgctl backup` with its subcommands `list`, `now` and `verify`. The others are in `enable` and `bootstrap`."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -28,135 +28,157 @@ def list_(context: CommandContext, cluster: str | None) -> ExitCode:
     The leader reads each repository, and checks that its WAL is continuous. Exits with status 1 if there is a problem, and
     with status 3 if the leader did not read a repository.
     """
-    found = context.read_cluster(cluster)
-    if repository.location_after_promotion(found.settings):
-        raise runs.not_enabled_error(found)
-    if not repository.location_in_use(found.settings):
-        return context.print_output(_of_own_archive(context, found))
+    current_cluster = context.read_cluster(cluster)
+    if repository.location_after_promotion(current_cluster.settings):
+        raise runs.not_enabled_error(current_cluster)
+    if not repository.location_in_use(current_cluster.settings):
+        return context.print_output(_list_unmanaged_backups(context, current_cluster))
     readings = {
-        ordinal: _read(context, found, ordinal) for ordinal in repository.configured_locations(found.settings.postgresql)
+        ordinal: _read_repository(context, current_cluster, ordinal)
+        for ordinal in repository.configured_locations(current_cluster.settings.postgresql)
     }
     state = BackupState(*(state for state, _ in readings.values()))
-    return context.print_output(render(state, {ordinal: listed for ordinal, (_, listed) in readings.items()}))
+    return context.print_output(render(state, {ordinal: backups for ordinal, (_, backups) in readings.items()}))
 
 
-def _read(context: CommandContext, cluster: Cluster, ordinal: Ordinal) -> tuple[RepositoryState, list[Run] | None]:
-    """Has the leader read a repository, and returns its state and its backups; without an answer, the DCS's and None."""
+def _read_repository(
+    context: CommandContext, cluster: Cluster, ordinal: Ordinal
+) -> tuple[RepositoryState, list[Run] | None]:
+    """Asks the leader to read a repository, and returns its state and its backups.
+
+    Without an answer it warns, and returns the state from the DCS, with None for the backups.
+    """
     leader = cluster.leader_member
     context.print_status(ordinal.about("reading the repository"))
-    result = leader and member_operations.call(context, leader, operations.READ_REPOSITORY, RepositoryRequest(ordinal))
-    why = result.text if result else "there is no leader"
-    if result and (contents := result.read(operations.READ_REPOSITORY)):
-        if contents.which == ordinal:
-            return contents.state, list(contents.backups)
-        why = "the leader's agent is too old for it"
+    result = (
+        member_operations.call(context, leader, operations.READ_REPOSITORY, RepositoryRequest(ordinal)) if leader else None
+    )
+    reason = result.text if result else "there is no leader"
+    if result and (listing := result.read(operations.READ_REPOSITORY)):
+        if listing.which == ordinal:
+            return listing.state, list(listing.backups)
+        reason = "the leader's agent is too old for it"
     state = cluster.backup.of(ordinal)
-    since = _time(state.checked_at) or "never"
-    context.warn(ordinal.about(f"the repository was not read now ({why}); this is as of {since}"))
+    checked_at = _show_time(state.checked_at) or "never"
+    context.warn(ordinal.about(f"the repository was not read now ({reason}); this is as of {checked_at}"))
     return state, None
 
 
-def _of_own_archive(context: CommandContext, cluster: Cluster) -> CommandOutput:
-    """The backups that the user's own tool has taken."""
+def _list_unmanaged_backups(context: CommandContext, cluster: Cluster) -> CommandOutput:
+    """Lists the backups that the user's own tool has taken. Raises PgctlError if there is no such archive."""
     leader = cluster.leader_member
-    result = leader and member_operations.call(context, leader, operations.LIST_BACKUPS, None)
-    found = result.read(operations.LIST_BACKUPS) if result else None
-    if found is None:
-        why = str(result.failure) if result else "there is no leader to ask for an archive of your own"
+    result = member_operations.call(context, leader, operations.LIST_BACKUPS, None) if leader else None
+    backup_list = result.read(operations.LIST_BACKUPS) if result else None
+    if backup_list is None:
+        reason = str(result.failure) if result else "there is no leader to ask for an archive of your own"
         hint = "Run `pgctl backup enable REPOSITORY`, unless another program takes them."
-        raise PgctlError(f"pgctl takes no backups of {cluster.scope}, and could list no others", detail=why, hint=hint)
-    listed = [Run("", ended=each.ended, label=each.label, size=each.size) for each in found.backups]
-    table = _table(listed)
-    value = {"repository": found.archive, "backups": list(map(_value, listed))}
-    return CommandOutput((f"In {found.archive}, which pgctl neither fills nor tests:", table), table, value)
+        raise PgctlError(f"pgctl takes no backups of {cluster.scope}, and could list no others", detail=reason, hint=hint)
+    backups = [Run("", ended=backup.ended, label=backup.label, size=backup.size) for backup in backup_list.backups]
+    table = _backup_table(backups)
+    value = {"repository": backup_list.archive, "backups": list(map(_run_json, backups))}
+    return CommandOutput((f"In {backup_list.archive}, which pgctl neither fills nor tests:", table), table, value)
 
 
-def render(state: BackupState, listed: Mapping[Ordinal, Sequence[Run] | None]) -> CommandOutput:
-    """The value has the first repository at its top, with the problems of both, and the other one in `second`.
+def render(state: BackupState, backups: Mapping[Ordinal, Sequence[Run] | None]) -> CommandOutput:
+    """Returns the output of `pgctl backup list`. `backups` has None for a repository that could not be read now.
 
-    `listed` has None for a repository that was not read now.
+    In JSON the first repository is at the top level, with the problems of both, and the other one is under `second`.
     """
-    problems = [each.text for each in state.problems]
-    value = _document(state.first, listed[Ordinal.FIRST]) | {"problems": problems}
-    if Ordinal.SECOND in listed:
-        value["second"] = _document(state.second, listed[Ordinal.SECOND])
-    shown: list[str | Table] = []
+    problems = [problem.text for problem in state.problems]
+    value = _repository_json(state.first, backups[Ordinal.FIRST]) | {"problems": problems}
+    if Ordinal.SECOND in backups:
+        value["second"] = _repository_json(state.second, backups[Ordinal.SECOND])
+    blocks: list[str | Table] = []
     warnings = list(problems)
-    for ordinal, backups_in in listed.items():
-        one = state.of(ordinal)
-        shown += [""] if shown else []
-        shown += [f"{name + ':':<19}{text}" for name, text in _summary(one, ordinal, was_read=backups_in is not None)]
-        shown += [_table(backups_in)] if backups_in else []
-        warnings += map(ordinal.about, (*(f"before the last backup {each}" for each in one.gaps), *one.member_error_lines))
-    without_problems = ExitCode.UNKNOWN if None in listed.values() else ExitCode.DONE
-    code = ExitCode.FAILED if problems else without_problems
-    return CommandOutput(tuple(shown), _table(listed[Ordinal.FIRST] or ()), value, tuple(warnings), code)
+    for ordinal, repository_backups in backups.items():
+        repository_state = state.of(ordinal)
+        if blocks:
+            blocks.append("")
+        for label, text in _summary_lines(repository_state, ordinal, was_read=repository_backups is not None):
+            blocks.append(f"{label + ':':<19}{text}")
+        if repository_backups:
+            blocks.append(_backup_table(repository_backups))
+        warnings += [ordinal.about(f"before the last backup {gap}") for gap in repository_state.gaps]
+        warnings += [ordinal.about(line) for line in repository_state.member_error_lines]
+    code_without_problems = ExitCode.UNKNOWN if None in backups.values() else ExitCode.DONE
+    code = ExitCode.FAILED if problems else code_without_problems
+    return CommandOutput(tuple(blocks), _backup_table(backups[Ordinal.FIRST] or ()), value, tuple(warnings), code)
 
 
-def _document(state: RepositoryState, listed: Sequence[Run] | None) -> dict[str, object]:
-    earliest, latest = (0, 0) if listed is None else state.restorable
+def _repository_json(state: RepositoryState, backups: Sequence[Run] | None) -> dict[str, object]:
+    earliest, latest = (0, 0) if backups is None else state.restorable
     return {
         "repository": state.repository,
-        "checked_at": _time(state.checked_at),
-        "restorable_from": _time(earliest),
-        "restorable_to": _time(latest),
+        "checked_at": _show_time(state.checked_at),
+        "restorable_from": _show_time(earliest),
+        "restorable_to": _show_time(latest),
         "restore_options": state.restore_options.split(),
-        **{name: _value(getattr(state, name)) for name in ("last_backup", "running", "last_test", "testing")},
-        "problems": [each.text for each in state.problems],
+        **{name: _run_json(getattr(state, name)) for name in ("last_backup", "running", "last_test", "testing")},
+        "problems": [problem.text for problem in state.problems],
         "gaps": list(state.gaps),
-        "backups": list(map(_value, listed or ())),
+        "backups": list(map(_run_json, backups or ())),
     }
 
 
-def _restorable(state: RepositoryState, *, was_read: bool) -> str:
+def _describe_restorable(state: RepositoryState, *, was_read: bool) -> str:
     if state.repository_error or not state.checked_at:
         return "unknown"
-    period = f"from {_time(state.restorable_from)} to {_time(state.restorable_to)}" if state.restorable_from else "nothing"
+    period = (
+        f"from {_show_time(state.restorable_from)} to {_show_time(state.restorable_to)}"
+        if state.restorable_from
+        else "nothing"
+    )
     if not was_read:
         return f"unknown; at the last check: {period}"
     return f"in doubt; there are backups and WAL {period}" if state.restorable_from and state.failed_test else period
 
 
-def _summary(state: RepositoryState, ordinal: Ordinal, *, was_read: bool) -> Iterator[tuple[str, str]]:
-    last = state.last_backup
+def _summary_lines(state: RepositoryState, ordinal: Ordinal, *, was_read: bool) -> Iterator[tuple[str, str]]:
+    last_backup = state.last_backup
     test = state.last_test
     yield "Repository" if ordinal is Ordinal.FIRST else "Second repository", state.repository
-    yield "Restorable", _restorable(state, was_read=was_read)
+    yield "Restorable", _describe_restorable(state, was_read=was_read)
     if state.restore_options:
         yield "Without pgctl", f"`pgbackrest restore` needs {state.restore_options}"
-    missing = "none" if was_read and not state.repository_error else "none known"
-    yield "Last backup", f"{_time(last.ended)}, {last.kind}, took {show_duration(last.duration)}" if last else missing
+    without_backup = "none" if was_read and not state.repository_error else "none known"
+    if last_backup:
+        took = show_duration(last_backup.duration)
+        yield "Last backup", f"{_show_time(last_backup.ended)}, {last_backup.kind}, took {took}"
+    else:
+        yield "Last backup", without_backup
     result = "failed" if test is None or test.error else f"passed, took {show_duration(test.duration)}"
-    yield "Last restore test", f"{_time(test.ended)} on {test.member}, {result}" if test else "none"
+    yield "Last restore test", f"{_show_time(test.ended)} on {test.member}, {result}" if test else "none"
     for run in filter(None, (state.running, state.testing)):
-        yield "Running", f"{runs.title(run)} on {run.member} since {_time(run.started)}, {run.progress or 'starting'}"
+        yield "Running", f"{runs.title(run)} on {run.member} since {_show_time(run.started)}, {run.progress or 'starting'}"
 
 
-def _table(listed: Sequence[Run]) -> Table:
+def _backup_table(backups: Sequence[Run]) -> Table:
     rows = tuple(
         (
             run.label,
             run.kind,
-            _time(run.ended) or "",
+            _show_time(run.ended) or "",
             show_duration(run.duration, compact=True) if run.started else "",
             show_bytes(run.size),
         )
-        for run in listed
+        for run in backups
     )
     return Table(("Backup", "Kind", "Ended", "Took", "Size"), rows, frozenset({3, 4}))
 
 
-def _time(seconds: float) -> str | None:
+def _show_time(seconds: float) -> str | None:
     return times.to_text(times.local_time(Wall(seconds))) if seconds else None
 
 
-def _value(run: Run | None) -> dict[str, object] | None:
+def _run_json(run: Run | None) -> dict[str, object] | None:
     if run is None:
         return None
-    took = round(run.duration, 1) if run.started and run.ended else None
-    value = {**run._asdict(), "started": _time(run.started), "ended": _time(run.ended), "seconds": took}
+    seconds = round(run.duration, 1) if run.started and run.ended else None
+    value = {**run._asdict(), "started": _show_time(run.started), "ended": _show_time(run.ended), "seconds": seconds}
     internal = ("number", "failures", "progressed")
-    return {name: each for name, each in value.items() if each not in (None, "") and name not in internal}
+    return {
+        name: field_value for name, field_value in value.items() if field_value not in (None, "") and name not in internal
+    }
 
 
 @options.command("now")
@@ -170,7 +192,7 @@ def now(context: CommandContext, cluster: str | None, full: bool, ordinal: Ordin
     It continues after Ctrl-C, and after a failover the next primary repeats it. The command ends when the backup is
     complete in the repository.
     """
-    return _run(context, cluster, ordinal, FULL if full else INCREMENTAL, wait=not no_wait)
+    return _request_and_follow(context, cluster, ordinal, FULL if full else INCREMENTAL, wait=not no_wait)
 
 
 @options.command("verify")
@@ -184,17 +206,17 @@ def verify(context: CommandContext, cluster: str | None, ordinal: Ordinal, no_wa
     removes it all. The cluster is not touched, and no subscription or scheduled job runs in the restored server.
     The command ends when the test has passed.
     """
-    return _run(context, cluster, ordinal, RESTORE_TEST, wait=not no_wait)
+    return _request_and_follow(context, cluster, ordinal, RESTORE_TEST, wait=not no_wait)
 
 
-def _run(context: CommandContext, name: str | None, ordinal: Ordinal, kind: str, *, wait: bool) -> ExitCode:
+def _request_and_follow(context: CommandContext, name: str | None, ordinal: Ordinal, kind: str, *, wait: bool) -> ExitCode:
     cluster = context.read_cluster(name)
-    before = runs.request(context, cluster, ordinal, kind)
+    earlier_runs = runs.request(context, cluster, ordinal, kind)
     if not wait:
         line = "It is requested. That is only the beginning: `pgctl backup list` shows the progress and the result."
         return context.print_output(formats.single_result(line, {"kind": kind, "result": "requested"}))
-    run = runs.follow(context, cluster.scope, ordinal, kind, before)
-    return context.print_output(formats.single_result(runs.describe(run), {**(_value(run) or {}), "result": "done"}))
+    run = runs.follow(context, cluster.scope, ordinal, kind, earlier_runs)
+    return context.print_output(formats.single_result(runs.describe(run), {**(_run_json(run) or {}), "result": "done"}))
 
 
 backup = click.Group(

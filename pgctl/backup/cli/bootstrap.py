@@ -1,4 +1,4 @@
-"""`pgctl backup bootstrap`: the bootstrap method by which a cluster begins with a backup where `pgctl setup` cannot run."""
+"""Has `pgctl backup bootstrap`, a bootstrap method that restores a backup where `pgctl setup` cannot run."""
 
 import os
 import re
@@ -21,10 +21,10 @@ from pgctl.primitives.errors import PgctlError, RequestRefused, explained
 from pgctl.setup import host
 
 _RESTORED_WITHIN = 7 * 86400.0
-_OF_THIS_HOST = (
+_HOST_SPECIFIC_PARAMETERS = (
     r"ssl.*|archive_(mode|command|library)|log_(directory|filename)|shared_buffers|effective_cache_size|huge_pages"
 )
-_SCHEDULE = r"backup_.*|restore_test_interval|maximum_backup_age"
+_SCHEDULE_SETTINGS = r"backup_.*|restore_test_interval|maximum_backup_age"
 
 
 @options.command("bootstrap", formatted=False)
@@ -48,7 +48,7 @@ def bootstrap(
     copy: bool,
     take_over: bool,
     datadir: str,
-    **given: Any,
+    **repository_options: Any,
 ) -> None:
     """Restore a backup as an agent's bootstrap method.
 
@@ -64,23 +64,26 @@ def bootstrap(
         if data_dir.exists() and any(data_dir.iterdir()):
             raise RequestRefused(f"{data_dir} is not empty", hint="To restore a cluster that exists, use `pgctl recover`.")
         target = times.parse_past(to, context.local_time())
-        source = from_backup.read_repository(location, RepositoryOptions(**given), needs_permanent_keys=False)
+        source = from_backup.read_repository(location, RepositoryOptions(**repository_options), needs_permanent_keys=False)
         source = from_backup.repository_as_of(source, times.parse_past(as_of, context.local_time()))
-        chosen = from_backup.choose_restore(context, source, target, label, timeline)
-        if not (copy or take_over) and (sign := from_backup.find_sign_of_life(context, source)):
+        plan = from_backup.choose_restore(context, source, target, label, timeline)
+        if not (copy or take_over) and (sign_of_life := from_backup.find_sign_of_life(context, source)):
             # A refusal would reach nobody, and the agent would repeat it until the old cluster is unreachable for once.
-            context.warn(f"the old cluster still runs ({sign}), so --copy is implied; --take-over would replace it")
+            context.warn(f"the old cluster still runs ({sign_of_life}), so --copy is implied; --take-over would replace it")
             copy = True
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command
         for name, text in repository.render_files(source, directory, {"pg1-path": data_dir}).items():
             _write(directory / name, text)
         context.hint_if_interrupted = f"Empty {data_dir} before the next attempt."
-        _restore(origin.bootstrap_method(chosen, directory, data_dir, copy=copy), data_dir)
+        _restore(origin.bootstrap_method(plan, directory, data_dir, copy=copy), data_dir)
         _keep_former_settings(directory, data_dir)
 
 
 def _restore(method: Mapping[str, object], data_dir: Path) -> None:
-    """The agent takes the recovery settings out of postgresql.auto.conf when the recovery has ended."""
+    """Runs the bootstrap method's command, and writes its recovery settings into postgresql.auto.conf.
+
+    The agent removes them from there when the recovery has ended.
+    """
     host.run(shlex.split(str(method["command"])), timeout=_RESTORED_WITHIN)
     recovery = {name: str(value) for name, value in json_values.fields(method["recovery_conf"]).items()}
     path = data_dir / "postgresql.auto.conf"
@@ -90,7 +93,7 @@ def _restore(method: Mapping[str, object], data_dir: Path) -> None:
 
 
 def _write(path: Path, text: str, mode: str = "w") -> None:
-    """A new file is for the owner alone. Raises OSError."""
+    """Writes the text and syncs it to disk. A new file can be read by its owner alone. Raises OSError."""
     with open(path, mode, encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(text)
         file.flush()
@@ -98,20 +101,25 @@ def _write(path: Path, text: str, mode: str = "w") -> None:
 
 
 def _keep_former_settings(directory: Path, data_dir: Path) -> None:
-    """Leaves a file for `pgctl edit-config --apply` beside the data."""
-    settings, rules = (host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES)
-    patch = former_settings(former.with_pg_hba(json_values.fields(json_values.load(settings)), rules))
+    """Writes the former cluster's settings beside the data directory, as a file for `pgctl edit-config --apply`."""
+    settings_text, pg_hba_text = (
+        host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES
+    )
+    patch = former_settings(former.with_pg_hba(json_values.fields(json_values.load(settings_text)), pg_hba_text))
     _write(Path(f"{data_dir}.former-settings.json"), json_values.dump(patch))
 
 
-def former_settings(before: Mapping[str, object]) -> dict[str, object]:
-    """The patch with what applications rely on, and the schedule. Other settings name hosts and programs that are gone."""
-    section = json_values.fields(before.get("postgresql"))
+def former_settings(settings: Mapping[str, object]) -> dict[str, object]:
+    """Returns a patch with the parameters, pg_hba.conf and the backup schedule of the former cluster.
+
+    Its other settings name hosts and programs that are gone.
+    """
+    section = json_values.fields(settings.get("postgresql"))
     parameters = json_values.fields(section.get("parameters")).items()
     return {
-        **{name: value for name, value in before.items() if re.fullmatch(_SCHEDULE, name)},
+        **{name: value for name, value in settings.items() if re.fullmatch(_SCHEDULE_SETTINGS, name)},
         "postgresql": {
-            "parameters": {name: value for name, value in parameters if not re.fullmatch(_OF_THIS_HOST, name)},
+            "parameters": {name: value for name, value in parameters if not re.fullmatch(_HOST_SPECIFIC_PARAMETERS, name)},
             "pg_hba": list(json_values.texts(section.get("pg_hba"))),
         },
     }

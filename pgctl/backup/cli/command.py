@@ -1,4 +1,4 @@
-"""`pgctl recover`: point-in-time recovery."""
+"""Has `pgctl recover`, the command for point-in-time recovery."""
 
 from datetime import datetime
 
@@ -48,51 +48,81 @@ def recover(
     if only and name is None:
         raise UsageError("--only needs --member", hint="Name a member that the cluster can do without.")
     to = plan.parse_target(context, target)
-    found = context.read_cluster(cluster)
-    statuses = member_operations.ask_status(context, found.members)
-    member = plan.select_member(found, statuses, name, to, only=only)
+    current_cluster = context.read_cluster(cluster)
+    statuses = member_operations.ask_status(context, current_cluster.members)
+    member = plan.select_member(current_cluster, statuses, name, to, only=only)
     if dry_run:
         permission.check(context, (member,), operations.RECOVER.path)
-    there = any(follow.has_recovery_target(status, to) for status in statuses if status.name == member.name)
-    wanted = None if there else plan.make(context, found, member, to)
+    has_target = any(follow.has_recovery_target(status, to) for status in statuses if status.name == member.name)
+    recovery_plan = None if has_target else plan.make(context, current_cluster, member, to)
     if not only:
-        plan.check_handover(context, found, member, to, wanted.backup.size if wanted else 0)
-    if dry_run and wanted is not None:
-        wanted = plan.check_archive(context, member, to, wanted)
-    expected = plan.forecast(found, member, to, wanted, only=only)
+        plan.check_handover(context, current_cluster, member, to, recovery_plan.backup.size if recovery_plan else 0)
+    if dry_run and recovery_plan is not None:
+        recovery_plan = plan.check_archive(context, member, to, recovery_plan)
+    expected = plan.forecast(current_cluster, member, to, recovery_plan, only=only)
     if dry_run:
-        return context.print_output(forecast.render(found.scope, expected))
+        return context.print_output(forecast.render(current_cluster.scope, expected))
     context.print_message(*expected.steps, *forecast.costs(expected))
-    if not force and not (there and only):
-        prompt.confirm(f"Restore {member.name}?" if only else f"Recover {found.scope} to {times.to_exact_text(to)}?")
-    again = plan.resume_command(found.scope, member, to, only=only)
-    before = follow.last_recovery_time(context, member)
-    if plan.has_only_leader(found) and not only:
-        context.sent_requests.append(f"recovery of {member.name}, which changes over by itself and cannot be withdrawn")
-        if not there:
-            follow.request_recovery(context, member, to)
-        follow.wait_for_only_member(context, member, before, again)
-        follow.print_repository(context, found, member)
-        return _finish(context, found, member, to)
-    if not there:
-        cancel = f"`pgctl reinit {found.scope} {member.name}` cancels it"
-        context.sent_requests.append(f"recovery of {member.name}. {again} continues it; {cancel}")
-        follow.request_recovery(context, member, to)
-    text = follow.wait_for_recovery(context, found.scope, member, to, None if there else before)
-    follow.print_repository(context, found, member)
+    changes_nothing = has_target and only
+    if not force and not changes_nothing:
+        question = f"Restore {member.name}?" if only else f"Recover {current_cluster.scope} to {times.to_exact_text(to)}?"
+        prompt.confirm(question)
+    if plan.has_only_leader(current_cluster) and not only:
+        return _recover_only_member(context, current_cluster, member, to, has_target=has_target)
+    result_text = _recover_standby(context, current_cluster, member, to, has_target=has_target, only=only)
     if only:
-        value = {"cluster": found.scope, "member": member.name, "to": times.to_exact_text(to)}
-        context.print_output(formats.single_result(f"{member.name} {text}.", {**value, "result": "restored"}))
-        _print_links(context, member, plan.resume_command(found.scope, member, to, only=False))
-        _print_usage(context, found, member)
+        _print_restored_member(context, current_cluster, member, to, result_text)
         return ExitCode.DONE
-    context.print_message(f"{member.name} {text}.")
-    now = context.read_cluster(found.scope)  # another member may be the leader by now
-    context.sent_requests[:] = [
-        f"{member.name} becomes the leader of {found.scope}, with the data of {times.to_exact_text(to)}"
-    ]
-    follow.hand_over(context, now, member, to, again)
-    return _finish(context, now, member, to)
+    context.print_message(f"{member.name} {result_text}.")
+    return _promote_recovered(context, current_cluster.scope, member, to)
+
+
+def _recover_only_member(
+    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, has_target: bool
+) -> ExitCode:
+    """Recovers a cluster of one member, whose agent switches to the recovered data by itself.
+
+    `has_target` means that the member has this recovery target already, so that nothing is requested.
+    """
+    resume_command = plan.resume_command(cluster.scope, member, to, only=False)
+    previous_recovery_time = follow.last_recovery_time(context, member)
+    context.sent_requests.append(f"recovery of {member.name}, which changes over by itself and cannot be withdrawn")
+    if not has_target:
+        follow.request_recovery(context, member, to)
+    follow.wait_for_only_member(context, member, previous_recovery_time, resume_command)
+    follow.print_repository(context, cluster, member)
+    return _finish(context, cluster, member, to)
+
+
+def _recover_standby(
+    context: CommandContext, cluster: Cluster, member: Member, to: datetime, *, has_target: bool, only: bool
+) -> str:
+    """Requests the recovery unless the member `has_target` already, waits for it, and returns the member's last status."""
+    resume_command = plan.resume_command(cluster.scope, member, to, only=only)
+    previous_recovery_time = follow.last_recovery_time(context, member)
+    if not has_target:
+        cancel = f"`pgctl reinit {cluster.scope} {member.name}` cancels it"
+        context.sent_requests.append(f"recovery of {member.name}. {resume_command} continues it; {cancel}")
+        follow.request_recovery(context, member, to)
+    text = follow.wait_for_recovery(context, cluster.scope, member, to, None if has_target else previous_recovery_time)
+    follow.print_repository(context, cluster, member)
+    return text
+
+
+def _print_restored_member(context: CommandContext, cluster: Cluster, member: Member, to: datetime, text: str) -> None:
+    """Prints the result of --only, and how to use the restored member."""
+    value = {"cluster": cluster.scope, "member": member.name, "to": times.to_exact_text(to)}
+    context.print_output(formats.single_result(f"{member.name} {text}.", {**value, "result": "restored"}))
+    _print_outside_links(context, member, plan.resume_command(cluster.scope, member, to, only=False))
+    _print_usage(context, cluster, member)
+
+
+def _promote_recovered(context: CommandContext, scope: str, member: Member, to: datetime) -> ExitCode:
+    """Makes the recovered member the leader, and prints the result."""
+    cluster = context.read_cluster(scope)  # another member may be the leader by now
+    context.sent_requests[:] = [f"{member.name} becomes the leader of {scope}, with the data of {times.to_exact_text(to)}"]
+    follow.hand_over(context, cluster, member, to, plan.resume_command(scope, member, to, only=False))
+    return _finish(context, cluster, member, to)
 
 
 def _finish(context: CommandContext, before: Cluster, member: Member, to: datetime) -> ExitCode:
@@ -108,15 +138,15 @@ def _finish(context: CommandContext, before: Cluster, member: Member, to: dateti
     return code
 
 
-def _print_links(context: CommandContext, member: Member, promote: str) -> None:
-    """Lists what the restored member does not run, and what it may still reach."""
+def _print_outside_links(context: CommandContext, member: Member, promote_command: str) -> None:
+    """Lists the restored member's subscriptions and scheduled jobs, which do not run, and its foreign servers."""
     result = member_operations.call(context, member, operations.LIST_LINKS, None)
     if (links := result.read(operations.LIST_LINKS)) is None:
-        why = "its agent is too old, and may have run them for a moment" if result.status == 200 else result.text
-        context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {why}")
+        reason = "its agent is too old, and may have run them for a moment" if result.status == 200 else result.text
+        context.warn(f"{member.name} did not list its subscriptions, scheduled jobs and foreign servers: {reason}")
         return
-    switch_on = f"they run again if the whole cluster continues from here, by {promote}"
-    if lines := outside_links.report_on_standby(links, switch_on):
+    how_to_enable = f"they run again if the whole cluster continues from here, by {promote_command}"
+    if lines := outside_links.report_on_standby(links, how_to_enable):
         context.print_message(*lines)
 
 

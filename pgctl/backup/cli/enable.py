@@ -1,4 +1,7 @@
-"""`pgctl backup enable` and `disable`. Each step may be repeated. Nothing changes before every member has passed."""
+"""Has `pgctl backup enable` and `disable`.
+
+`enable` changes no setting before every member has shown that it can use the repository. Each of its steps may be repeated.
+"""
 
 import secrets
 from collections.abc import Callable, Sequence
@@ -53,7 +56,7 @@ def enable(
     take_over: bool,
     restart: bool | None,
     no_wait: bool,
-    **given: Any,
+    **repository_options: Any,
 ) -> ExitCode:
     """Archive WAL and take encrypted backups, from now on.
 
@@ -64,45 +67,47 @@ def enable(
     The command ends when the first backup is complete. With --no-wait, or without a restart that is needed, it ends earlier,
     and says so.
     """
-    patch = _retention(ordinal, retention)
-    wanted = questions.read_repository(location, RepositoryOptions(**given), secrets.token_hex(16))
-    found = context.read_cluster(cluster)
-    leader = _leader(found)
-    if ordinal is Ordinal.SECOND and not repository.location_in_use(found.settings):
-        raise RequestRefused(f"{found.scope} has no first repository", hint="Leave out --second.")
-    _warn_of_plain_http(context, found)
-    if expiry := kinds.expiry(wanted.options):
-        end = f"{expiry:%Y-%m-%dT%H:%M:%SZ}"
-        context.warn(f"the signature expires at {end}, and archiving stops then: run this command again before that")
-    steps = _Steps(context, found, ordinal, wanted)
-    checks = steps.check(leader)
-    if ordinal is Ordinal.FIRST and any(each.foreign_archive for each in checks.values()) and not replaces:
+    patch = _retention_patch(ordinal, retention)
+    new_repository = questions.read_repository(location, RepositoryOptions(**repository_options), secrets.token_hex(16))
+    current_cluster = context.read_cluster(cluster)
+    leader = _require_primary(current_cluster)
+    if ordinal is Ordinal.SECOND and not repository.location_in_use(current_cluster.settings):
+        raise RequestRefused(f"{current_cluster.scope} has no first repository", hint="Leave out --second.")
+    _warn_of_plain_http(context, current_cluster)
+    if expiry := kinds.expiry(new_repository.options):
+        expires_at = f"{expiry:%Y-%m-%dT%H:%M:%SZ}"
+        context.warn(f"the signature expires at {expires_at}, and archiving stops then: run this command again before that")
+    setup = _RepositorySetup(context, current_cluster, ordinal, new_repository)
+    checks = setup.check(leader)
+    if ordinal is Ordinal.FIRST and any(check.foreign_archive for check in checks.values()) and not replaces:
         _confirm_replacement()
-    if (other := checks[leader.name].other_history) and not take_over:
-        _confirm_take_over(context, other)
-    steps.install(leader)
+    if (other_owner := checks[leader.name].other_history) and not take_over:
+        _confirm_take_over(context, other_owner)
+    setup.install(leader)
     if ordinal is Ordinal.FIRST:
-        patch["postgresql"] = repository.patch_to_enable(wanted.location, found.settings.postgresql)
+        patch["postgresql"] = repository.patch_to_enable(new_repository.location, current_cluster.settings.postgresql)
     else:
-        patch["postgresql"] = {repository.SETTINGS[ordinal]: wanted.location}
-    settings_operations.change(context, found, patch, "backups")
+        patch["postgresql"] = {repository.SETTINGS[ordinal]: new_repository.location}
+    settings_operations.change(context, current_cluster, patch, "backups")
     context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
     second = " --second" if ordinal is Ordinal.SECOND else ""
-    context.withdrawal_hint = f"`pgctl backup disable {found.scope}{second}` turns them off."
-    if any(each.needs_restart for each in checks.values()) and not _restart(context, found, checks, restart):
+    context.withdrawal_hint = f"`pgctl backup disable {current_cluster.scope}{second}` turns them off."
+    if any(check.needs_restart for check in checks.values()) and not _restart_if_wanted(
+        context, current_cluster, checks, restart
+    ):
         return ExitCode.DONE
-    also = "" if ordinal is Ordinal.FIRST else f", also in {wanted.location}"
-    context.print_message(f"{found.scope} archives its WAL, and takes backups by itself{also}.")
+    also = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
+    context.print_message(f"{current_cluster.scope} archives its WAL, and takes backups by itself{also}.")
     if no_wait:
         context.print_message("The first backup is only requested: `pgctl backup list` shows its progress and its result.")
     else:
-        before = found.backup.of(ordinal).runs
-        context.print_message(runs.describe(runs.follow(context, found.scope, ordinal, INCREMENTAL, before)))
+        earlier_runs = current_cluster.backup.of(ordinal).runs
+        context.print_message(runs.describe(runs.follow(context, current_cluster.scope, ordinal, INCREMENTAL, earlier_runs)))
     return ExitCode.DONE
 
 
-def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
-    """The patch for the settings. Raises UsageError."""
+def _retention_patch(ordinal: Ordinal, text: str | None) -> dict[str, object]:
+    """Returns the patch of the settings for the value of --retention. Raises UsageError."""
     if text is None:
         return {}
     setting = settings_table.BY_NAME[repository.RETENTIONS[ordinal]]
@@ -121,57 +126,62 @@ def _retention(ordinal: Ordinal, text: str | None) -> dict[str, object]:
     return patch
 
 
-class _Steps:
+class _RepositorySetup:
     """Has the members check a repository, and then gives them its keys. The methods raise PgctlError."""
 
-    def __init__(self, context: CommandContext, cluster: Cluster, ordinal: Ordinal, wanted: Repository) -> None:
+    def __init__(self, context: CommandContext, cluster: Cluster, ordinal: Ordinal, new_repository: Repository) -> None:
         self._context = context
         self._cluster = cluster
         self._ordinal = ordinal
-        self._invented = not wanted.passphrase
-        self._wanted = wanted._replace(passphrase=wanted.passphrase or secrets.token_urlsafe(32))
+        self._is_passphrase_generated = not new_repository.passphrase
+        self._repository = new_repository._replace(passphrase=new_repository.passphrase or secrets.token_urlsafe(32))
 
     def check(self, leader: Member) -> dict[str, HostCheck]:
+        """Has the leader and then all other members check the repository. Returns their answers by name."""
         checks = self._propose(leader)
-        if self._invented and checks[leader.name].locked:
-            self._context.print_message(f"{self._wanted.location} has backups already.")
-            self._invented = False
-            self._wanted = self._wanted._replace(passphrase=questions.ask_secret("Their passphrase", "--passphrase-file"))
+        if self._is_passphrase_generated and checks[leader.name].locked:
+            self._context.print_message(f"{self._repository.location} has backups already.")
+            self._is_passphrase_generated = False
+            self._repository = self._repository._replace(
+                passphrase=questions.ask_secret("Their passphrase", "--passphrase-file")
+            )
             checks = self._propose(leader)
         self._require_passed(checks)
-        checks |= self._send([each for each in self._cluster.members if each != leader], operations.CHECK_REPOSITORY)
+        checks |= self._send([member for member in self._cluster.members if member != leader], operations.CHECK_REPOSITORY)
         self._require_passed(checks)
-        self._context.print_message(f"{self._wanted.location} can be read and written by {', '.join(sorted(checks))}.")
+        self._context.print_message(f"{self._repository.location} can be read and written by {', '.join(sorted(checks))}.")
         return checks
 
     def install(self, leader: Member) -> None:
+        """Creates the stanza on the leader, stores the digest of the keys in the DCS, and sends the keys to all members."""
         context = self._context
-        if self._invented:  # before anything is encrypted with it
-            context.print_text(f"\nThe passphrase of the backups:\n\n    {self._wanted.passphrase}\n\n")
+        if self._is_passphrase_generated:  # before anything is encrypted with it
+            context.print_text(f"\nThe passphrase of the backups:\n\n    {self._repository.passphrase}\n\n")
             context.print_message(
                 "Keep it outside the cluster. It cannot be changed, and no backup can be read without it.", ""
             )
         context.sent_requests.append("a part of the setup. The same command, with this passphrase, continues it")
         self._require_passed(self._send([leader], operations.CREATE_REPOSITORY))
-        update_state(context, self._cluster.scope, self._ordinal, self._using)
+        update_state(context, self._cluster.scope, self._ordinal, self._with_new_keys)
         self._require_passed(self._send(self._cluster.members, operations.INSTALL_KEYS))
 
-    def _using(self, state: RepositoryState) -> RepositoryState:
-        """Requests a backup, too."""
-        kept = state if state.repository == self._wanted.location else schedule.without_repository(state)
-        return kept._replace(
-            configuration=self._wanted.digest, proposed="", take_over=True, requested=kept.requested or INCREMENTAL
+    def _with_new_keys(self, state: RepositoryState) -> RepositoryState:
+        """Returns the state that names the new keys, and requests the repository's take-over and a backup."""
+        base_state = state if state.repository == self._repository.location else schedule.without_repository(state)
+        return base_state._replace(
+            configuration=self._repository.digest, proposed="", take_over=True, requested=base_state.requested or INCREMENTAL
         )
 
     def _propose(self, leader: Member) -> dict[str, HostCheck]:
-        digest = self._wanted.digest
+        """Stores the digest of the keys in the DCS as a proposal, and has the leader check the repository."""
+        digest = self._repository.digest
         update_state(self._context, self._cluster.scope, self._ordinal, lambda state: state._replace(proposed=digest))
-        self._context.print_status(f"checking {self._wanted.location}")
+        self._context.print_status(f"checking {self._repository.location}")
         return self._send([leader], operations.CHECK_REPOSITORY)
 
     def _send(self, members: Sequence[Member], step: Operation[Proposal, HostCheck]) -> dict[str, HostCheck]:
         checks = {}
-        for result in member_operations.send(self._context, members, step, Proposal(self._wanted, self._ordinal)):
+        for result in member_operations.send(self._context, members, step, Proposal(self._repository, self._ordinal)):
             if check := result.read(step):
                 checks[result.member] = check
             elif result.status == 501:
@@ -183,15 +193,15 @@ class _Steps:
         return checks
 
     def _require_passed(self, checks: dict[str, HostCheck]) -> None:
-        if failed := {name: each for name, each in checks.items() if each.error}:
+        if failed := {name: check for name, check in checks.items() if check.error}:
             raise PgctlError(
-                f"{', '.join(failed)} cannot use {self._wanted.location}",
-                detail="; ".join(dict.fromkeys(each.error for each in failed.values())),
-                hint=" ".join(dict.fromkeys(each.hint for each in failed.values())),
+                f"{', '.join(failed)} cannot use {self._repository.location}",
+                detail="; ".join(dict.fromkeys(check.error for check in failed.values())),
+                hint=" ".join(dict.fromkeys(check.hint for check in failed.values())),
             )
 
 
-def _leader(cluster: Cluster) -> Member:
+def _require_primary(cluster: Cluster) -> Member:
     if cluster.settings.standby_cluster is not None:
         raise RequestRefused("a standby cluster takes no backups", hint="Enable them on the cluster that it follows.")
     if cluster.leader_member is None or not membership.is_leading(cluster.leader_member):
@@ -200,8 +210,8 @@ def _leader(cluster: Cluster) -> Member:
 
 
 def _warn_of_plain_http(context: CommandContext, cluster: Cluster) -> None:
-    places = (urlsplit(member.api_url or "") for member in cluster.members)
-    if any(each.scheme == "http" and each.hostname not in ("127.0.0.1", "::1", "localhost") for each in places):
+    urls = (urlsplit(member.api_url or "") for member in cluster.members)
+    if any(url.scheme == "http" and url.hostname not in ("127.0.0.1", "::1", "localhost") for url in urls):
         context.warn("the members' REST APIs have no TLS, so the repository's keys cross the network unencrypted")
 
 
@@ -224,31 +234,33 @@ def _confirm_replacement() -> None:
     prompt.confirm("The cluster has an archive_command of its own, whose archive would get no more WAL. Replace it?", hint)
 
 
-def _confirm_take_over(context: CommandContext, other: str) -> None:
+def _confirm_take_over(context: CommandContext, other_owner: str) -> None:
     hint = "Name another path. Or, if this cluster is the service and the other one is to stop archiving, add --take-over."
     if not (prompt.is_interactive() or prompt.assumes_yes()):
-        raise RequestRefused("another cluster owns the repository, and nothing was changed", detail=other, hint=hint)
-    context.print_message(f"Another cluster owns the repository: {other}.")
+        raise RequestRefused("another cluster owns the repository, and nothing was changed", detail=other_owner, hint=hint)
+    context.print_message(f"Another cluster owns the repository: {other_owner}.")
     prompt.confirm("That one would stop archiving, and restores would get this cluster's data. Take it over?", hint)
 
 
-def _restart(context: CommandContext, cluster: Cluster, checks: dict[str, HostCheck], wanted: bool | None) -> bool:
+def _restart_if_wanted(
+    context: CommandContext, cluster: Cluster, checks: dict[str, HostCheck], should_restart: bool | None
+) -> bool:
     """Restarts the servers whose archive_mode is off, if the user wants that. Returns whether they were."""
     question = "archive_mode needs a restart of the servers. Restart them now, the leader's last? [y/N]: "
-    if wanted is None and prompt.assumes_yes():
-        wanted = True
-    elif wanted is None and prompt.is_interactive():
-        wanted = prompt.ask(question, "Use --restart or --no-restart.").strip().lower() in ("y", "yes")
+    if should_restart is None and prompt.assumes_yes():
+        should_restart = True
+    elif should_restart is None and prompt.is_interactive():
+        should_restart = prompt.ask(question, "Use --restart or --no-restart.").strip().lower() in ("y", "yes")
     command = f"pgctl restart {cluster.scope} --pending"
-    if not wanted:
+    if not should_restart:
         context.warn(f"there are no backups until the servers restart, for archive_mode: `{command}`. The first one follows")
         return False
-    names = [name for name, each in checks.items() if each.needs_restart]
-    context.read_until(
-        cluster.scope,
-        context.deadline(_APPLIED_WITHIN),
-        lambda now: all(each.pending_restart for each in now.members if each.name in names),
-    )
+    names = [name for name, check in checks.items() if check.needs_restart]
+
+    def is_restart_pending(latest: Cluster) -> bool:
+        return all(member.pending_restart for member in latest.members if member.name in names)
+
+    context.read_until(cluster.scope, context.deadline(_APPLIED_WITHIN), is_restart_pending)
     if click.get_current_context().invoke(restart_command.restart, words=(cluster.scope,), pending=True, force=True):
         raise PgctlError("not all servers have restarted", hint=f"The first backup follows `{command}`.")
     return True
@@ -264,30 +276,30 @@ def disable(context: CommandContext, cluster: str | None, ordinal: Ordinal, forc
     The repositories keep what they have, and the members keep their keys. The command ends when the primary's agent has
     stopped using them.
     """
-    found = context.read_cluster(cluster)
-    if repository.location_after_promotion(found.settings, ordinal):
-        raise runs.not_enabled_error(found)
-    if not repository.location_in_use(found.settings, ordinal):
+    current_cluster = context.read_cluster(cluster)
+    if repository.location_after_promotion(current_cluster.settings, ordinal):
+        raise runs.not_enabled_error(current_cluster)
+    if not repository.location_in_use(current_cluster.settings, ordinal):
         context.print_message(
-            f"{found.scope} {'takes no backups' if ordinal is Ordinal.FIRST else 'has no second repository'}."
+            f"{current_cluster.scope} {'takes no backups' if ordinal is Ordinal.FIRST else 'has no second repository'}."
         )
         return
-    locations = repository.configured_locations(found.settings.postgresql)
+    locations = repository.configured_locations(current_cluster.settings.postgresql)
     if ordinal is Ordinal.FIRST:
-        question = f"What {found.scope} writes from now on could not be restored. Stop its backups?"
-        patch = repository.patch_to_disable(found.settings.postgresql)
+        question = f"What {current_cluster.scope} writes from now on could not be restored. Stop its backups?"
+        patch = repository.patch_to_disable(current_cluster.settings.postgresql)
         result = f"takes no more backups. Those in {' and '.join(locations.values())}"
     else:
-        question = f"What {found.scope} writes from now on would be in {locations[Ordinal.FIRST]} alone. Continue?"
+        question = f"What {current_cluster.scope} writes from now on would be in {locations[Ordinal.FIRST]} alone. Continue?"
         patch = {repository.SETTINGS[ordinal]: None}
         result = f"has no second repository any more. The backups in {locations[ordinal]}"
     if not force:
         prompt.confirm(question)
-    settings_operations.change(context, found, {"postgresql": patch}, "no backups")
+    settings_operations.change(context, current_cluster, {"postgresql": patch}, "no backups")
     context.withdrawal_hint = "`pgctl backup enable` turns them on again."
-    if membership.is_leading(found.leader_member):
-        _await_disabled(context, found.scope, list(locations) if ordinal is Ordinal.FIRST else [ordinal])
-    context.print_message(f"{found.scope} {result} stay until you delete them.")
+    if membership.is_leading(current_cluster.leader_member):
+        _await_disabled(context, current_cluster.scope, list(locations) if ordinal is Ordinal.FIRST else [ordinal])
+    context.print_message(f"{current_cluster.scope} {result} stay until you delete them.")
 
 
 def _await_disabled(context: CommandContext, scope: str, ordinals: Sequence[Ordinal]) -> None:

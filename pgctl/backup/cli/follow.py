@@ -10,7 +10,7 @@ from pgctl.cli.operations import jobs, member_operations, switchover
 from pgctl.cli.operations.jobs import JobState
 from pgctl.cli.operations.member_operations import LONGEST, RequestOutcome
 from pgctl.cli.output import times
-from pgctl.model.event_history.events import Event
+from pgctl.model.event_history.events import Event, EventKind
 from pgctl.model.features.backups import Ordinal
 from pgctl.model.members.member import Member, State
 from pgctl.model.reports.explanation import Explanation
@@ -25,40 +25,48 @@ from pgctl.primitives.units import Seconds
 _BEGUN_WITHIN = 15.0
 """Seconds to wait for the answer, which comes when the member has checked the archive."""
 _INTERVAL = Seconds(1.0)
-_IDLE = 20.0
+_INTERRUPTED_AFTER = 20.0
 """Seconds without a job and without an event for its end, after which the recovery counts as interrupted."""
 
 
 def has_recovery_target(status: PeerStatus, to: datetime) -> bool:
-    """Whether the member has the data of that time, or is recovering to it."""
-    found, _ = json_values.timestamp(status.report.restored_to)
-    return found == to
+    """Returns whether the member has the data of that time, or is recovering to it."""
+    restored_to, _ = json_values.timestamp(status.report.restored_to)
+    return restored_to == to
 
 
-def read_progress(status: PeerStatus, explanation: Explanation, to: datetime, before: str | None = None) -> JobState:
-    """The progress of a member that was asked to recover to that target.
+def read_progress(
+    status: PeerStatus, explanation: Explanation, to: datetime, previous_recovery_time: str | None = None
+) -> JobState:
+    """Returns the progress of a member that was asked to recover to the target `to`.
 
-    `before` is the time of its previous recovery, if this command has asked for another.
+    `previous_recovery_time` is the time of its last recovery before this command requested one. It is None if the command
+    has requested none, and only waits.
     """
     if not status.answered:
         return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem or 'no reason known'})"
     if (job := member_operations.describe_job(explanation)) is not None:
         return RequestOutcome.STARTED, job
-    last = _last_recovery(explanation)
+    last_event = _last_recovery_event(explanation)
     if not has_recovery_target(status, to):
-        failed = last.failed if last else ""
+        failed = last_event.failed if last_event else ""
         return RequestOutcome.FAILED, failed or "the recovery was cut short, and the member is made a standby again"
-    if before is not None and last is not None and last.at != before and last.failed:
-        return RequestOutcome.FAILED, last.failed
+    if (
+        previous_recovery_time is not None
+        and last_event is not None
+        and last_event.at != previous_recovery_time
+        and last_event.failed
+    ):
+        return RequestOutcome.FAILED, last_event.failed
     if status.state == State.RESTORED:
         return RequestOutcome.DONE, f"has the data of {times.to_exact_text(to)}"
     failure = explanation.last_failure
     return RequestOutcome.FAILED if failure else RequestOutcome.STARTED, failure or status.state
 
 
-def _last_recovery(explanation: Explanation) -> Event | None:
+def _last_recovery_event(explanation: Explanation) -> Event | None:
     """Returns the event of the member's last recovery, if it reports one."""
-    return next((event for event in reversed(explanation.recent_events) if event.what == "recover"), None)
+    return next((event for event in reversed(explanation.recent_events) if event.what == EventKind.RECOVER), None)
 
 
 def request_recovery(context: CommandContext, member: Member, to: datetime) -> None:
@@ -72,10 +80,14 @@ def request_recovery(context: CommandContext, member: Member, to: datetime) -> N
         raise PgctlError(f"{member.name} did not begin, and is unchanged", detail=result.text)
 
 
-def wait_for_recovery(context: CommandContext, scope: str, member: Member, to: datetime, before: str | None) -> str:
+def wait_for_recovery(
+    context: CommandContext, scope: str, member: Member, to: datetime, previous_recovery_time: str | None
+) -> str:
     """Prints the member's progress until it has recovered, and returns its last text. Raises PgctlError, OutcomeUnknown."""
-    followed = jobs.follow(context, Cluster(scope), [member], partial(read_progress, to=to, before=before))
-    result = followed[member.name]
+    results = jobs.follow(
+        context, Cluster(scope), [member], partial(read_progress, to=to, previous_recovery_time=previous_recovery_time)
+    )
+    result = results[member.name]
     if result.outcome is RequestOutcome.FAILED:
         (status,) = member_operations.ask_status(context, [member])
         next_step = "The member tries again by itself"
@@ -90,29 +102,34 @@ def wait_for_recovery(context: CommandContext, scope: str, member: Member, to: d
     return result.text
 
 
-def wait_for_only_member(context: CommandContext, member: Member, before: str, again: str) -> None:
+def wait_for_only_member(context: CommandContext, member: Member, previous_recovery_time: str, resume_command: str) -> None:
     """Waits for the recovery of a cluster's only member, which stays the leader meanwhile.
 
-    `before` is the time of its previous recovery, and `again` the command that retries. Raises PgctlError, OutcomeUnknown.
+    A recovery event with another time than `previous_recovery_time` marks the end. `resume_command` is quoted in a hint.
+    Raises PgctlError, OutcomeUnknown.
     """
-    heard = context.clock.now()
-    busy = heard
+    answered_at = context.clock.now()
+    busy_at = answered_at
     deadline = context.deadline(LONGEST)
     while True:
         (explanation,) = member_operations.explain(context, member)
         if (job := member_operations.describe_job(explanation)) is not None:
             context.print_progress(member.name, job)
-        heard = context.clock.now() if explanation.answered else heard
-        last = _last_recovery(explanation)
-        if job is None and last is not None and last.at != before:
-            if last.failed:
-                raise PgctlError(f"{member.name} is not recovered, and continues with today's data", detail=last.failed)
+        if explanation.answered:
+            answered_at = context.clock.now()
+        last_event = _last_recovery_event(explanation)
+        if job is None and last_event is not None and last_event.at != previous_recovery_time:
+            if last_event.failed:
+                raise PgctlError(
+                    f"{member.name} is not recovered, and continues with today's data", detail=last_event.failed
+                )
             return
-        busy = context.clock.now() if job is not None or not explanation.answered else busy
-        if context.clock.now() - busy > _IDLE:
-            hint = f"Its agent ended meanwhile. To try it again: {again}."
+        if job is not None or not explanation.answered:
+            busy_at = context.clock.now()
+        if context.clock.now() - busy_at > _INTERRUPTED_AFTER:
+            hint = f"Its agent ended meanwhile. To try it again: {resume_command}."
             raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
-        if context.clock.now() - heard > jobs.WITHOUT_NEWS:
+        if context.clock.now() - answered_at > jobs.WITHOUT_NEWS:
             raise OutcomeUnknown(f"the agent of {member.name} has become unreachable")
         if context.clock.now() >= deadline:
             raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")
@@ -120,7 +137,7 @@ def wait_for_only_member(context: CommandContext, member: Member, before: str, a
 
 
 def print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:
-    """With two repositories the member may have gone on to the other one, so it is asked which has served."""
+    """Prints which repository the member has restored from, if the cluster has two."""
     if not repository.location_in_use(cluster.settings, Ordinal.SECOND):
         return
     result = member_operations.call(context, member, operations.NAME_ARCHIVE, None, timeout=10.0)
@@ -129,27 +146,40 @@ def print_repository(context: CommandContext, cluster: Cluster, member: Member) 
 
 
 def last_recovery_time(context: CommandContext, member: Member) -> str:
-    """When the last recovery ended; empty if there was none."""
-    last = _last_recovery(*member_operations.explain(context, member))
-    return last.at if last else ""
+    """Returns the time of the event for the member's last recovery; empty if there was none."""
+    last_event = _last_recovery_event(*member_operations.explain(context, member))
+    return last_event.at if last_event else ""
 
 
-def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: datetime, again: str) -> None:
+def hand_over(context: CommandContext, cluster: Cluster, member: Member, to: datetime, resume_command: str) -> None:
     """Makes the recovered member the leader, and waits until all others follow it.
 
-    `again` is the command that retries. Raises PgctlError, OutcomeUnknown.
+    `resume_command` is the command that retries. Raises PgctlError, OutcomeUnknown.
     """
     request = FailoverRequest(None, member.name, restored_to=to.astimezone(UTC).isoformat())
     result = switchover.run(context, cluster, request, operation=operations.HAND_OVER)
     if result.code is not ExitCode.DONE:
-        kind = OutcomeUnknown if result.code is ExitCode.UNKNOWN else PgctlError
-        raise kind(
+        error_type = OutcomeUnknown if result.code is ExitCode.UNKNOWN else PgctlError
+        leader = result.leader or cluster.leader_name
+        raise error_type(
             f"{member.name} is not the leader: {result.result}",
             detail=result.detail,
-            hint=f"{result.leader or cluster.leader_name} is the leader, with today's data. To try it again: {again}.",
+            hint=f"{leader} is the leader, with today's data. To try it again: {resume_command}.",
         )
     context.print_message(f"{member.name} is the leader, and accepts writes.")
     _wait_for_standbys(context, cluster)
+
+
+def _standbys_not_streaming(before: Cluster, cluster: Cluster) -> list[Member]:
+    """Returns the standbys of `cluster` that should stream and do not, among those that were members `before`."""
+    standbys = []
+    for former in before.members:
+        member = cluster.member(former.name)
+        if member is None or member.name == cluster.leader_name:
+            continue
+        if not membership.is_streaming(member) and not former.tags.nostream:
+            standbys.append(member)
+    return standbys
 
 
 def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
@@ -157,22 +187,15 @@ def _wait_for_standbys(context: CommandContext, before: Cluster) -> None:
     deadline = context.deadline(LONGEST)
     while context.clock.now() < deadline:
         try:
-            now = context.read_cluster(before.scope)
+            cluster = context.read_cluster(before.scope)
         except StoreUnreachable:
             context.clock.sleep(_INTERVAL)
             continue
-        missing = [
-            member
-            for each in before.members
-            if (member := now.member(each.name)) is not None
-            and member.name != now.leader_name
-            and not membership.is_streaming(member)
-            and not each.tags.nostream
-        ]
+        missing = _standbys_not_streaming(before, cluster)
         if not missing:
             return
         for member in missing:
             job = member_operations.describe_job(*member_operations.explain(context, member))
             context.print_progress(member.name, job or "; ".join(member.problems) or member.state)
-        context.wait_for_change(now, _INTERVAL)
+        context.wait_for_change(cluster, _INTERVAL)
     raise OutcomeUnknown("the wait for the standbys timed out", hint="`pgctl list` shows how far they are.")

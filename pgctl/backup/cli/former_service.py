@@ -1,4 +1,8 @@
-"""What `setup --from-backup` restores besides the data: settings, proxies, alerts, the CA and the passwords."""
+"""Restores what `pgctl setup --from-backup` needs besides the data: settings, proxies, alerts, the CA and the passwords.
+
+They come from the *service* that the lost cluster has stored in its repository (see `backup.service`). Without one, only the
+settings in the backup's own files are known. Throughout, `config_text` is the text of the agent's configuration file.
+"""
 
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -27,95 +31,124 @@ PROXY_ADVICE = (
 
 
 class FormerService:
-    """Its methods are called in their order. `overrides` are settings that the command's options have chosen."""
+    """`FromBackup` calls the public methods in their order here. `overrides` are settings from the command's options."""
 
     def __init__(self, context: CommandContext, sealed: str, passphrase: str, overrides: Document, *, copy: bool) -> None:
         self._context = context
         self._overrides = overrides
         self._copy = copy
-        self._stored: Service | None = None
-        self._wanted = Wanted()
+        self._service: Service | None = None
+        self._proxy_options = Wanted()
         try:
-            self._stored = service.unseal(sealed, passphrase) if sealed else None
+            self._service = service.unseal(sealed, passphrase) if sealed else None
         except PgctlError as error:  # the data matter more
             context.warn(error.with_hint)
-        if self._stored is None:
+        if self._service is None:
             context.warn("the repository has no CA and no passwords of the agents, and only the settings of the backup")
 
     def proxies(self, wanted: Wanted) -> Wanted:
         """Returns the options of the command with the lost cluster's proxies, as far as those are known."""
-        self._wanted = wanted
-        proxy = self._proxy(self._stored.settings) if self._stored else Proxy()
+        self._proxy_options = wanted
+        proxy = self._proxy_to_restore(self._service.settings) if self._service else Proxy()
         return Wanted(True, proxy.virtual_address, proxy.pooler) if proxy.hosts else wanted
 
-    def _proxy(self, before: Document) -> Proxy:
-        proxy = former.read_proxy(before)
-        return self._wanted.over(proxy) if proxy.hosts and not self._copy and self._wanted.proxy is not False else Proxy()
+    def _proxy_to_restore(self, former_settings: Document) -> Proxy:
+        """Returns the former proxies with the command's options applied; none for a copy, or with --no-proxy."""
+        proxy = former.read_proxy(former_settings)
+        if not proxy.hosts or self._copy or self._proxy_options.proxy is False:
+            return Proxy()
+        return self._proxy_options.over(proxy)
 
-    def _check(self, proxy: Proxy) -> None:
+    def _check_proxy(self, proxy: Proxy) -> None:
         try:
             proxies.check(Wanted(bool(proxy.hosts), proxy.virtual_address, proxy.pooler))
         except ConfigError as error:
             hint = f"{error.hint.rstrip('.')}. {PROXY_ADVICE}".lstrip(". ")
             raise ConfigError("the cluster's proxies cannot be restored", detail=str(error), hint=hint) from error
 
-    def configure(self, text: str) -> str:
-        """The agent's file with the former passwords, and the parameters, so that the server needs no restart for them."""
-        if self._stored is None:
-            return text
-        own = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
-        new = former.restored_settings(self._stored.settings, Destination(own, machine.memory(), self._copy))
-        for name, value in json_values.fields(json_values.fields(new["postgresql"]).get("parameters")).items():
-            text = yaml_edit.put(text, (*_PARAMETERS, name), value)
-        return text if self._copy else with_accounts(text, self._stored.accounts)
+    def configure(self, config_text: str) -> str:
+        """Returns the agent's configuration with the former passwords, and with the former parameters to save a restart."""
+        if self._service is None:
+            return config_text
+        initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
+        new_settings = former.restored_settings(
+            self._service.settings, Destination(initial_settings, machine.memory(), self._copy)
+        )
+        for name, value in json_values.fields(json_values.fields(new_settings["postgresql"]).get("parameters")).items():
+            config_text = yaml_edit.put(config_text, (*_PARAMETERS, name), value)
+        return config_text if self._copy else with_accounts(config_text, self._service.accounts)
 
     def steps(self, step: Step, *, shown: bool) -> tuple[Step, ...]:
-        """What takes the place of a step of `setup`: the former CA that of a new one. What is `shown` holds no secret."""
-        stored = self._stored
+        """Returns the steps that replace one step of `setup`: writing the former CA replaces generating a new one.
+
+        Steps that are only `shown` hold no secret.
+        """
+        stored_service = self._service
         layout = hosts.LAYOUT
         if shown and isinstance(step, File) and step.path == layout.configuration:
             return (step._replace(text=configuration.without_secrets(step.text)),)
-        if isinstance(step, Generate) and layout.ca_key in step.paths and stored and stored.ca_key and not self._copy:
-            key = File(layout.ca_key, "(secret)" if shown else stored.ca_key, keep=True)
-            return key, File(layout.ca_certificate, stored.ca_certificate, 0o644, keep=True)
+        if (
+            isinstance(step, Generate)
+            and layout.ca_key in step.paths
+            and stored_service
+            and stored_service.ca_key
+            and not self._copy
+        ):
+            key = File(layout.ca_key, "(secret)" if shown else stored_service.ca_key, keep=True)
+            return key, File(layout.ca_certificate, stored_service.ca_certificate, 0o644, keep=True)
         return (step,)
 
-    def finish(self, directory: Path, text: str) -> Sequence[str]:
-        """Gives the running cluster its settings, and returns the sentences on what it got. Raises PgctlError.
+    def finish(self, directory: Path, config_text: str) -> Sequence[str]:
+        """Gives the running cluster its former settings, and returns the lines of a report. Raises PgctlError.
 
-        `directory` has the backup's files, and `text` is the agent's.
+        `directory` has the copies of the backup's settings files.
         """
-        own = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
-        before = self._former_settings(directory, own)
-        host.Worker(hosts.LAYOUT).run([File(str(directory / "former-settings.json"), json_values.dump(before))])
-        new = former.restored_settings(before, Destination(own, machine.memory(), self._copy)) | dict(self._overrides)
-        proxy = self._usable_proxy(before, text)
-        self._write(access.with_proxy(new, Proxy(), proxy))
-        left_out = former.omitted_settings(before, new)
-        return self._report(
-            new, (*left_out, *(("proxy",) if former.read_proxy(before).hosts and not proxy.hosts else ())), text
+        initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
+        former_settings = self._read_former_settings(directory, initial_settings)
+        host.Worker(hosts.LAYOUT).run([File(str(directory / "former-settings.json"), json_values.dump(former_settings))])
+        new_settings = former.restored_settings(
+            former_settings, Destination(initial_settings, machine.memory(), self._copy)
+        ) | dict(self._overrides)
+        proxy = self._usable_proxy(former_settings, config_text)
+        self._write_settings(access.with_proxy(new_settings, Proxy(), proxy))
+        left_out = list(former.omitted_settings(former_settings, new_settings))
+        if former.read_proxy(former_settings).hosts and not proxy.hosts:
+            left_out.append("proxy")
+        return self._report(new_settings, left_out, config_text)
+
+    def _read_former_settings(self, directory: Path, initial_settings: Document) -> Document:
+        settings_text, pg_hba_text = (
+            host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES
+        )
+        if self._service is None:
+            return former.with_pg_hba(json_values.fields(json_values.load(settings_text)) or initial_settings, pg_hba_text)
+        stored_settings = self._service.settings
+        return (
+            stored_settings
+            if json_values.fields(stored_settings.get("postgresql")).get("pg_hba")
+            else former.with_pg_hba(stored_settings, pg_hba_text)
         )
 
-    def _former_settings(self, directory: Path, own: Document) -> Document:
-        of_backup, rules = (host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES)
-        if self._stored is None:
-            return former.with_pg_hba(json_values.fields(json_values.load(of_backup)) or own, rules)
-        stored = self._stored.settings
-        return stored if json_values.fields(stored.get("postgresql")).get("pg_hba") else former.with_pg_hba(stored, rules)
+    def _usable_proxy(self, former_settings: Document, config_text: str) -> Proxy:
+        """Returns the proxies to restore, with this host as their only one.
 
-    def _usable_proxy(self, before: Document, text: str) -> Proxy:
-        """With this host alone. Those of an earlier release's backup are known only now, and must not fail the restore."""
-        proxy = self._proxy(before)
+        Without a stored service the proxies are known only now, after the data were restored, so an obstacle is only a
+        warning.
+        """
+        proxy = self._proxy_to_restore(former_settings)
         try:
-            if self._stored is None:
-                self._check(proxy)
+            if self._service is None:
+                self._check_proxy(proxy)
         except ConfigError as error:
             self._context.warn(f"{error}; `pgctl setup --proxy` adds them later")
             return Proxy()
-        return proxy._replace(hosts=dict([proxy_host.identity(text)])) if proxy.hosts else proxy
+        return proxy._replace(hosts=dict([proxy_host.identity(config_text)])) if proxy.hosts else proxy
 
-    def _write(self, document: Document) -> None:
-        """Not through the agent, which would refuse all for one value that the lost cluster has tolerated."""
+    def _write_settings(self, document: Document) -> None:
+        """Writes the settings directly to the DCS.
+
+        The agent would refuse them all for one invalid value that the lost cluster has tolerated.
+        """
         context = self._context
         deadline = self._context.deadline()
         while context.clock.now() < deadline:
@@ -125,53 +158,60 @@ class FormerService:
                 return
         raise OutcomeUnknown("the former settings could not be written", hint="Run the same command again.")
 
-    def _report(self, new: Document, left_out: Sequence[str], text: str) -> Sequence[str]:
-        stored = self._stored
+    def _report(self, new_settings: Document, left_out: Sequence[str], config_text: str) -> Sequence[str]:
+        stored_service = self._service
         layout = hosts.LAYOUT
-        same_ca = stored is not None and host.text_of(layout.ca_certificate) == stored.ca_certificate
-        same_passwords = stored is not None and not self._copy and _has_roles(text, stored.accounts)
-        got = (
-            "the data",
-            "the last settings" if stored else "the settings of that backup",
-            *(["the alerts"] if new.get("notify") else []),
-            *(["the CA"] if same_ca else []),
-            "all passwords" if same_passwords else "the applications' passwords",
+        same_ca = stored_service is not None and host.text_of(layout.ca_certificate) == stored_service.ca_certificate
+        same_passwords = (
+            stored_service is not None and not self._copy and _has_role_passwords(config_text, stored_service.accounts)
         )
-        lacks = (
-            *([f"the settings {', '.join(left_out)}"] if left_out else []),
-            *([] if same_ca else [f"the CA: clients that verify the server need the new {layout.ca_certificate}"]),
-            *([] if same_passwords else [f"the agents' passwords: the new ones are in {layout.configuration}"]),
-            *(
-                ["the positions of the slots: their consumers must start over"]
-                if settings_document.read(new)[0].slots
-                else []
-            ),
-            "the old hosts' own settings, such as tags; ALTER SYSTEM since the backup; the event history",
-        )
-        waits = (
-            ["Commits wait until another host has joined."] if settings_document.read(new)[0].synchronous_mode_strict else []
-        )
-        return (f"Restored: {', '.join(got)}.", "Not restored:", *(f"  - {each}" for each in lacks), *waits)
+        restored = ["the data", "the last settings" if stored_service else "the settings of that backup"]
+        if new_settings.get("notify"):
+            restored.append("the alerts")
+        if same_ca:
+            restored.append("the CA")
+        restored.append("all passwords" if same_passwords else "the applications' passwords")
+
+        settings, _ = settings_document.read(new_settings)
+        not_restored = [f"the settings {', '.join(left_out)}"] if left_out else []
+        if not same_ca:
+            not_restored.append(f"the CA: clients that verify the server need the new {layout.ca_certificate}")
+        if not same_passwords:
+            not_restored.append(f"the agents' passwords: the new ones are in {layout.configuration}")
+        if settings.slots:
+            not_restored.append("the positions of the slots: their consumers must start over")
+        not_restored.append("the old hosts' own settings, such as tags; ALTER SYSTEM since the backup; the event history")
+
+        lines = [f"Restored: {', '.join(restored)}.", "Not restored:", *(f"  - {item}" for item in not_restored)]
+        if settings.synchronous_mode_strict:
+            lines.append("Commits wait until another host has joined.")
+        return tuple(lines)
 
 
-def with_accounts(text: str, accounts: Mapping[str, object]) -> str:
-    """The agent's file with these accounts. A database role keeps its name, by which pg_hba.conf knows it."""
-    for place, value in accounts.items():
-        path = place.split(".")
+def with_accounts(config_text: str, accounts: Mapping[str, object]) -> str:
+    """Returns the agent's configuration with these accounts.
+
+    A database role gets the former password only if it has the former name. It is never renamed, as pg_hba.conf names it.
+    """
+    for dotted_path, value in accounts.items():
+        path = dotted_path.split(".")
         account = json_values.fields(value)
         if path[0] == "restapi":
-            text = yaml_edit.put(text, path, {name: account.get(name) for name in ("username", "password")})
-        elif _role(text, path[-1]).get("username") == account.get("username"):
-            text = yaml_edit.put(text, (*path, "password"), account.get("password"))
-    return text
+            config_text = yaml_edit.put(config_text, path, {name: account.get(name) for name in ("username", "password")})
+        elif _configured_role(config_text, path[-1]).get("username") == account.get("username"):
+            config_text = yaml_edit.put(config_text, (*path, "password"), account.get("password"))
+    return config_text
 
 
-def _has_roles(text: str, accounts: Mapping[str, object]) -> bool:
-    stored = {kind: accounts.get(f"postgresql.authentication.{kind}") for kind in ("superuser", "replication")}
+def _has_role_passwords(config_text: str, accounts: Mapping[str, object]) -> bool:
+    """Returns whether the agent's configuration has the passwords of the database roles in `accounts`."""
+    roles = {kind: accounts.get(f"postgresql.authentication.{kind}") for kind in ("superuser", "replication")}
     return all(
-        _role(text, kind).get("password") == json_values.fields(each).get("password") for kind, each in stored.items()
+        _configured_role(config_text, kind).get("password") == json_values.fields(account).get("password")
+        for kind, account in roles.items()
     )
 
 
-def _role(text: str, kind: str) -> Mapping[str, object]:
-    return json_values.fields(json_values.fields(configuration.section(text, "postgresql").get("authentication")).get(kind))
+def _configured_role(config_text: str, kind: str) -> Mapping[str, object]:
+    authentication = json_values.fields(configuration.section(config_text, "postgresql").get("authentication"))
+    return json_values.fields(authentication.get(kind))

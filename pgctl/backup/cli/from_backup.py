@@ -1,4 +1,9 @@
-"""What `--from-backup` adds to `pgctl setup`. The first agent restores the data, so an interrupted command loses nothing."""
+"""Adds `--from-backup` to `pgctl setup`, which makes a new cluster from the repository of a lost one.
+
+The command only plans the restore, and writes it into the agent's configuration as a bootstrap method. The first agent
+restores the data, so an interrupted command loses nothing. With --copy the new cluster is a staging copy, which leaves the
+old cluster and its repository alone.
+"""
 
 import os
 import re
@@ -50,8 +55,8 @@ from pgctl.setup.steps import Command, File, Step, systemctl
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_METHOD = ("bootstrap", origin.BOOTSTRAP_METHOD)
-_SILENT_FOR = 120.0
+_METHOD_PATH = ("bootstrap", origin.BOOTSTRAP_METHOD)
+_AGENT_UNREACHABLE_AFTER = 120.0
 _OWNED_WITHIN = 30.0
 _COPY_OR_TAKE_OVER = (
     "For a test, add --copy, which leaves the old cluster alone. To replace that cluster, stop its agents and servers "
@@ -80,22 +85,29 @@ def options(command: F) -> F:
     return command
 
 
-def take(context: CommandContext, wanted: dict[str, Any]) -> Origin:
-    """Removes its options from those of the command, and asks for what is missing. Raises UsageError."""
-    given = RepositoryOptions(*(wanted.pop(name) for name in RepositoryOptions._fields))
-    location, to, label, then, copy = (wanted.pop(name) for name in ("from_backup", "to", "label", "as_of", "copy"))
-    timeline = wanted.pop("timeline")
-    take_over = wanted.pop("take_over")
+def take(context: CommandContext, setup_options: dict[str, Any]) -> Origin:
+    """Returns the origin of the new cluster, and removes this module's options from `setup_options`. Raises UsageError.
+
+    It asks for credentials that are missing.
+    """
+    repository_options = RepositoryOptions(*(setup_options.pop(name) for name in RepositoryOptions._fields))
+    location, to, label, as_of_text, copy = (
+        setup_options.pop(name) for name in ("from_backup", "to", "label", "as_of", "copy")
+    )
+    timeline = setup_options.pop("timeline")
+    take_over = setup_options.pop("take_over")
     if location is None:
-        if any((*given, to, label, timeline, then, copy, take_over)):
+        if any((*repository_options, to, label, timeline, as_of_text, copy, take_over)):
             raise UsageError("options of a restore were given without a repository", hint="Add --from-backup REPOSITORY.")
         return new_cluster.NewCluster(context)
-    if wanted["adopt"]:
+    if setup_options["adopt"]:
         raise UsageError("--adopt and --from-backup exclude each other")
     check_intent(copy=copy, take_over=take_over)
     target = times.parse_past(to, context.local_time())
-    moment = times.parse_past(then, context.local_time())
-    source = repository_as_of(read_repository(location, given, needs_permanent_keys=not (copy or moment)), moment)
+    as_of_time = times.parse_past(as_of_text, context.local_time())
+    source = repository_as_of(
+        read_repository(location, repository_options, needs_permanent_keys=not (copy or as_of_time)), as_of_time
+    )
     return FromBackup(context, source, target, label, timeline, copy=copy, take_over=take_over)
 
 
@@ -107,7 +119,7 @@ def check_intent(*, copy: bool, take_over: bool) -> None:
 
 
 def repository_as_of(source: Repository, moment: datetime | None) -> Repository:
-    """The repository as it was at that moment, which can only be read. Raises UsageError."""
+    """Returns the repository as it was at that moment, which can only be read. Raises UsageError."""
     if moment is None:
         return source
     if not source.parts.kind.keeps_versions:
@@ -115,17 +127,19 @@ def repository_as_of(source: Repository, moment: datetime | None) -> Repository:
     return source._replace(options={**source.options, kinds.AS_OF_OPTION: f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S}+00"})
 
 
-def read_repository(location: str, given: RepositoryOptions, *, needs_permanent_keys: bool) -> Repository:
-    """A repository that has backups, with their passphrase. Raises UsageError."""
-    found = questions.read_repository(location, given, secrets.token_hex(16), needs_permanent_keys=needs_permanent_keys)
-    passphrase = found.passphrase or questions.ask_secret("The passphrase of the backups", "--passphrase-file")
-    return found._replace(passphrase=passphrase)
+def read_repository(location: str, repository_options: RepositoryOptions, *, needs_permanent_keys: bool) -> Repository:
+    """Returns a repository that has backups already, so it asks for a missing passphrase. Raises UsageError."""
+    source = questions.read_repository(
+        location, repository_options, secrets.token_hex(16), needs_permanent_keys=needs_permanent_keys
+    )
+    passphrase = source.passphrase or questions.ask_secret("The passphrase of the backups", "--passphrase-file")
+    return source._replace(passphrase=passphrase)
 
 
 def choose_restore(
     context: CommandContext, source: Repository, to: datetime | None, label: str | None, timeline: int | None
 ) -> origin.RestorePlan:
-    """Reads the repository, and says what is restored. Raises PgctlError."""
+    """Reads the repository, plans the restore, and prints what will be restored. Raises PgctlError."""
     installed = new_cluster.installed_version()
     if installed is None:
         raise ConfigError(
@@ -134,17 +148,19 @@ def choose_restore(
         )
     _require_program(source, installed)
     context.print_status(f"reading {source.location}")
-    with _reading(source) as ask:
-        chosen = origin.choose(ask, to, label, timeline)
-    _require_program(source, installed, chosen.contents.archive.major)
-    backup = chosen.stored_backup.backup
-    until = times.to_text(times.local_time(Wall(chosen.end_time)))
-    context.print_message(f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {until}.")
-    for other in chosen.other_timelines:
-        context.print_message(f"It follows timeline {chosen.contents.history.timeline}. Not restored: {other}.")
-    if chosen.period.hole is not None and chosen.to is None:
-        context.warn(f"the archive lacks WAL {chosen.period.hole}: what was written after that is lost")
-    return chosen
+    with _temporary_access(source) as ask:
+        plan = origin.choose(ask, to, label, timeline)
+    _require_program(source, installed, plan.contents.archive.major)
+    backup = plan.stored_backup.backup
+    end_time = times.to_text(times.local_time(Wall(plan.end_time)))
+    context.print_message(
+        f"The backup {backup.label} ({show_bytes(backup.size)}) is restored, with its WAL until {end_time}."
+    )
+    for other_timeline in plan.other_timelines:
+        context.print_message(f"It follows timeline {plan.contents.history.timeline}. Not restored: {other_timeline}.")
+    if plan.period.hole is not None and plan.to is None:
+        context.warn(f"the archive lacks WAL {plan.period.hole}: what was written after that is lost")
+    return plan
 
 
 def find_sign_of_life(context: CommandContext, source: Repository) -> str | None:
@@ -156,34 +172,39 @@ def find_sign_of_life(context: CommandContext, source: Repository) -> str | None
         )
 
     context.print_status("looking for the old cluster")
-    with _reading(source) as ask:
+    with _temporary_access(source) as ask:
         archives = contents.read_archives(ask)
         can_grow = bool(archives) and kinds.AS_OF_OPTION not in source.options
         watch = ArchiveWatch(ask, archives[-1], context.clock) if can_grow else None
-        stored = service.last_known(archives, source.passphrase)
-        sign = signs_of_life.find_running_member(stored, [each.identifier for each in archives], context.clock)
-        return sign or (watch.await_sign(announce) if watch else None)
+        stored_service = service.last_known(archives, source.passphrase)
+        sign_of_life = signs_of_life.find_running_member(
+            stored_service, [archive.identifier for archive in archives], context.clock
+        )
+        return sign_of_life or (watch.await_sign(announce) if watch else None)
 
 
 def _require_lost(context: CommandContext, source: Repository) -> None:
-    """Raises RequestRefused if the old cluster runs. That it does not cannot be seen, so a person is asked."""
-    if sign := find_sign_of_life(context, source):
-        raise RequestRefused("the old cluster still runs, so nothing was changed", detail=sign, hint=_COPY_OR_TAKE_OVER)
+    """Raises RequestRefused if the old cluster shows a sign of life. The lack of one proves nothing, so it also asks."""
+    if sign_of_life := find_sign_of_life(context, source):
+        raise RequestRefused(
+            "the old cluster still runs, so nothing was changed", detail=sign_of_life, hint=_COPY_OR_TAKE_OVER
+        )
     context.print_message(
         "The old cluster shows no sign of life, but it may only be unreachable from here. If it still runs, use --copy: "
         "the new one takes over its backups, subscriptions and alerts."
     )
-    given = click.get_current_context().params
-    if prompt.is_interactive() and not (given["yes"] or given["dry_run"]):
+    parameters = click.get_current_context().params
+    if prompt.is_interactive() and not (parameters["yes"] or parameters["dry_run"]):
         prompt.confirm("Is the old cluster permanently gone?", _COPY_OR_TAKE_OVER)
 
 
 @contextmanager
-def _reading(source: Repository) -> Iterator[AskPgBackRest]:
+def _temporary_access(source: Repository) -> Iterator[AskPgBackRest]:
+    """Yields a function that runs pgBackRest on the repository, with a configuration in a temporary directory."""
     with explained("cannot write a temporary file", kind=PgctlError), tempfile.TemporaryDirectory() as directory:
         for name, content in repository.render_files(source, Path(directory), {}).items():
             Path(directory, name).write_text(content, encoding="utf-8")
-        yield partial(_ask, source, Path(directory))
+        yield partial(_run_pgbackrest, source, Path(directory))
 
 
 def _require_program(source: Repository, installed: str, major: int = 0) -> None:
@@ -194,8 +215,9 @@ def _require_program(source: Repository, installed: str, major: int = 0) -> None
         raise ConfigError(error.message, hint=error.hint) from error
 
 
-def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
+def _run_pgbackrest(source: Repository, directory: Path, words: Sequence[str], seconds: float) -> Sequence[str]:
     program = (*repository.base_command(directory, stanza=False), repository.REPO_OPTION)
+    # host.run would raise for a failure, so a shell appends the line "failed" instead, and the whole output is kept.
     command = ("sh", "-c", '"$@" 2>&1 || echo failed', "sh", *program, *words)
     try:
         lines = host.run(command, timeout=seconds).splitlines()
@@ -207,6 +229,8 @@ def _ask(source: Repository, directory: Path, words: Sequence[str], seconds: flo
 
 
 class FromBackup(Origin):
+    """This origin restores the new cluster's data from a repository."""
+
     proxy_advice = PROXY_ADVICE
     brings_data = True
 
@@ -228,49 +252,59 @@ class FromBackup(Origin):
         self._copy = copy
         self._timeline = timeline
         self._take_over = take_over
-        self._continues = not copy and kinds.AS_OF_OPTION not in source.options
-        """Whether the new cluster writes to the repository. What it holds today may be damaged, or somebody else's."""
-        self._chosen: origin.RestorePlan
+        self._continues_in_repository = not copy and kinds.AS_OF_OPTION not in source.options
+        """Whether the new cluster writes to the repository. After --as-of its present contents may be damaged or foreign."""
+        self._plan: origin.RestorePlan
         self._member: Member
         self._service: FormerService
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """Reads the repository. The cluster's name and the version of PostgreSQL follow from it."""
         context = self._context
-        if text and not configuration.section(text, "bootstrap").get(_METHOD[1]):
+        if text and not configuration.section(text, "bootstrap").get(origin.BOOTSTRAP_METHOD):
             raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
-        if text and (began := _began(text)) != (self._copy, self._continues):
-            how = "as a copy" if began[0] else "without --copy and --as-of" if began[1] else "with --as-of, and no --copy"
-            raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
-        self._chosen = choose_restore(context, self._repository, self._to, self._label, self._timeline)
-        chosen = self._chosen
+        if text:
+            self._require_same_choices(text)
+        self._plan = choose_restore(context, self._repository, self._to, self._label, self._timeline)
+        plan = self._plan
         overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
-        self._service = FormerService(
-            context, chosen.sealed_service, self._repository.passphrase, overrides, copy=self._copy
-        )
-        backup = chosen.stored_backup.backup
-        major = chosen.contents.archive.major
+        self._service = FormerService(context, plan.sealed_service, self._repository.passphrase, overrides, copy=self._copy)
+        backup = plan.stored_backup.backup
+        major = plan.contents.archive.major
         if wanted["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
         if not text:
             wanted["version"] = major
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
-            wanted["scope"] = chosen.stored_backup.annotations.get("cluster") or wanted["scope"]
+            wanted["scope"] = plan.stored_backup.annotations.get("cluster") or wanted["scope"]
         if not (text or self._copy or self._take_over):
             _require_lost(context, self._repository)
-        if self._continues:
+        if self._continues_in_repository:
             context.print_message("The new cluster continues in this repository.")
         if not text and host.free_space(wanted["data_dir"]) < backup.size:
             raise ConfigError(
                 f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."
             )
 
+    def _require_same_choices(self, config_text: str) -> None:
+        """Raises UsageError if an earlier run began this restore with other values of --copy and --as-of."""
+        was_copy, continued_in_repository = _earlier_choices(config_text)
+        if (was_copy, continued_in_repository) == (self._copy, self._continues_in_repository):
+            return
+        if was_copy:
+            how = "as a copy"
+        elif continued_in_repository:
+            how = "without --copy and --as-of"
+        else:
+            how = "with --as-of, and no --copy"
+        raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
+
     def proxies(self, wanted: Wanted) -> Wanted:
         return self._service.proxies(wanted)
 
     def member(self, member: Member) -> Member:
-        """The agent logs in by the superuser that the backup has."""
-        name = str(self._chosen.stored_backup.annotations.get("superuser") or member.superuser)
+        """Returns the member with the name of the backup's superuser, by which the agent has to log in."""
+        name = str(self._plan.stored_backup.annotations.get("superuser") or member.superuser)
         rules = () if name == member.superuser else defaults.agent_rules(name)
         return member._replace(superuser=name, pg_hba=(*rules, *member.pg_hba))
 
@@ -280,11 +314,11 @@ class FromBackup(Origin):
 
     def configure(self, member: Member, text: str) -> str:
         self._member = member
-        method = origin.bootstrap_method(self._chosen, self._directory, Path(member.data_dir), copy=self._copy)
-        text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), _METHOD[1]), _METHOD, method)
+        method = origin.bootstrap_method(self._plan, self._directory, Path(member.data_dir), copy=self._copy)
+        text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), origin.BOOTSTRAP_METHOD), _METHOD_PATH, method)
         text = self._service.configure(text)
         section = ("bootstrap", "dcs", "postgresql")
-        patch = repository.patch_to_enable(self._repository.location, {}) if self._continues else {}
+        patch = repository.patch_to_enable(self._repository.location, {}) if self._continues_in_repository else {}
         for name, value in json_values.fields(patch.pop("parameters", {})).items():
             text = yaml_edit.put(text, (*section, "parameters", name), value)
         for name, value in patch.items():
@@ -292,68 +326,75 @@ class FromBackup(Origin):
         return text
 
     def steps(self, steps: Sequence[Step], *, shown: bool) -> tuple[Step, ...]:
-        """An agent that runs already has failed with other choices."""
+        """Returns the steps of `setup`, after those that write the repository's files.
+
+        An agent that runs already has failed with other choices, so it is reloaded before the last step.
+        """
         server = {"pg1-path": self._member.data_dir, "pg1-port": self._member.port}
         texts = repository.render_files(self._repository, self._directory, server)
-        own = (File(str(self._directory / name), "(secret)" if shown else text) for name, text in texts.items())
-        make = Command(("mkdir", "-p", "-m", "700", str(self._directory)))
-        first = (each for step in steps[:-1] for each in self._service.steps(step, shown=shown))
-        return (make, *own, *first, systemctl("try-reload-or-restart", "pgctl-agent"), steps[-1])
+        all_steps: list[Step] = [Command(("mkdir", "-p", "-m", "700", str(self._directory)))]
+        all_steps += [File(str(self._directory / name), "(secret)" if shown else text) for name, text in texts.items()]
+        for step in steps[:-1]:
+            all_steps += self._service.steps(step, shown=shown)
+        return (*all_steps, systemctl("try-reload-or-restart", "pgctl-agent"), steps[-1])
 
     def finish(self) -> None:
         context = self._context
-        cluster = self._wait()
+        cluster = self._await_restore()
         text = host.required_text(hosts.LAYOUT.configuration)
         receipt = host.text_of(str(self._directory / origin.RECEIPT_FILE))
-        if why := origin.describe_mismatch(self._chosen, cluster.known_identifier, receipt):
+        if mismatch := origin.describe_mismatch(self._plan, cluster.known_identifier, receipt):
             hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
-            raise PgctlError("the server does not have the data that were asked for", detail=why, hint=hint)
+            raise PgctlError("the server does not have the data that were asked for", detail=mismatch, hint=hint)
         report = self._service.finish(self._directory, text)
-        if not self._continues:
+        if not self._continues_in_repository:
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
-            enable.update_state(context, cluster.scope, Ordinal.FIRST, self._claiming)
+            enable.update_state(context, cluster.scope, Ordinal.FIRST, self._with_claim_request)
         # Were the data and the DCS lost again, the agent would go back to this same backup.
-        text = yaml_edit.put(yaml_edit.put(text, _METHOD, None), ("bootstrap", "method"), None)
+        text = yaml_edit.put(yaml_edit.put(text, _METHOD_PATH, None), ("bootstrap", "method"), None)
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
         member_operations.send(context, cluster.members, core_operations.RELOAD, None)
         context.print_message(*report)
         if self._copy:
             path = f"{os.path.realpath(self._member.data_dir)}.{outside_links.REPORT_SUFFIX}"
             context.print_message(*host.required_text(path).splitlines())
-        elif not self._continues:
+        elif not self._continues_in_repository:
             context.warn("the new cluster takes no backups yet: run `pgctl backup enable` with a new path and new keys")
         else:
             _await_ownership(context, cluster.scope)
 
-    def _claiming(self, state: RepositoryState) -> RepositoryState:
-        """Requests the repository and a backup. A second claim would count as a choice between two histories."""
+    def _with_claim_request(self, state: RepositoryState) -> RepositoryState:
+        """Returns the state that has the new primary take the repository over, and take a backup.
+
+        An owner does not take it over again: that would count as the operator's choice between two histories.
+        """
         return state._replace(
             configuration=self._repository.digest,
-            identifier=self._chosen.newest_identifier,
+            identifier=self._plan.newest_identifier,
             take_over=not state.owner,
             requested=INCREMENTAL,
         )
 
-    def _wait(self) -> Cluster:
+    def _await_restore(self) -> Cluster:
         """Waits for as long as the agent restores. Raises PgctlError when that fails."""
         context = self._context
-        heard = self._context.clock.now()
-        size = self._chosen.stored_backup.backup.size
-        while context.clock.now() - heard < _SILENT_FOR:
+        job_seen_at = self._context.clock.now()
+        size = self._plan.stored_backup.backup.size
+        while context.clock.now() - job_seen_at < _AGENT_UNREACHABLE_AFTER:
             with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
                 cluster = context.read_cluster(event_history=False)
                 if membership.is_leading(cluster.leader_member) and cluster.known_identifier:
                     return cluster
                 for explanation in member_operations.explain(context, *cluster.members):
                     if explanation.failed_job:
-                        raise _failed(explanation.failed_job.progress)
+                        raise _restore_error(explanation.failed_job.progress)
                     if explanation.job:
-                        heard = context.clock.now()
-                        doing = explanation.job.progress
-                        context.print_status(doing if "WAL" in doing else f"restoring {show_bytes(size)}")
+                        job_seen_at = context.clock.now()
+                        progress = explanation.job.progress
+                        context.print_status(progress if "WAL" in progress else f"restoring {show_bytes(size)}")
             context.clock.sleep(Seconds(0.5))
-        raise _failed("the agent does not answer")
+        raise _restore_error("the agent does not answer")
 
 
 def _await_ownership(context: CommandContext, scope: str) -> None:
@@ -366,24 +407,27 @@ def _await_ownership(context: CommandContext, scope: str) -> None:
     context.print_status("taking over the repository")
     cluster = context.read_until(scope, context.deadline(_OWNED_WITHIN), is_owner, 1.0)
     if not is_owner(cluster):
-        why = cluster.backup.first.repository_error or "its agent has not read it yet"
-        context.warn(f"the new cluster has not taken over the repository: {why}. Check `pgctl backup list`")
+        reason = cluster.backup.first.repository_error or "its agent has not read it yet"
+        context.warn(f"the new cluster has not taken over the repository: {reason}. Check `pgctl backup list`")
 
 
-def _began(text: str) -> tuple[bool, bool]:
-    """Whether the restore in this file of the agent makes a copy, and whether its cluster continues in the repository."""
-    bootstrap = configuration.section(text, "bootstrap")
+def _earlier_choices(config_text: str) -> tuple[bool, bool]:
+    """Returns whether the restore in the agent's configuration is a copy, and whether it continues in the repository."""
+    bootstrap = configuration.section(config_text, "bootstrap")
     command = str(json_values.fields(bootstrap.get(origin.BOOTSTRAP_METHOD)).get("command"))
     section = json_values.fields(json_values.fields(bootstrap.get("dcs")).get("postgresql"))
     return outside_links.COPY_MARK in command, repository.SETTING in section
 
 
-def _failed(why: str) -> PgctlError:
-    """The agent only names the file with pgBackRest's output, as any reader of its API sees that message."""
-    named = re.search(r'"(.*\.script\.log)"', why)
-    if named and (output := host.text_of(named[1])):
-        why = str(contents.error_from_output(output.splitlines()))
+def _restore_error(detail: str) -> PgctlError:
+    """Returns the error for a failed restore, with pgBackRest's own error if `detail` names the file with its output.
+
+    The agent only names that file, because any reader of its API sees its message.
+    """
+    log_match = re.search(r'"(.*\.script\.log)"', detail)
+    if log_match and (output := host.text_of(log_match[1])):
+        detail = str(contents.error_from_output(output.splitlines()))
     hint = (
         "`journalctl -u pgctl-agent` has more. Run the command again, if need be with an earlier --backup or another --to."
     )
-    return PgctlError("the restore failed", detail=why, hint=hint)
+    return PgctlError("the restore failed", detail=detail, hint=hint)

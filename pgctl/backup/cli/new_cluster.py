@@ -1,4 +1,4 @@
-"""What this feature adds to `pgctl setup` without a backup: it says early if this host's pgBackRest is too old."""
+"""Warns during a `pgctl setup` without a backup if this host's pgBackRest is too old for its PostgreSQL."""
 
 import re
 from contextlib import suppress
@@ -15,6 +15,8 @@ _ANSWER_WITHIN = 10.0
 
 
 class NewCluster(Origin):
+    """This origin is an empty cluster, and adds only that warning."""
+
     def __init__(self, context: CommandContext) -> None:
         self._context = context
 
@@ -26,8 +28,8 @@ class NewCluster(Origin):
 
 
 def old_pgbackrest_warning(major: int) -> str | None:
-    """Says so if the pgBackRest that is installed, or else the one that apt offers, does not know this PostgreSQL."""
-    if backups.pgbackrest_needed("0", major) is None:
+    """Returns a warning if the installed pgBackRest, or else the one that apt offers, is too old for this PostgreSQL."""
+    if backups.pgbackrest_needed("0", major) is None:  # any version will do
         return None
     installed = installed_version()
     version = installed or _offered_version()

@@ -1,4 +1,4 @@
-"""Chooses the time, the member and the backup before the user is asked. A refusal says which times are possible."""
+"""Chooses the recovery target, the member and the backup for `pgctl recover`, and forecasts the recovery."""
 
 import shlex
 from collections.abc import Collection
@@ -31,12 +31,12 @@ class RecoveryPlan(NamedTuple):
 
     archive: str
     backup: Backup
-    wal: int
+    replay_bytes: int
     """The estimated bytes of WAL to replay."""
-    lost: int
+    lost_bytes: int
     """The estimated bytes of WAL that were written after the target time."""
-    ago: float
-    abandoned: int = 0
+    target_age_s: float
+    abandoned_timeline: int = 0
     """The timeline of the target, if a later recovery has left it."""
     checked: str = ""
     """What a dry run has read of the archive."""
@@ -45,10 +45,10 @@ class RecoveryPlan(NamedTuple):
 def parse_target(context: CommandContext, text: str) -> datetime:
     """Parses the target time. Raises UsageError unless it is a time in the past."""
     now = context.local_time()
-    found = times.parse_past(text, now)
-    if found is None or found >= now:
+    moment = times.parse_past(text, now)
+    if moment is None or moment >= now:
         raise UsageError(f'"{text}" is not in the past', hint=f"It is {times.to_text(now)} now.")
-    return found.astimezone()
+    return moment.astimezone()
 
 
 def resume_command(scope: str, member: Member, to: datetime, *, only: bool) -> str:
@@ -66,26 +66,33 @@ def select_member(
     """
     if has_only_leader(cluster) and not only and name in (None, cluster.leader_name):
         return cluster.members[0]
-    holds = {status.name for status in statuses if follow.has_recovery_target(status, to)}
-    others = [member for member in cluster.members if member.name != cluster.leader_name]
-    able = [member for member in others if member.name in holds or only or not member.tags.nofailover]
+    with_target = {status.name for status in statuses if follow.has_recovery_target(status, to)}
+    standbys = [member for member in cluster.members if member.name != cluster.leader_name]
+    eligible = [member for member in standbys if member.name in with_target or only or not member.tags.nofailover]
     if name is not None:
         (member,) = target.select_members(cluster, (name,))
-        if member not in able:
-            why = cluster.why_tagged(name, "nofailover") if member in others else "is the leader, and continues to serve"
-            hint = f"Others are {', '.join(each.name for each in able)}." if able else "Add a member to restore on."
-            raise PgctlError(f"{name} {why}", hint=hint)
+        if member not in eligible:
+            reason = (
+                cluster.why_tagged(name, "nofailover") if member in standbys else "is the leader, and continues to serve"
+            )
+            hint = (
+                f"Others are {', '.join(standby.name for standby in eligible)}."
+                if eligible
+                else "Add a member to restore on."
+            )
+            raise PgctlError(f"{name} {reason}", hint=hint)
         return member
-    if not able:
+    if not eligible:
         raise PgctlError(
             "no member can be restored beside the leader", hint="Add one that can be promoted: see docs/how-to/members.md."
         )
-    answering = {status.name for status in statuses if status.answered}  # a key outlives its member
+    answering = {status.name for status in statuses if status.answered}  # the DCS may still list a dead member
 
     def rank(member: Member) -> tuple[bool, bool, bool, str]:
-        return member.name not in holds, member.name not in answering, cluster.sync.lists(member.name), member.name
+        """The best member has the target already, answers, and is no synchronous standby."""
+        return member.name not in with_target, member.name not in answering, cluster.sync.lists(member.name), member.name
 
-    return min(able, key=rank)
+    return min(eligible, key=rank)
 
 
 def has_only_leader(cluster: Cluster) -> bool:
@@ -95,36 +102,43 @@ def has_only_leader(cluster: Cluster) -> bool:
 
 def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime) -> RecoveryPlan:
     """Chooses the backup and estimates the WAL. Raises PgctlError if no backup is old enough."""
-    failed = f"{member.name} did not list its backups"
-    found = member_operations.ask(context, member, operations.LIST_FOR_TARGET, Target(to), otherwise=failed)
-    own = [backup for backup in found.backups if backup.identifier in ("", cluster.known_identifier)]
-    present = catalog.current_history(cluster)
-    line = found.line or present
-    backup = catalog.choose(own, to, line)
+    failure_message = f"{member.name} did not list its backups"
+    backup_list = member_operations.ask(context, member, operations.LIST_FOR_TARGET, Target(to), otherwise=failure_message)
+    cluster_backups = [backup for backup in backup_list.backups if backup.identifier in ("", cluster.known_identifier)]
+    current_history = catalog.current_history(cluster)
+    history = backup_list.line or current_history
+    backup = catalog.choose(cluster_backups, to, history)
     now = context.clock.wall()
     if backup is None:
-        first = catalog.oldest(own, line)
+        oldest = catalog.oldest(cluster_backups, history)
+        count = len(cluster_backups) or "no"
         raise PgctlError(
             f"there is no backup from before {times.to_exact_text(to)}",
-            detail=f"{found.archive}, as {member.name} sees it, has {len(own) or 'no'} backups of {cluster.scope}",
-            hint=f"The earliest possible recovery target is {_local(first.ended)}." if first else "",
+            detail=f"{backup_list.archive}, as {member.name} sees it, has {count} backups of {cluster.scope}",
+            hint=f"The earliest possible recovery target is {_show_local_time(oldest.ended)}." if oldest else "",
         )
-    written = lsns.lag(cluster.status.optime, backup.end_lsn)
-    age = max(1.0, now - backup.ended)
-    since = now - to.timestamp()
-    lost = round(written * min(1.0, since / age))
+    written_bytes = lsns.lag(cluster.status.optime, backup.end_lsn)
+    backup_age_s = max(1.0, now - backup.ended)
+    target_age_s = now - to.timestamp()
+    # The estimate assumes that WAL was written at an even rate since the backup.
+    lost_bytes = round(written_bytes * min(1.0, target_age_s / backup_age_s))
     return RecoveryPlan(
-        found.archive, backup, written - lost, lost, since, line.timeline if line.timeline < present.timeline else 0
+        archive=backup_list.archive,
+        backup=backup,
+        replay_bytes=written_bytes - lost_bytes,
+        lost_bytes=lost_bytes,
+        target_age_s=target_age_s,
+        abandoned_timeline=history.timeline if history.timeline < current_history.timeline else 0,
     )
 
 
 def check_archive(context: CommandContext, member: Member, to: datetime, plan: RecoveryPlan) -> RecoveryPlan:
     """Has the member read the backup and the WAL, and adds to the plan what it read. Raises PgctlError, OutcomeUnknown."""
     request = Target(to, check=str(context.clock.wall()))
-    failed = f"{member.name} did not check the archive"
+    failure_message = f"{member.name} did not check the archive"
     deadline = context.deadline(LONGEST)
     while context.clock.now() < deadline:
-        answer = member_operations.ask(context, member, operations.CHECK_ARCHIVE, request, otherwise=failed)
+        answer = member_operations.ask(context, member, operations.CHECK_ARCHIVE, request, otherwise=failure_message)
         if answer.backups is not None:
             return plan._replace(checked=f"nothing: the agent of {member.name} is too old for that")
         if answer.segments is not None:  # it may have gone on to the other repository
@@ -134,13 +148,13 @@ def check_archive(context: CommandContext, member: Member, to: datetime, plan: R
                 archive=answer.archive or plan.archive, backup=answer.backup or plan.backup, checked=checked
             )
         if answer.progress is None:
-            raise PgctlError(answer.error or failed, detail=answer.detail or "", hint=answer.hint or "")
+            raise PgctlError(answer.error or failure_message, detail=answer.detail or "", hint=answer.hint or "")
         context.print_status(f"{member.name}: {answer.progress}")
     raise OutcomeUnknown(f"the wait for {member.name} to check the archive timed out")
 
 
-def check_handover(context: CommandContext, cluster: Cluster, member: Member, to: datetime, needed: int) -> None:
-    """Checks that the leader could hand over, and has `needed` bytes free for a copy of the data. Raises PgctlError."""
+def check_handover(context: CommandContext, cluster: Cluster, member: Member, to: datetime, needed_bytes: int) -> None:
+    """Checks that the leader could hand over, and has `needed_bytes` free for a copy of the data. Raises PgctlError."""
     leader = cluster.leader_member
     if leader is None:
         raise PgctlError("there is no leader to hand over", hint="`pgctl explain` says why; --only restores all the same.")
@@ -151,30 +165,33 @@ def check_handover(context: CommandContext, cluster: Cluster, member: Member, to
     (status,) = member_operations.ask_status(context, [leader])
     space = (status.report.disk or {}).get("data")
     free = space.free if space else None
-    if free is not None and free < needed:
+    if free is not None and free < needed_bytes:
         raise PgctlError(
             f"the disk of {leader.name} has no space for a base backup beside today's data, which is kept there",
-            detail=f"{show_bytes(free)} are free, and {show_bytes(needed)} are needed",
+            detail=f"{show_bytes(free)} are free, and {show_bytes(needed_bytes)} are needed",
             hint="Free disk space there, or first switch over to a member that has more: `pgctl switchover`.",
         )
 
 
 def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan | None, *, only: bool) -> Forecast:
     """Returns what the recovery would do. `plan` is None if the member has that data already."""
-    at = times.to_exact_text(to)
+    target_text = times.to_exact_text(to)
     leader = cluster.leader_name
-    steps = [f"{member.name} has the data of {at}, or is on its way there."]
+    steps = [f"{member.name} has the data of {target_text}, or is on its way there."]
     if plan is not None:
         size = f", {show_bytes(plan.backup.size)}" if plan.backup.size else ""
         replaced = "beside its running server" if member.name == leader else "in place of its present data"
         steps = [
-            f"{member.name} gets the data of {at} ({show_duration(plan.ago)} ago), {replaced}:",
-            f"  backup  {plan.backup.label} of {_local(plan.backup.ended)}{size}, in {plan.archive}",
-            f"  WAL     about {show_bytes(plan.wal)} from the archive",
+            f"{member.name} gets the data of {target_text} ({show_duration(plan.target_age_s)} ago), {replaced}:",
+            f"  backup  {plan.backup.label} of {_show_local_time(plan.backup.ended)}{size}, in {plan.archive}",
+            f"  WAL     about {show_bytes(plan.replay_bytes)} from the archive",
         ]
-        if plan.abandoned:
-            steps[-1] = f"  WAL     of timeline {plan.abandoned}, which served then and was left by a later recovery"
-        steps += [f"  checked {plan.checked}"] if plan.checked else []
+        if plan.abandoned_timeline:
+            steps[-1] = (
+                f"  WAL     of timeline {plan.abandoned_timeline}, which served then and was left by a later recovery"
+            )
+        if plan.checked:
+            steps.append(f"  checked {plan.checked}")
     if only:
         steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
         return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
@@ -183,10 +200,12 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
         + ("starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."),
         f"Today's data is kept on {leader}, beside its data directory.",
     ]
-    lost = f" That is about {show_bytes(plan.lost)} of WAL." if plan is not None and not plan.abandoned else ""
-    loss = f"Everything that was written after {at} will be lost, up to the moment when {leader} stops.{lost}"
+    lost_wal = (
+        f" That is about {show_bytes(plan.lost_bytes)} of WAL." if plan is not None and not plan.abandoned_timeline else ""
+    )
+    loss = f"Everything that was written after {target_text} will be lost, up to the moment when {leader} stops.{lost_wal}"
     return Forecast("recovery", tuple(steps), measured_downtime(cluster.event_history, EventKind.SWITCHOVER), loss)
 
 
-def _local(seconds: float) -> str:
+def _show_local_time(seconds: float) -> str:
     return times.to_text(times.local_time(Wall(seconds)))

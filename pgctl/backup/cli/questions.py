@@ -1,4 +1,4 @@
-"""The options that describe a repository, and the questions for those that are missing. No option takes a secret itself."""
+"""Has the options that describe a repository, and asks for what is missing. No option takes a secret itself."""
 
 import getpass
 import sys
@@ -45,43 +45,55 @@ def repository_options(command: F) -> F:
     return command
 
 
-def read_repository(text: str, given: RepositoryOptions, salt: str, *, needs_permanent_keys: bool = True) -> Repository:
+def read_repository(
+    text: str, cli_options: RepositoryOptions, salt: str, *, needs_permanent_keys: bool = True
+) -> Repository:
     """Returns the repository that the command line describes, and asks for credentials that are missing.
 
     Its passphrase is empty unless one was given. `needs_permanent_keys` means that the cluster keeps using the keys. Call
     this before root becomes another user, who could not read root's files. Raises UsageError, PgctlError.
     """
-    extra = dict(map(tuning.read_option, given.extra))
-    bare = Repository(repository.read_location(text), "", {}, salt=salt)
-    kind = bare.parts.kind
-    _require_applicable(bare.location, kind, given)
-    inputs = CredentialSources(
-        given, load.environment(), needs_permanent_keys, prompt.is_interactive(), _ask, ask_secret, _read_file
+    extra = dict(map(tuning.read_option, cli_options.extra))
+    without_keys = Repository(repository.read_location(text), "", {}, salt=salt)
+    kind = without_keys.parts.kind
+    _require_applicable(without_keys.location, kind, cli_options)
+    sources = CredentialSources(
+        options=cli_options,
+        variables=load.environment(),
+        needs_permanent_keys=needs_permanent_keys,
+        interactive=prompt.is_interactive(),
+        ask=_ask,
+        ask_secret=ask_secret,
+        read_file=_read_file,
     )
-    passphrase = _passphrase(inputs)
-    ca = _ca(given.ca_file)
-    access = kind.read_access(inputs, {**bare.parts.options, **extra})
-    return bare._replace(passphrase=passphrase, options={**access.options, **extra}, ca=ca, key_files=access.files)
+    passphrase = _read_passphrase(sources)
+    ca = _read_ca(cli_options.ca_file)
+    access = kind.read_access(sources, {**without_keys.parts.options, **extra})
+    return without_keys._replace(passphrase=passphrase, options={**access.options, **extra}, ca=ca, key_files=access.files)
 
 
-def _require_applicable(location: str, kind: Kind, given: RepositoryOptions) -> None:
+def _require_applicable(location: str, kind: Kind, cli_options: RepositoryOptions) -> None:
     """Raises UsageError for an option that would have no effect."""
-    takes = (*kind.applicable_options, "passphrase_file", "extra")
-    names = [f"--{name.replace('_', '-')}" for name, value in given._asdict().items() if value and name not in takes]
-    if names:
-        raise UsageError(f"{location} is {kind.title}, and {names[0]} does not apply to that", hint=repository.FORMS_HINT)
-    if given.identity and (given.key_id or given.secret_file):
+    applicable = (*kind.applicable_options, "passphrase_file", "extra")
+    inapplicable = [
+        f"--{name.replace('_', '-')}" for name, value in cli_options._asdict().items() if value and name not in applicable
+    ]
+    if inapplicable:
+        raise UsageError(
+            f"{location} is {kind.title}, and {inapplicable[0]} does not apply to that", hint=repository.FORMS_HINT
+        )
+    if cli_options.identity and (cli_options.key_id or cli_options.secret_file):
         raise UsageError("--identity needs no key", hint="Leave out --key-id and --secret-file, or --identity.")
 
 
-def _passphrase(inputs: CredentialSources) -> str:
-    if path := inputs.options.passphrase_file:
+def _read_passphrase(sources: CredentialSources) -> str:
+    if path := sources.options.passphrase_file:
         return kinds.require_one_line(_read_file(path), path)
-    value = inputs.variables.get("PGCTL_PASSPHRASE")
+    value = sources.variables.get("PGCTL_PASSPHRASE")
     return kinds.require_one_line(value, "PGCTL_PASSPHRASE") if value else ""
 
 
-def _ca(path: str | None) -> str:
+def _read_ca(path: str | None) -> str:
     text = _read_file(path) if path else ""
     if path and "-----BEGIN CERTIFICATE-----" not in text:
         raise UsageError(f"{path} holds no certificate", hint="It must be in PEM format.")

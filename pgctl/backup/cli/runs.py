@@ -1,4 +1,4 @@
-"""Requests a backup or a restore test, and follows it in the DCS: it may move to another member."""
+"""Requests a backup or a restore test (a *run*), and follows it in the DCS, because it may move to another member."""
 
 import re
 from collections.abc import Callable
@@ -18,7 +18,7 @@ from pgctl.primitives.units import show_bytes, show_duration
 F = TypeVar("F", bound=Callable[..., Any])
 
 _BEGINS_WITHIN = 60.0
-_BAR = 30
+_BAR_WIDTH = 30
 
 
 def second_option(help_text: str) -> Callable[[F], F]:
@@ -28,7 +28,7 @@ def second_option(help_text: str) -> Callable[[F], F]:
         "ordinal",
         is_flag=True,
         help=help_text,
-        callback=lambda *given: Ordinal.SECOND if given[-1] else Ordinal.FIRST,
+        callback=lambda _context, _option, is_second: Ordinal.SECOND if is_second else Ordinal.FIRST,
     )
 
 
@@ -42,7 +42,7 @@ def not_enabled_error(cluster: Cluster) -> RequestRefused:
 
 
 def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: str) -> int:
-    """Returns the number of runs before the requested one. Raises PgctlError."""
+    """Requests a run, and returns the number of runs before it. Raises PgctlError."""
     if not repository.location_in_use(cluster.settings):
         raise not_enabled_error(cluster)
     if not repository.location_in_use(cluster.settings, ordinal):
@@ -55,7 +55,7 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
         raise RequestRefused(f"{result.member} refused", detail=result.text)
     if answer.which != ordinal:
         raise PgctlError(f"{result.member} has requested it of the first repository", hint="Update its agent.")
-    context.sent_requests[:] = [f"the {_name(kind)}: see `pgctl backup list`"]
+    context.sent_requests[:] = [f"the {_run_name(kind)}: see `pgctl backup list`"]
     context.withdrawal_hint = "It cannot be withdrawn, and does not change the cluster's data."
     return answer.runs
 
@@ -63,7 +63,7 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
 def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, after: int) -> Run:
     """Waits for the end of a run with a number after `after`, and returns it. Raises PgctlError if it has failed."""
     deadline = context.deadline(member_operations.LONGEST)
-    active = context.clock.now()
+    active_at = context.clock.now()
     while True:
         cluster = context.read_cluster(scope, event_history=False)
         state = cluster.backup.of(ordinal)
@@ -71,41 +71,52 @@ def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, aft
         last, current = (state.last_test, state.testing) if kind == RESTORE_TEST else (state.last_attempt, state.running)
         if last is not None and last.number > after:
             if last.error:
-                hint = _hint(cluster, ordinal, kind)
-                raise PgctlError(f"the {_name(kind)} failed on {last.member}", detail=last.error, hint=hint)
-            made = state.last_backup
-            return last if last.label or made is None else last._replace(kind=made.kind, label=made.label, size=made.size)
-        others = (run for each in cluster.backup for run in (each.running, each.testing) if run)  # it waits for those
-        shown = current or next(others, None)
-        if shown is not None and cluster.member(shown.member) is not None:
-            active = now
-            _show(context, shown)
-        if now >= deadline or now - active > _BEGINS_WITHIN + cluster.settings.ttl:
-            why = "; ".join(each.text for each in state.problems)
+                hint = _failure_hint(cluster, ordinal, kind)
+                raise PgctlError(f"the {_run_name(kind)} failed on {last.member}", detail=last.error, hint=hint)
+            backup = state.last_backup
+            if last.label or backup is None:
+                return last
+            return last._replace(kind=backup.kind, label=backup.label, size=backup.size)
+        shown_run = current or _any_active_run(cluster)  # the requested run waits for any other
+        if shown_run is not None and cluster.member(shown_run.member) is not None:
+            active_at = now
+            _show_progress(context, shown_run)
+        if now >= deadline or now - active_at > _BEGINS_WITHIN + cluster.settings.ttl:
+            problems = "; ".join(problem.text for problem in state.problems)
             hint = "It stays requested. `pgctl backup list` shows its progress."
-            raise OutcomeUnknown(f"the {_name(kind)} has not {'ended' if current else 'begun'}", detail=why, hint=hint)
+            raise OutcomeUnknown(
+                f"the {_run_name(kind)} has not {'ended' if current else 'begun'}", detail=problems, hint=hint
+            )
         context.wait_for_change(cluster, context.time_left(deadline, 1.0))
 
 
-def _name(kind: str) -> str:
+def _any_active_run(cluster: Cluster) -> Run | None:
+    """Returns a backup or a restore test that is under way in either repository."""
+    for state in cluster.backup:
+        if run := state.running or state.testing:
+            return run
+    return None
+
+
+def _run_name(kind: str) -> str:
     return kind if kind == RESTORE_TEST else "backup"
 
 
-def _hint(cluster: Cluster, ordinal: Ordinal, kind: str) -> str:
+def _failure_hint(cluster: Cluster, ordinal: Ordinal, kind: str) -> str:
     if cluster.backup.of(ordinal).repository_error:
         return f"No backup is taken while the repository cannot be used: {checks.repository_remedy(cluster, ordinal)}."
-    then = "tests its next backup" if kind == RESTORE_TEST else "tries again by itself"
-    return f"The cluster {then}; `pgctl backup list` shows what can be restored."
+    next_step = "tests its next backup" if kind == RESTORE_TEST else "tries again by itself"
+    return f"The cluster {next_step}; `pgctl backup list` shows what can be restored."
 
 
 def title(run: Run) -> str:
     return run.kind if run.kind == RESTORE_TEST else f"{run.kind} backup"
 
 
-def _show(context: CommandContext, run: Run) -> None:
+def _show_progress(context: CommandContext, run: Run) -> None:
     context.print_progress(run.member, title(run))
     percent = re.search(r"(\d+)%$", run.progress)
-    bar = f"[{'#' * (int(percent[1]) * _BAR // 100):<{_BAR}}] " if percent else ""
+    bar = f"[{'#' * (int(percent[1]) * _BAR_WIDTH // 100):<{_BAR_WIDTH}}] " if percent else ""
     context.print_status(bar + (run.progress or "starting"))
 
 

@@ -1,4 +1,4 @@
-"""Runs this member's pgBackRest, writes its files beside the data directory, and reads the state of the server's archiver."""
+"""Runs this member's pgBackRest, writes its files beside the data directory, and reads the state of the archiver."""
 
 import math
 import os
@@ -316,8 +316,15 @@ class PgBackRest:
         environment = {name: value for name, value in inherited.items() if not name.startswith("PGBACKREST_")}
         deadline = None if seconds is None else instance.after(seconds)
         try:
-            result = run.run(arguments, clock=instance.clock, environment={**environment, **(variables or {})}, deadline=deadline,
-                           on_line=report, cancelled=instance.cancelled, cwd=cwd)  # fmt: skip
+            result = run.run(
+                arguments,
+                clock=instance.clock,
+                environment={**environment, **(variables or {})},
+                deadline=deadline,
+                on_line=report,
+                cancelled=instance.cancelled,
+                cwd=cwd,
+            )
         except ServerError as error:
             if deadline is not None and instance.clock.now() >= deadline:
                 raise ServerError("the repository does not answer", detail=f"not within {seconds:.0f} s") from error

@@ -86,7 +86,8 @@ def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
 
 def _remove_replaced_data(staged: Path, reason: str, permission: Permission | None) -> None:
     """Removes the data that the backup replaces, if it is still there. Raises ServerError."""
-    if {path.name for path in staged.parent.iterdir()} - {staged.name, data_removal.WAL_LINK, *data_removal.NEVER_REMOVED}:
+    entries = {path.name for path in staged.parent.iterdir()}
+    if entries - {staged.name, data_removal.WAL_LINK, *data_removal.NEVER_REMOVED}:
         tablespaces.remove(staged.parent, permission)
         data_removal.remove(staged.parent, reason, permission, keep=staged.name)
 

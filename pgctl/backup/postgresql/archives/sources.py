@@ -110,4 +110,8 @@ def first_configured(options: Options, program: Callable[[str], str] = str, data
     if directory := options.section.get("backup_directory"):
         return Directory(Path(str(directory)), program)
     methods = [section for section in options.section.values() if isinstance(section, Mapping) and "command" in section]
-    return next((found for section in methods for read in _METHOD_PARSERS if (found := read(section)) is not None), None)
+    for section in methods:
+        for parse in _METHOD_PARSERS:
+            if (source := parse(section)) is not None:
+                return source
+    return None

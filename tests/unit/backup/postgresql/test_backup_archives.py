@@ -191,7 +191,7 @@ def test_barman_is_called_as_the_replica_method_calls_it():
     ],
 )
 def test_a_user_or_host_may_have_the_programs_name(command, program):
-    words = configured({"method": {"command": command}}).words
+    words = configured({"method": {"command": command}}).command
     assert " ".join(words.program) == program and words.arguments[0] in ("recover", "restore")
 
 
