@@ -81,11 +81,9 @@ def _unmanaged_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails
     if archiver_fails:
         return f"fix archive_command. To see it, run `{show_command}`"
     take_backup = f"make a base backup: {_base_backup_command(cluster, reading)}"
-    return (
-        take_backup
-        if archiver_fails is False
-        else f"make sure that archive_command works (`{show_command}` shows it). Then {take_backup}"
-    )
+    if archiver_fails is False:
+        return take_backup
+    return f"make sure that archive_command works (`{show_command}` shows it). Then {take_backup}"
 
 
 def _remedy(problem: Problem, cluster: Cluster) -> str:
@@ -140,11 +138,8 @@ def expiring_keys(cluster: Cluster, reading: Reading, within: float = _KEY_URGEN
         state = cluster.backup.of(ordinal)
         remaining_s = state.key_expires_at - reading.now.timestamp()
         if repository.location_in_use(cluster.settings, ordinal) and state.key_expires_at and remaining_s < within:
-            when = (
-                f"expires in {show_duration(remaining_s)}"
-                if remaining_s > 0
-                else f"expired {show_duration(-remaining_s)} ago"
-            )
+            duration = show_duration(abs(remaining_s))
+            when = f"expires in {duration}" if remaining_s > 0 else f"expired {duration} ago"
             second = " --second" if ordinal is Ordinal.SECOND else ""
             command = f"pgctl backup enable {shlex.join([state.repository, cluster.scope])}{second}"
             remedy = f"create a new signature, and run `{command}` with it, the passphrase and your other options"

@@ -125,7 +125,7 @@ class Histories:
                 descriptions.append(self.describe(self.history(timeline)))
         return (*descriptions, *self.describe_after(history.timeline))
 
-    def require(self, history: TimelineHistory) -> None:
+    def require_rebuild_follows(self, history: TimelineHistory) -> None:
         """Raises ServerError unless a rebuild would get all that a cluster with this history has archived."""
         chosen = self.choose()
         if chosen.timeline != self.archived_part(history).timeline or not timelines.agree(chosen, history):
@@ -139,7 +139,7 @@ class Histories:
         record = self.last_record
         unrecorded = [self.history(number) for number in self._last_segments if record is None or number > record.highest]
         recorded = [self.history(record.timeline)] if record is not None else []
-        newest = (unrecorded or recorded or [TimelineHistory(1)])[-1]
+        newest = [TimelineHistory(1), *recorded, *unrecorded][-1]
         rivals = [other for other in self._surviving_former_owners() if self.loses_wal(other, newest)]
         rivals += [other for other in recorded if other != newest and not self._continues_without_loss(other, newest)]
         rivals += [other for other in unrecorded[:-1] if self._is_rival(other, newest)]
@@ -218,11 +218,9 @@ class Histories:
 
     def _began_at(self, history: TimelineHistory) -> float:
         """Returns when the history file of the last timeline was archived; 0 without such a file."""
-        return (
-            self._read_time(continuity.history_name(history.timeline))
-            if history.timeline in self._timelines_with_file
-            else 0
-        )
+        if history.timeline not in self._timelines_with_file:
+            return 0
+        return self._read_time(continuity.history_name(history.timeline))
 
     def _last_archived_at(self, history: TimelineHistory) -> float:
         return self._read_time(self._last_segments[history.timeline])

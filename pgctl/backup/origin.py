@@ -148,11 +148,10 @@ def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath,
         f"echo {shlex.quote(plan.options)} >{shlex.quote(str(directory / RECEIPT_FILE))}",
         *(f"touch pg_wal/{name}" for name in skipped),
     )
+    is_backup_timeline = history.timeline == plan.stored_backup.backup.timeline
     recovery = {
         "restore_command": repository.restore_command(directory),
-        "recovery_target_timeline": "current"
-        if history.timeline == plan.stored_backup.backup.timeline
-        else str(history.timeline),
+        "recovery_target_timeline": "current" if is_backup_timeline else str(history.timeline),
         **({"recovery_target_time": plan.to.isoformat(sep=" ")} if plan.to else {}),
     }
     return {"command": shlex.join(["sh", "-c", " && ".join(steps)]), "no_params": True, "recovery_conf": recovery}

@@ -28,6 +28,10 @@ GIVEN_UP_AFTER = 6 * 3600
 _OVERDUE_AFTER = 86400
 
 
+_GAPS_KEPT = 5
+"""So many of the old holes in the WAL are kept in the document."""
+
+
 def _is_due(last_run_at: float, interval: float, settings: Settings, now: float) -> bool:
     """Returns whether a scheduled time has come since the last run. An interval of 0 turns the schedule off."""
     if interval <= 0:
@@ -177,7 +181,7 @@ def describe_overdue(state: RepositoryState, settings: Settings, now: float) -> 
             return f"the {run_name} on {run.member} has made no progress for {show_duration(idle_s)}"
     if state.last_backup is None or state.running or state.testing:
         return ""
-    last_test_at = state.last_test.started if state.last_test else state.restorable_from or now
+    last_test_at = state.last_test.started if state.last_test else (state.restorable_from or now)
     schedules = (
         ("backup", state.last_backup.started, settings.backup_incremental_interval),
         ("full backup", state.last_full or state.last_backup.started, settings.backup_full_interval),
@@ -206,12 +210,13 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     # The open hole is one that no backup has passed yet.
     open_hole = holes[-1] if holes and restorable.current is None else None
     earlier_state = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
+    # A backup counts if all of its WAL was listed now, or if an earlier check has found it restorable.
     confirmed_end_times = (
         backup.ended
         for backup in (latest_period.backups if latest_period else ())
         if backup not in contents.unconfirmed or 0 < earlier_state.restorable_from <= backup.ended
     )
-    gaps = {*earlier_state.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-5:] if hole != open_hole)}
+    gaps = {*earlier_state.gaps, *(f"the archive lacks WAL {hole}" for hole in holes[-_GAPS_KEPT:] if hole != open_hole)}
     return plain_restore.with_restore_options(state, archive, contents.history)._replace(
         identifier=archive.identifier,
         restorable_from=next(confirmed_end_times, 0),
@@ -220,7 +225,7 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
         last_test=None if _was_tested_backup_deleted(state, archive) else state.last_test,
         last_full=max((run.started for run in runs if run.kind == FULL), default=0),
         hole=f"the archive lacks WAL {open_hole}: nothing later can be restored until the next backup" if open_hole else "",
-        gaps=tuple(sorted(gaps)[-5:]),
+        gaps=tuple(sorted(gaps)[-_GAPS_KEPT:]),
         repository_error="",
     )
 

@@ -93,7 +93,7 @@ def seal(service: Service, passphrase: str) -> str:
 
 
 def unseal(value: str, passphrase: str) -> Service:
-    """The reverse of `seal`. Raises PgctlError."""
+    """Decrypts and parses a value that `seal` has made. Raises PgctlError."""
     version, _, text = value.partition(".")
     if version != _FORMAT:
         raise PgctlError("the settings in the repository were written by a later release of pgctl", hint="Update pgctl.")

@@ -83,12 +83,8 @@ def _probe_member(candidate: _Candidate, service: Service, identifiers: Collecti
         if status.answered:
             return _evidence_from_status(candidate, status, identifiers)
     address = addresses.host_port(candidate.address.conn_url)
-    if (
-        address
-        and service.ca_certificate
-        and not candidate.of_partner
-        and _has_certificate_of_ca(address, service.ca_certificate)
-    ):
+    knows_its_ca = bool(service.ca_certificate) and not candidate.of_partner
+    if address and knows_its_ca and _has_certificate_of_ca(address, service.ca_certificate):
         return f"the server of {candidate.name} answers at {addresses.join(*address)}"
     return None
 

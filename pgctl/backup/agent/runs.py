@@ -58,14 +58,16 @@ class Runner:
         state = handle.state(view)
         now = self._wall_time()
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
-            if schedule.release_test(state, view.me) != state:
+            has_stale_test_claim = schedule.release_test(state, view.me) != state
+            if has_stale_test_claim:
                 state = handle.update(lambda stored: schedule.release_test(stored, view.me))
             self._refresh_service_copy(view)
             if is_primary(view) and schedule.due_backup_kind(state, view.settings, now):
                 if self._has_keys(state) and self._repository_gets_wal(view):
                     self._run_exclusively(self._back_up, view)
                 return repository_checks.BUSY_EVERY
-            if schedule.begin_test(state, view.cluster, view.me, now) != state and self._has_keys(state):
+            is_test_due_here = schedule.begin_test(state, view.cluster, view.me, now) != state
+            if is_test_due_here and self._has_keys(state):
                 self._run_exclusively(self._test_restore, view)
         return None
 
@@ -101,6 +103,7 @@ class Runner:
                 self._handle.update(lambda state: state._replace(settings_error=service_copy.error))
 
     def _clean_up(self) -> None:
+        """Removes the processes and the scratch files that a run has left, also one of an agent that crashed."""
         self.has_cleaned_up = True
         instance = self._handle.instance()
         try:
@@ -116,9 +119,8 @@ class Runner:
     def _repository_gets_wal(self, view: View) -> bool:
         """Whether the server's WAL reaches the repository, as a backup waits for that. The checks report it if not."""
         now = self._services.clock.now()
-        if now < self._archiver_check_due_at or any(
-            parameter.name == "archive_mode" for parameter in view.server.pending_restart
-        ):
+        needs_restart = any(parameter.name == "archive_mode" for parameter in view.server.pending_restart)
+        if now < self._archiver_check_due_at or needs_restart:
             return False
         if self._forwarder is not None and not self._forwarder.is_current():
             return False
@@ -135,7 +137,7 @@ class Runner:
         run = handle.update(lambda state: schedule.begin_backup(state, view.settings, view.me, self._wall_time())).running
         if run is None:
             return
-        monitor = _RunMonitor(handle, run, lambda later: later.server.phase in (Phase.PRIMARY, Phase.HUNG))
+        monitor = _RunMonitor(handle, run, lambda latest_view: latest_view.server.phase in (Phase.PRIMARY, Phase.HUNG))
         log.info("%s  kind=%s", handle.ordinal.about("a backup begins"), run.kind)
         try:
             tool = handle.tool(monitor.instance)
@@ -155,9 +157,8 @@ class Runner:
             return
         self._log_end(run, "backup")
         self._service_copy.forget()
-        self._retry_until_written(
-            lambda: self._refresh_service_copy(handle.view())
-        )  # before a command says that the backup is done
+        # The service is stored first, so that it is there when a command says that the backup is done.
+        self._retry_until_written(lambda: self._refresh_service_copy(handle.view()))
         self._retry_until_written(lambda: repository_checks.check(handle, view))
         self._retry_until_written(lambda: handle.update(lambda state: schedule.end_backup(state, run)))
 
@@ -178,10 +179,10 @@ class Runner:
         if run is None or run.member != view.me:
             return
 
-        def may_continue(later: View) -> bool:
+        def may_continue(latest_view: View) -> bool:
             """A standby that is promoted or reinitialized needs its disk, so the test ends then."""
-            was_promoted = later.leads and not view.leads
-            return not was_promoted and later.server.phase is not Phase.EMPTY
+            was_promoted = latest_view.leads and not view.leads
+            return not was_promoted and latest_view.server.phase is not Phase.EMPTY
 
         monitor = _RunMonitor(handle, run, may_continue)
         log.info("%s  backup=%s", handle.ordinal.about("a restore test begins"), run.label)

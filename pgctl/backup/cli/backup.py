@@ -123,11 +123,9 @@ def _repository_json(state: RepositoryState, backups: Sequence[Run] | None) -> d
 def _describe_restorable(state: RepositoryState, *, was_read: bool) -> str:
     if state.repository_error or not state.checked_at:
         return "unknown"
-    period = (
-        f"from {_show_time(state.restorable_from)} to {_show_time(state.restorable_to)}"
-        if state.restorable_from
-        else "nothing"
-    )
+    period = "nothing"
+    if state.restorable_from:
+        period = f"from {_show_time(state.restorable_from)} to {_show_time(state.restorable_to)}"
     if not was_read:
         return f"unknown; at the last check: {period}"
     return f"in doubt; there are backups and WAL {period}" if state.restorable_from and state.failed_test else period

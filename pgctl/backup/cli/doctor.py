@@ -27,12 +27,8 @@ def no_backups(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     reports_archive = any(
         answer.report.last_backup is not None or answer.report.archive_failure for answer in reading.answers
     )
-    if not (
-        has_archive_setting
-        or reports_archive
-        or repository.location_in_use(cluster.settings)
-        or cluster.settings.standby_cluster
-    ):
+    has_backups = has_archive_setting or reports_archive or repository.location_in_use(cluster.settings)
+    if not has_backups and not cluster.settings.standby_cluster:
         remedy = "run `pgctl backup enable` with s3://BUCKET/PATH, or with a directory that all members mount"
         if any(answer.patroni for answer in reading.answers):
             remedy = "make sure that another program takes them. `pgctl backup enable` needs pgctl-agent on every member"

@@ -92,9 +92,8 @@ def enable(
     context.sent_requests[:] = ["backups, beginning with the first one: see `pgctl backup list`"]
     second = " --second" if ordinal is Ordinal.SECOND else ""
     context.withdrawal_hint = f"`pgctl backup disable {current_cluster.scope}{second}` turns them off."
-    if any(check.needs_restart for check in checks.values()) and not _restart_if_wanted(
-        context, current_cluster, checks, restart
-    ):
+    needs_restart = any(check.needs_restart for check in checks.values())
+    if needs_restart and not _restart_if_wanted(context, current_cluster, checks, restart):
         return ExitCode.DONE
     also = "" if ordinal is Ordinal.FIRST else f", also in {new_repository.location}"
     context.print_message(f"{current_cluster.scope} archives its WAL, and takes backups by itself{also}.")

@@ -51,17 +51,14 @@ def read_progress(
     if not has_recovery_target(status, to):
         failed = last_event.failed if last_event else ""
         return RequestOutcome.FAILED, failed or "the recovery was cut short, and the member is made a standby again"
-    if (
-        previous_recovery_time is not None
-        and last_event is not None
-        and last_event.at != previous_recovery_time
-        and last_event.failed
-    ):
-        return RequestOutcome.FAILED, last_event.failed
+    if last_event is not None and last_event.failed:
+        is_new_event = previous_recovery_time is not None and last_event.at != previous_recovery_time
+        if is_new_event:
+            return RequestOutcome.FAILED, last_event.failed
     if status.state == State.RESTORED:
         return RequestOutcome.DONE, f"has the data of {times.to_exact_text(to)}"
     failure = explanation.last_failure
-    return RequestOutcome.FAILED if failure else RequestOutcome.STARTED, failure or status.state
+    return (RequestOutcome.FAILED, failure) if failure else (RequestOutcome.STARTED, status.state)
 
 
 def _last_recovery_event(explanation: Explanation) -> Event | None:

@@ -87,13 +87,8 @@ class FormerService:
         layout = hosts.LAYOUT
         if shown and isinstance(step, File) and step.path == layout.configuration:
             return (step._replace(text=configuration.without_secrets(step.text)),)
-        if (
-            isinstance(step, Generate)
-            and layout.ca_key in step.paths
-            and stored_service
-            and stored_service.ca_key
-            and not self._copy
-        ):
+        generates_ca = isinstance(step, Generate) and layout.ca_key in step.paths
+        if generates_ca and stored_service and stored_service.ca_key and not self._copy:
             key = File(layout.ca_key, "(secret)" if shown else stored_service.ca_key, keep=True)
             return key, File(layout.ca_certificate, stored_service.ca_certificate, 0o644, keep=True)
         return (step,)
@@ -106,9 +101,8 @@ class FormerService:
         initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
         former_settings = self._read_former_settings(directory, initial_settings)
         host.Worker(hosts.LAYOUT).run([File(str(directory / "former-settings.json"), json_values.dump(former_settings))])
-        new_settings = former.restored_settings(
-            former_settings, Destination(initial_settings, machine.memory(), self._copy)
-        ) | dict(self._overrides)
+        destination = Destination(initial_settings, machine.memory(), self._copy)
+        new_settings = former.restored_settings(former_settings, destination) | dict(self._overrides)
         proxy = self._usable_proxy(former_settings, config_text)
         self._write_settings(access.with_proxy(new_settings, Proxy(), proxy))
         left_out = list(former.omitted_settings(former_settings, new_settings))
@@ -117,17 +111,16 @@ class FormerService:
         return self._report(new_settings, left_out, config_text)
 
     def _read_former_settings(self, directory: Path, initial_settings: Document) -> Document:
+        """Returns the stored settings, or else the backup's. The backup's pg_hba.conf is used unless rules were stored."""
         settings_text, pg_hba_text = (
             host.text_of(str(directory / f"former-{name}")) or "" for name in origin.FORMER_SETTINGS_FILES
         )
         if self._service is None:
             return former.with_pg_hba(json_values.fields(json_values.load(settings_text)) or initial_settings, pg_hba_text)
         stored_settings = self._service.settings
-        return (
-            stored_settings
-            if json_values.fields(stored_settings.get("postgresql")).get("pg_hba")
-            else former.with_pg_hba(stored_settings, pg_hba_text)
-        )
+        if json_values.fields(stored_settings.get("postgresql")).get("pg_hba"):
+            return stored_settings
+        return former.with_pg_hba(stored_settings, pg_hba_text)
 
     def _usable_proxy(self, former_settings: Document, config_text: str) -> Proxy:
         """Returns the proxies to restore, with this host as their only one.

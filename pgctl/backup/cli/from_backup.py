@@ -56,7 +56,8 @@ from pgctl.setup.steps import Command, File, Step, systemctl
 F = TypeVar("F", bound=Callable[..., Any])
 
 _METHOD_PATH = ("bootstrap", origin.BOOTSTRAP_METHOD)
-_AGENT_UNREACHABLE_AFTER = 120.0
+_GIVE_UP_AFTER = 120.0
+"""Seconds for which the agent may report neither a job nor a primary."""
 _OWNED_WITHIN = 30.0
 _COPY_OR_TAKE_OVER = (
     "For a test, add --copy, which leaves the old cluster alone. To replace that cluster, stop its agents and servers "
@@ -91,9 +92,11 @@ def take(context: CommandContext, setup_options: dict[str, Any]) -> Origin:
     It asks for credentials that are missing.
     """
     repository_options = RepositoryOptions(*(setup_options.pop(name) for name in RepositoryOptions._fields))
-    location, to, label, as_of_text, copy = (
-        setup_options.pop(name) for name in ("from_backup", "to", "label", "as_of", "copy")
-    )
+    location = setup_options.pop("from_backup")
+    to = setup_options.pop("to")
+    label = setup_options.pop("label")
+    as_of_text = setup_options.pop("as_of")
+    copy = setup_options.pop("copy")
     timeline = setup_options.pop("timeline")
     take_over = setup_options.pop("take_over")
     if location is None:
@@ -105,9 +108,8 @@ def take(context: CommandContext, setup_options: dict[str, Any]) -> Origin:
     check_intent(copy=copy, take_over=take_over)
     target = times.parse_past(to, context.local_time())
     as_of_time = times.parse_past(as_of_text, context.local_time())
-    source = repository_as_of(
-        read_repository(location, repository_options, needs_permanent_keys=not (copy or as_of_time)), as_of_time
-    )
+    source = read_repository(location, repository_options, needs_permanent_keys=not (copy or as_of_time))
+    source = repository_as_of(source, as_of_time)
     return FromBackup(context, source, target, label, timeline, copy=copy, take_over=take_over)
 
 
@@ -256,32 +258,35 @@ class FromBackup(Origin):
         """Whether the new cluster writes to the repository. After --as-of its present contents may be damaged or foreign."""
         self._plan: origin.RestorePlan
         self._member: Member
-        self._service: FormerService
+        self._former_service: FormerService
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
         """Reads the repository. The cluster's name and the version of PostgreSQL follow from it."""
         context = self._context
-        if text and not configuration.section(text, "bootstrap").get(origin.BOOTSTRAP_METHOD):
-            raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
+        is_first_run = not text
         if text:
+            if not configuration.section(text, "bootstrap").get(origin.BOOTSTRAP_METHOD):
+                raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
             self._require_same_choices(text)
         self._plan = choose_restore(context, self._repository, self._to, self._label, self._timeline)
         plan = self._plan
         overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
-        self._service = FormerService(context, plan.sealed_service, self._repository.passphrase, overrides, copy=self._copy)
+        self._former_service = FormerService(
+            context, plan.sealed_service, self._repository.passphrase, overrides, copy=self._copy
+        )
         backup = plan.stored_backup.backup
         major = plan.contents.archive.major
         if wanted["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
-        if not text:
+        if is_first_run:
             wanted["version"] = major
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
             wanted["scope"] = plan.stored_backup.annotations.get("cluster") or wanted["scope"]
-        if not (text or self._copy or self._take_over):
+        if is_first_run and not self._copy and not self._take_over:
             _require_lost(context, self._repository)
         if self._continues_in_repository:
             context.print_message("The new cluster continues in this repository.")
-        if not text and host.free_space(wanted["data_dir"]) < backup.size:
+        if is_first_run and host.free_space(wanted["data_dir"]) < backup.size:
             raise ConfigError(
                 f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."
             )
@@ -300,7 +305,7 @@ class FromBackup(Origin):
         raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
 
     def proxies(self, wanted: Wanted) -> Wanted:
-        return self._service.proxies(wanted)
+        return self._former_service.proxies(wanted)
 
     def member(self, member: Member) -> Member:
         """Returns the member with the name of the backup's superuser, by which the agent has to log in."""
@@ -313,10 +318,11 @@ class FromBackup(Origin):
         return Path(f"{os.path.realpath(self._member.data_dir)}.{repository.DIRECTORY_SUFFIX}")
 
     def configure(self, member: Member, text: str) -> str:
+        """Returns the agent's configuration with the bootstrap method, the former service, and the repository."""
         self._member = member
         method = origin.bootstrap_method(self._plan, self._directory, Path(member.data_dir), copy=self._copy)
         text = yaml_edit.put(yaml_edit.put(text, ("bootstrap", "method"), origin.BOOTSTRAP_METHOD), _METHOD_PATH, method)
-        text = self._service.configure(text)
+        text = self._former_service.configure(text)
         section = ("bootstrap", "dcs", "postgresql")
         patch = repository.patch_to_enable(self._repository.location, {}) if self._continues_in_repository else {}
         for name, value in json_values.fields(patch.pop("parameters", {})).items():
@@ -335,10 +341,11 @@ class FromBackup(Origin):
         all_steps: list[Step] = [Command(("mkdir", "-p", "-m", "700", str(self._directory)))]
         all_steps += [File(str(self._directory / name), "(secret)" if shown else text) for name, text in texts.items()]
         for step in steps[:-1]:
-            all_steps += self._service.steps(step, shown=shown)
+            all_steps += self._former_service.steps(step, shown=shown)
         return (*all_steps, systemctl("try-reload-or-restart", "pgctl-agent"), steps[-1])
 
     def finish(self) -> None:
+        """Waits for the restore, gives the cluster its former settings, and removes the bootstrap method again."""
         context = self._context
         cluster = self._await_restore()
         text = host.required_text(hosts.LAYOUT.configuration)
@@ -346,7 +353,7 @@ class FromBackup(Origin):
         if mismatch := origin.describe_mismatch(self._plan, cluster.known_identifier, receipt):
             hint = "Repeat the command of the first run. Or set these data aside with `pgctl leave --local`, and start over."
             raise PgctlError("the server does not have the data that were asked for", detail=mismatch, hint=hint)
-        report = self._service.finish(self._directory, text)
+        report = self._former_service.finish(self._directory, text)
         if not self._continues_in_repository:
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
@@ -381,8 +388,8 @@ class FromBackup(Origin):
         context = self._context
         job_seen_at = self._context.clock.now()
         size = self._plan.stored_backup.backup.size
-        while context.clock.now() - job_seen_at < _AGENT_UNREACHABLE_AFTER:
-            with suppress(StoreUnreachable, NoSuchCluster):  # they are starting
+        while context.clock.now() - job_seen_at < _GIVE_UP_AFTER:
+            with suppress(StoreUnreachable, NoSuchCluster):  # etcd and the agent are still starting
                 cluster = context.read_cluster(event_history=False)
                 if membership.is_leading(cluster.leader_member) and cluster.known_identifier:
                     return cluster

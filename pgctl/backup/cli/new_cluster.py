@@ -44,7 +44,7 @@ def old_pgbackrest_warning(major: int) -> str | None:
 
 
 def installed_version() -> str | None:
-    """The version of pgBackRest on this host; None if there is none."""
+    """Returns the version of pgBackRest on this host; None if there is none."""
     with suppress(PgctlError):
         return host.run(("pgbackrest", "version"), timeout=_ANSWER_WITHIN).strip().rpartition(" ")[2]
     return None

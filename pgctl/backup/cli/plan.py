@@ -75,11 +75,8 @@ def select_member(
             reason = (
                 cluster.why_tagged(name, "nofailover") if member in standbys else "is the leader, and continues to serve"
             )
-            hint = (
-                f"Others are {', '.join(standby.name for standby in eligible)}."
-                if eligible
-                else "Add a member to restore on."
-            )
+            names = ", ".join(standby.name for standby in eligible)
+            hint = f"Others are {names}." if eligible else "Add a member to restore on."
             raise PgctlError(f"{name} {reason}", hint=hint)
         return member
     if not eligible:
@@ -106,7 +103,7 @@ def make(context: CommandContext, cluster: Cluster, member: Member, to: datetime
     backup_list = member_operations.ask(context, member, operations.LIST_FOR_TARGET, Target(to), otherwise=failure_message)
     cluster_backups = [backup for backup in backup_list.backups if backup.identifier in ("", cluster.known_identifier)]
     current_history = catalog.current_history(cluster)
-    history = backup_list.line or current_history
+    history = backup_list.history or current_history
     backup = catalog.choose(cluster_backups, to, history)
     now = context.clock.wall()
     if backup is None:

@@ -22,7 +22,7 @@ _BAR_WIDTH = 30
 
 
 def second_option(help_text: str) -> Callable[[F], F]:
-    """The option --second, whose value is the parameter `ordinal`."""
+    """Returns the option --second, whose value goes to the parameter `ordinal`."""
     return click.option(
         "--second",
         "ordinal",
@@ -121,7 +121,7 @@ def _show_progress(context: CommandContext, run: Run) -> None:
 
 
 def describe(run: Run) -> str:
-    """The line for a run that has succeeded."""
+    """Returns the line that reports a run which has succeeded."""
     size = show_bytes(run.size)
     took = show_duration(run.duration)
     if run.kind == RESTORE_TEST:

@@ -1,4 +1,4 @@
-"""The commands that this feature adds to `pgctl`. It imports nothing, because --help reads it."""
+"""Lists the commands that this feature adds to `pgctl`. It imports nothing, because --help reads it."""
 
 COMMANDS = {
     "backup": ("pgctl.backup.cli.backup:backup", "Take backups, list them, and test a restore."),

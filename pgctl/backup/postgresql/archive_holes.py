@@ -193,7 +193,7 @@ def archive_history(instance: Instance, timeline: int) -> bool:
 
 
 def unarchived_as_primary(instance: Instance) -> list[str]:
-    """The segments that this standby had yet to archive when it was the primary, oldest first."""
+    """Returns the segments that this standby had yet to archive when it was the primary, oldest first."""
     ready = {path.stem for path in (instance.wal_dir / "archive_status").glob("*.ready") if segments.is_name(path.stem)}
     history = timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1) if ready else None
     if history is None:

@@ -211,7 +211,7 @@ def _describe_earliest_target(backups: list[Backup], history: TimelineHistory) -
 
 
 def _require_disk_space(data_dir: Path, backup: Backup) -> None:
-    """Raises if there is too little disk space. The present data may be removed."""
+    """Raises ServerError unless the backup fits on the disk, if need be after the present data are removed."""
     disk = files.disk_space(data_dir)
     if disk is None:
         return

@@ -37,7 +37,7 @@ def _wal_of_history(instance: Instance, history: TimelineHistory) -> Wal:
 
 
 def local_files(instance: Instance, history: TimelineHistory) -> set[str]:
-    """The history files and the complete segments in pg_wal that belong to this timeline history. Raises ServerError."""
+    """Returns the history files and the complete segments in pg_wal that belong to this history. Raises ServerError."""
     with explained(f'could not read "{instance.wal_dir}"'):
         with_archive_status = [name.rpartition(".")[0] for name in os.listdir(instance.wal_dir / "archive_status")]
     wal = _wal_of_history(instance, history)

@@ -182,8 +182,8 @@ class PgBackRest:
             raise ServerError(f"{self.repository.location} is empty", hint=hint)
         return archives[-1]
 
-    def read_contents(self, archive: Archive, line: TimelineHistory, known: ListingCache | None = None) -> Contents:
-        return contents.read_restorable(contents.read_inventory(self.ask, archive, known), archive, line)
+    def read_contents(self, archive: Archive, history: TimelineHistory, cache: ListingCache | None = None) -> Contents:
+        return contents.read_restorable(contents.read_inventory(self.ask, archive, cache), archive, history)
 
     def change_stanza(self, command: str) -> None:
         """Runs stanza-create or stanza-upgrade, on the primary.

@@ -201,7 +201,7 @@ def _await_restorable_history(tool: PgBackRest, read_history: Callable[[], Timel
         histories = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
         history = read_history()
         try:
-            histories.require(history)
+            histories.require_rebuild_follows(history)
             return history
         except ServerError:
             if instance.cancelled() or instance.clock.now() >= deadline:
@@ -273,7 +273,7 @@ def _check_databases(restored: Instance) -> None:
 
 
 def clone(instance: Instance, source: Upstream | None) -> None:
-    """The clone method `from_backup`. It leaves data that need only the WAL which the source has not archived yet.
+    """Clones a standby from the repository, as the replica method `from_backup`. It then needs only unarchived WAL.
 
     It tries the second repository if the first cannot serve. Raises ServerError; the next method is then tried.
     """

@@ -31,7 +31,7 @@ class BackupList(NamedTuple):
 
     archive: str
     backups: tuple[Backup, ...] = ()
-    line: TimelineHistory | None = None
+    history: TimelineHistory | None = None
     """The history that leads to the recovery target, if one was named and the agent is not too old for that."""
 
 
@@ -49,7 +49,7 @@ def choose(backups: Sequence[Backup], to: datetime, history: TimelineHistory) ->
 
 
 def oldest(backups: Sequence[Backup], history: TimelineHistory) -> Backup | None:
-    """The oldest backup in this timeline history. Its end is the earliest possible recovery target."""
+    """Returns the oldest backup in this timeline history. Its end is the earliest possible recovery target."""
     return min(
         (backup for backup in backups if is_in_history(backup, history)), key=lambda backup: backup.ended, default=None
     )
@@ -68,7 +68,9 @@ def is_in_history(backup: Backup, history: TimelineHistory) -> bool:
 def write_backups(backup_list: BackupList) -> dict[str, object]:
     """Returns the body of the answer to `POST /backups`."""
     history_fields = (
-        {"timeline": backup_list.line.timeline, "history": timelines.show(backup_list.line)} if backup_list.line else {}
+        {"timeline": backup_list.history.timeline, "history": timelines.show(backup_list.history)}
+        if backup_list.history
+        else {}
     )
     return {
         "archive": backup_list.archive,
@@ -78,7 +80,7 @@ def write_backups(backup_list: BackupList) -> dict[str, object]:
 
 
 def read_backups(body: Mapping[str, object]) -> BackupList | None:
-    """The reverse of `write_backups`; None for any other answer."""
+    """Parses the answer that `write_backups` makes; None for any other answer."""
     archive = json_values.text(body.get("archive"))
     listed = body.get("backups")
     if archive is None or not isinstance(listed, list):

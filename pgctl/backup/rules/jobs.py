@@ -1,4 +1,4 @@
-"""The jobs of a point-in-time recovery, and the request for one, as values."""
+"""Defines the jobs of a point-in-time recovery, and the request for one, as values."""
 
 from dataclasses import dataclass
 from datetime import datetime

@@ -48,7 +48,7 @@ def chain(backup_dir: Path, manifest: str) -> tuple[Path, ...]:
 
 
 def size(backup_dirs: tuple[Path, ...]) -> int:
-    """The size of the combined backup in bytes. A partial file counts with at least its size in the previous backup."""
+    """Returns the size of the combined backup in bytes. An incremental file counts with at least its previous size."""
     sizes: dict[str, int] = {}
     for backup_dir in backup_dirs:
         previous_sizes = sizes
@@ -62,7 +62,7 @@ def size(backup_dirs: tuple[Path, ...]) -> int:
 
 
 def identifier(backup_dir: Path) -> str:
-    """The system identifier, with which pg_control begins; empty if that is in a tar file."""
+    """Returns the system identifier, with which pg_control begins; empty if that is in a tar file."""
     control = backup_dir / files.PG_CONTROL
     return str(struct.unpack("=Q", control.read_bytes()[:8])[0]) if control.is_file() else ""
 

@@ -138,12 +138,12 @@ class PgBackRest(Source):
         return "" if "status: valid" in status_line else status_line
 
     def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
-        """With --type=standby pgBackRest writes the restore_command that goes with this backup."""
+        """Returns the restore's command. With --type=standby it also writes the restore_command for this backup."""
         words = [*self.command.program, *self.command.options_except(_PGBACKREST_OVERRIDDEN)]
         return ([*words, f"--set={backup.label}", *repository.RESTORE_OPTIONS, f"--pg1-path={data_dir}", "restore"],)
 
     def explain(self, lines: Sequence[str]) -> str:
-        """Only pgBackRest's own error is quoted, and nothing of a sudo or ssh before it."""
+        """Returns pgBackRest's own error, but nothing that a sudo or ssh before it has printed."""
         return str(contents.error_from_output(lines)) if any("ERROR: [" in line for line in lines) else ""
 
 
@@ -240,7 +240,7 @@ class Barman(Source):
         return [*self.command.program, *self.command.options_in(_BARMAN_GENERAL)]
 
     def _ask(self, ask: AskProgram, *words: str) -> object:
-        """Barman's answer about this server. Raises ServerError."""
+        """Runs a command of Barman, and returns the part of its JSON output about this server. Raises ServerError."""
         lines = ask([*self._program, "--format=json", *words])
         for document in map(json_values.fields, map(json_values.load, lines)):
             if self.server in document:

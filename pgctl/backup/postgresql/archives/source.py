@@ -44,14 +44,14 @@ class Source(Protocol):
         return self.restore_command
 
     def backups(self, ask: AskProgram) -> tuple[Backup, ...]:
-        """The complete backups. Raises ServerError."""
+        """Returns the complete backups. Raises ServerError."""
 
     def verify(self, backup: Backup, run: RunProgram) -> str:
         """Reads the whole backup. Returns what is wrong with it; empty if nothing is. Raises ServerError."""
 
     def restore(self, backup: Backup, data_dir: Path) -> tuple[Sequence[str], ...]:
-        """The commands that restore the backup into the empty directory `data_dir`. Raises ServerError if it cannot."""
+        """Returns the commands that restore the backup into the empty `data_dir`. Raises ServerError if none can."""
 
     def explain(self, lines: Sequence[str]) -> str:
-        """Why the restore that printed these lines failed, in words that hold no secret; empty if that is not known."""
+        """Returns why the restore that printed these lines failed, without secrets; empty if that is not known."""
         return ""

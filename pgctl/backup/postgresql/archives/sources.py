@@ -88,7 +88,7 @@ def try_in_order(instance: Instance, archives: Sequence[S], attempt: Callable[[S
 
 
 def all_configured(instance: Instance) -> Sequence[Source]:
-    """The archives in the order in which they are tried. Raises ServerError, also if there is none."""
+    """Returns the archives in the order in which they are tried. Raises ServerError, also if there is none."""
     first = first_configured(instance.options, instance.program, instance.data_dir)
     if first is None:
         raise ServerError(

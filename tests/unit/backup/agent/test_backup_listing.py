@@ -18,7 +18,7 @@ def test_the_list_is_read_back_as_it_was(monkeypatch):
     monkeypatch.setattr(listing, "read_backups", lambda server, cancelled: BACKUPS)
     read = operations.LIST_BACKUPS.read_answer
     assert read(Asked().reply("/backups").body) == BACKUPS
-    targeted = BACKUPS._replace(line=TimelineHistory(3, (Switch(1, Lsn(77), "after LSN 0/4D"),)))
+    targeted = BACKUPS._replace(history=TimelineHistory(3, (Switch(1, Lsn(77), "after LSN 0/4D"),)))
     assert read(json.dumps(write_backups(targeted))) == targeted
     assert read("OK") is read('{"backups": []}') is read('{"a": 1}') is None
 
