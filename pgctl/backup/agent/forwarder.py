@@ -50,7 +50,7 @@ class Forwarder:
         self._compared_at = 0.0
         self._reported_at = 0.0
         self._complete_at = 0.0
-        """The repository has all segments that were complete at this time. At first, when forwarding began."""
+        """The repository has all segments that were complete at this time. It starts at the time when forwarding began."""
         self._caught_up = False
 
     def is_current(self) -> bool:

@@ -38,7 +38,11 @@ def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
     """
     ordinals = repository.configured_locations(job.conf.postgresql)
     reconfigure = partial(_change_restore_command, steps)
-    return catch_up.run(steps.server, job.conf, ordinals, lambda timeline: not job.pair.may_open(timeline), reconfigure)
+    
+    def is_partner_timeline(timeline: int) -> bool:
+        return not job.pair.may_open(timeline)
+
+    return catch_up.run(steps.server, job.conf, ordinals, is_partner_timeline, reconfigure)
 
 
 def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
@@ -120,7 +124,9 @@ def _restore_from_any_archive(
 def _result_with_source(used_source: Source | None, result: str) -> str:
     """Returns the result of the job, which names the repository that was used if there are two."""
     had_choice = isinstance(used_source, sources.OwnRepository) and used_source.fallback_directory is not None
-    return "; ".join(filter(None, (f"restored from {used_source}", result))) if had_choice else result
+    if not had_choice:
+        return result
+    return f"restored from {used_source}; {result}" if result else f"restored from {used_source}"
 
 
 def _restore_in_place(steps: Steps, job: Recover, restore: Restore) -> None:

@@ -81,7 +81,8 @@ def read_backups(server: Server, cancelled: Cancelled, source: Source | None = N
     """
     instance = replace(server.configured(), cancelled=cancelled)
     if source is not None and source.lags:  # the server's state reports only on the first repository
-        return BackupList(str(source), base_backup.read_backups(instance, source)[1])
+        _, backups = base_backup.read_backups(instance, source)
+        return BackupList(str(source), backups)
     try:
         source, backups = base_backup.read_backups(instance, source)
     except ServerError as error:
