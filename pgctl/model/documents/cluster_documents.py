@@ -20,6 +20,7 @@ from pgctl.model.wal.history import History, HistoryLine, TimelineClaim
 from pgctl.model.wal.lsns import Lsn
 
 _LEGACY_FAILOVER_REQUEST = r'([^:{}\[\]"]*):([^:{}\[\]"]*)\Z'
+"""`leader:candidate`, without any character that JSON would have."""
 
 
 def read_leader(text: str) -> MemberName | None:
@@ -48,11 +49,11 @@ def read_status(text: str) -> Status:
         return Status(optime=json_values.position(value) or Lsn(0))
     document = json_values.fields(value)
     slots = json_values.fields(json_values.nested(document.get("slots")))
-    retain = json_values.nested(document.get("retain_slots"))
+    retain_slots = json_values.nested(document.get("retain_slots"))
     return Status(
         optime=json_values.position(document.get("optime")) or Lsn(0),
         slots={name: json_values.position(lsn) or 0 for name, lsn in slots.items()},
-        retain_slots=tuple(name for name in _list_or_empty(retain) if isinstance(name, str)),
+        retain_slots=tuple(name for name in _list_or_empty(retain_slots) if isinstance(name, str)),
         lost_slots=json_values.texts(document.get("lost_slots")),
         local_commits=json_values.text(document.get("local_commits")) or "",
         current_site=json_values.name(document.get("current_site")),
@@ -65,18 +66,18 @@ def read_optime(text: str) -> Status:
 
 
 def write_status(status: Status) -> str:
-    written: dict[str, object] = {"optime": status.optime}
+    document: dict[str, object] = {"optime": status.optime}
     if status.slots:
-        written["slots"] = dict(status.slots)
+        document["slots"] = dict(status.slots)
     if status.retain_slots:
-        written["retain_slots"] = sorted(status.retain_slots)
+        document["retain_slots"] = sorted(status.retain_slots)
     if status.lost_slots:
-        written["lost_slots"] = list(status.lost_slots)
+        document["lost_slots"] = list(status.lost_slots)
     if status.local_commits:
-        written["local_commits"] = status.local_commits
+        document["local_commits"] = status.local_commits
     if status.current_site:
-        written["current_site"] = status.current_site
-    return json_values.dump(written)
+        document["current_site"] = status.current_site
+    return json_values.dump(document)
 
 
 def read_sync(text: str) -> SyncState:
@@ -87,9 +88,7 @@ def read_sync(text: str) -> SyncState:
     if leader is None or quorum is None:
         return SyncState()
     names = document.get("sync_standby")
-    listed = (
-        names.split(",") if isinstance(names, str) else [name for name in _list_or_empty(names) if isinstance(name, str)]
-    )
+    listed = names.split(",") if isinstance(names, str) else json_values.texts(names)
     return SyncState(leader, tuple(name.strip() for name in listed if name.strip()), max(0, quorum))
 
 
@@ -121,7 +120,7 @@ def write_history(history: History) -> str:
 def read_promotion(document: Mapping[str, object]) -> History:
     """Returns the last line of `/history` in a member's status or file; not `known` unless it names who was promoted."""
     line = _read_history_line(document.get("last_promotion"))
-    return History((line,), True) if line is not None and line.leader else History()
+    return History((line,), known=True) if line is not None and line.leader else History()
 
 
 def write_promotion(history: History) -> dict[str, object]:
@@ -135,15 +134,18 @@ def _read_history_line(row: object) -> HistoryLine | None:
     lsn = json_values.position(row[1])
     if timeline is None or lsn is None:
         return None
-    reason, timestamp, leader = [value if isinstance(value, str) else "" for value in [*row[2:], "", ""]][:3]
-    return HistoryLine(timeline, lsn, reason, timestamp, leader, len(row))
+    texts = [value if isinstance(value, str) else "" for value in row[2:]]
+    reason, timestamp, leader = [*texts, "", ""][:3]  # the last two may be missing
+    return HistoryLine(timeline, lsn, reason, timestamp, leader, fields=len(row))
 
 
 def _write_history_line(line: HistoryLine) -> list[object]:
     """Returns the fields of a line: as many as it was stored with, or more if later ones have a value."""
     row: list[object] = [line.timeline, line.lsn, line.reason, line.timestamp, line.leader]
-    needed = 5 if line.leader else 4 if line.timestamp else 3
-    return row[: min(5, max(needed, line.fields))]
+    min_length = max(3, line.fields)
+    while len(row) > min_length and not row[-1]:
+        row.pop()
+    return row
 
 
 def read_timeline_claim(text: str) -> TimelineClaim:
@@ -170,14 +172,13 @@ def read_failover_request(text: str) -> FailoverRequest | None:
     if leader is None and candidate is None:
         return None
     scheduled_at, error = json_values.timestamp(document.get("scheduled_at"))
-    by, restored_to = (json_values.text(document.get(key)) or "" for key in ("by", "restored_to"))
     return FailoverRequest(
-        leader,
-        candidate,
-        scheduled_at,
-        error,
-        by,
-        restored_to,
+        leader=leader,
+        candidate=candidate,
+        scheduled_at=scheduled_at,
+        schedule_error=error,
+        by=json_values.text(document.get("by")) or "",
+        restored_to=json_values.text(document.get("restored_to")) or "",
         allow_slot_loss=json_values.flag(document.get("allow_slot_loss")),
         allow_hazard=json_values.flag(document.get("allow_hazard")),
         site=None if candidate else json_values.name(document.get("site")),
@@ -188,12 +189,12 @@ def write_failover_request(request: FailoverRequest | None) -> str:
     """Returns the document of a request, without empty fields. `{}` means that there is no request."""
     if request is None:
         return "{}"
-    at = request.scheduled_at.isoformat() if request.scheduled_at else None
+    scheduled_at = request.scheduled_at.isoformat() if request.scheduled_at else None
     patroni_fields = {
         "leader": request.leader,
         "member": request.candidate,
         "site": request.site,
-        "scheduled_at": at,
+        "scheduled_at": scheduled_at,
         "by": request.by,
     }
     pgctl_fields = {

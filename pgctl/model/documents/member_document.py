@@ -39,8 +39,8 @@ def read_member(name: str, text: str) -> Member:
 
 def from_mapping(name: str, document: Mapping[str, object]) -> Member:
     """Builds a member from its parsed document."""
-    own = json_values.fields(document.get(OURS))
-    problems = json_values.texts(own.get("problems"))
+    pgctl_fields = json_values.fields(document.get(OURS))
+    problems = json_values.texts(pgctl_fields.get("problems"))
     return json_codec.read_stored(
         Member,
         document,
@@ -54,29 +54,31 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         replication_state=json_values.text(document.get("replication_state")),
         tags=tags.read(json_values.fields(document.get("tags"))),
         pending_restart_reason=read_reasons(document.get("pending_restart_reason")),
-        failed_start=_read_failed_start(own.get("failed_start")),
+        failed_start=_read_failed_start(pgctl_fields.get("failed_start")),
         scheduled_restart=read_restart(document.get("scheduled_restart")),
         checkpoint_pending="checkpoint_after_promote" in document,
-        delayed_by=json_values.seconds(own.get("delayed_by")) or 0.0,
-        replay_hangs=json_values.flag(own.get("replay_hangs")),
-        recent_events=events.read_list(own.get("deeds")),
-        overrides=json_values.texts(own.get("overrides")),
+        delayed_by=json_values.seconds(pgctl_fields.get("delayed_by")) or 0.0,
+        replay_hangs=json_values.flag(pgctl_fields.get("replay_hangs")),
+        recent_events=events.read_list(pgctl_fields.get("deeds")),
+        overrides=json_values.texts(pgctl_fields.get("overrides")),
         problems=problems,
-        problem_kinds=json_values.texts(own.get("problem_kinds")),
+        problem_kinds=json_values.texts(pgctl_fields.get("problem_kinds")),
         # Earlier releases say so only among their problems.
-        agent_has_no_session=json_values.flag(own.get("unanswered"))
-        or any(each.startswith(UNANSWERED) for each in problems),
-        warnings=json_values.texts(own.get("warnings")),
-        unready_slots=json_values.texts(own.get("unready_slots")),
-        drained=json_values.flag(own.get("drained")),
-        hazard=json_values.text(own.get("hazard")) or "",
-        backend_crashes=json_codec.read_stored(BackendCrashes, json_values.fields(own.get("crashes"))),
-        archive_problems=json_values.texts(own.get("archive")),
-        upgrade=json_codec.read_stored(UpgradeProgress, own["upgrade"]) if json_values.fields(own.get("upgrade")) else None,
-        settings_copy=_read_settings_copy(own.get("settings")),
-        substitute_settings=json_values.fields(own.get("kept")),
-        fast_failover_on=json_values.text(own.get("fast_failover_on")) or "",
-        unit=json_values.text(own.get("unit")) or "",
+        agent_has_no_session=json_values.flag(pgctl_fields.get("unanswered"))
+        or any(problem.startswith(UNANSWERED) for problem in problems),
+        warnings=json_values.texts(pgctl_fields.get("warnings")),
+        unready_slots=json_values.texts(pgctl_fields.get("unready_slots")),
+        drained=json_values.flag(pgctl_fields.get("drained")),
+        hazard=json_values.text(pgctl_fields.get("hazard")) or "",
+        backend_crashes=json_codec.read_stored(BackendCrashes, json_values.fields(pgctl_fields.get("crashes"))),
+        archive_problems=json_values.texts(pgctl_fields.get("archive")),
+        upgrade=json_codec.read_stored(UpgradeProgress, pgctl_fields["upgrade"])
+        if json_values.fields(pgctl_fields.get("upgrade"))
+        else None,
+        settings_copy=_read_settings_copy(pgctl_fields.get("settings")),
+        substitute_settings=json_values.fields(pgctl_fields.get("kept")),
+        fast_failover_on=json_values.text(pgctl_fields.get("fast_failover_on")) or "",
+        unit=json_values.text(pgctl_fields.get("unit")) or "",
     )
 
 
@@ -139,9 +141,9 @@ def _write_pgctl_fields(member: Member) -> dict[str, object]:
 
 
 def _read_failed_start(value: object) -> FailedStart | None:
-    found = json_values.fields(value)
-    changes = read_reasons(found.get("parameters"))
-    return FailedStart(changes, _as_text(found.get("reason"))) if changes else None
+    fields = json_values.fields(value)
+    changes = read_reasons(fields.get("parameters"))
+    return FailedStart(changes, _as_text(fields.get("reason"))) if changes else None
 
 
 def _write_failed_start(failure: FailedStart) -> dict[str, object]:
@@ -149,9 +151,9 @@ def _write_failed_start(failure: FailedStart) -> dict[str, object]:
 
 
 def _read_settings_copy(value: object) -> SettingsCopy | None:
-    found = json_values.fields(value)
-    revision = json_values.integer(found.get("revision"))
-    written = json_values.seconds(found.get("written"))
+    fields = json_values.fields(value)
+    revision = json_values.integer(fields.get("revision"))
+    written = json_values.seconds(fields.get("written"))
     return None if revision is None or written is None else SettingsCopy(revision, written)
 
 
@@ -160,8 +162,10 @@ def write_restart(restart: ScheduledRestart | None) -> dict[str, object] | None:
     if restart is None:
         return None
     required_keys = ("schedule", "postmaster_start_time")
-    fields = restart._asdict() | {"by": restart.by or None, "stage": restart.stage and restart.stage.value}
-    return {key: value for key, value in fields.items() if key in required_keys or not (value is None or value is False)}
+    stage = restart.stage.value if restart.stage else None
+    fields = restart._asdict() | {"by": restart.by or None, "stage": stage}
+    unset_keys = {key for key, value in fields.items() if value is None or value is False}
+    return {key: value for key, value in fields.items() if key in required_keys or key not in unset_keys}
 
 
 def _read_legacy_member(name: str, text: str) -> Member:

@@ -23,20 +23,20 @@ from pgctl.model.wal.lsns import Lsn
 
 _TOP = ""
 _PATRONI = "patroni"
-_OWN = "pgctl"
-_PLACES = {
+_PGCTL = "pgctl"
+_SECTION_AND_KEY = {
     "wal": (_TOP, "xlog"),
     "patroni_version": (_PATRONI, "version"),
     "scope": (_PATRONI, "scope"),
     "name": (_PATRONI, "name"),
-    "pgctl_version": (_OWN, "version"),
-    "errors": (_OWN, "quotes"),
+    "pgctl_version": (_PGCTL, "version"),
+    "errors": (_PGCTL, "quotes"),
 }
 """The object and the key of each field that is not published under its name."""
-_FIRST_OWN = MemberReport._fields.index("pgctl_version")
-_FIRST_DETAIL = MemberReport._fields.index("lag")
-_NULL_BESIDE = {"timeline": "wal", "rule": "looked_age_s"}
-"""These fields are written as null if they are unknown and the other one is known."""
+_FIRST_PGCTL_FIELD = MemberReport._fields.index("pgctl_version")
+_FIRST_DETAIL_FIELD = MemberReport._fields.index("lag")
+_NULL_IF_OTHER_IS_KNOWN = {"timeline": "wal", "rule": "looked_age_s"}
+"""Field → another field. An unknown field is left out, but these are written as null if that other field is known."""
 _SPARSE = (DiskSpace, ProbeTrouble, Wraparound)
 """These values leave out their unknown fields and empty texts."""
 
@@ -66,44 +66,54 @@ _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (
     (lambda values: "failed_trials" in values and "lag" in values,
      {"checksum_failures": (), "sound_pages": (), "obstacles": (), "limits": (), "volumes": (), "edits": ()}),
 )  # fmt: skip
-"""Patroni and earlier releases leave these fields out if they are empty, and so does this one. Each row says when a
-missing field is known to be empty. Add no field here: an earlier release would seem to report it.
+"""Patroni and earlier releases leave these fields out if they are empty, and so does this one.
+
+Each row has a condition on the fields that a body has, and the fields that are known to be empty if they are missing then.
+Add no field here: an earlier release would seem to report it.
 """
 
 
 def write(report: MemberReport) -> dict[str, object]:
     """Returns the body. It has the details only if the report `is_detailed`."""
     body: dict[str, Any] = {}
-    for field, value in zip(_fields(), report if report.is_detailed else report[:_FIRST_DETAIL], strict=False):
-        if value is None:
-            if field.name not in _NULL_BESIDE or getattr(report, _NULL_BESIDE[field.name]) is None:
-                continue
-        elif field.is_left_out_if_empty and not value:
+    values = report if report.is_detailed else report[:_FIRST_DETAIL_FIELD]
+    for field, value in zip(_fields(), values, strict=False):
+        if _is_left_out(field, value, report):
             continue
-        holder = body.setdefault(field.section, {}) if field.section else body
-        holder[field.key] = None if value is None else field.form.write(value)
+        section = body.setdefault(field.section, {}) if field.section else body
+        section[field.key] = None if value is None else field.form.write(value)
     return body
+
+
+def _is_left_out(field: "_Field", value: object, report: MemberReport) -> bool:
+    if value is not None:
+        return field.is_left_out_if_empty and not value
+    other_field = _NULL_IF_OTHER_IS_KNOWN.get(field.name)
+    return other_field is None or getattr(report, other_field) is None
 
 
 def read(body: Mapping[str, object]) -> MemberReport:
     """Returns the report in a body of Patroni, or of any release of pgctl."""
     if not body:
         return NO_REPORT
-    given: dict[str, Any] = {}
-    for section, fields in _by_place().items():
-        for key, raw in (json_values.fields(body.get(section)) if section else body).items():
+    sent_values: dict[str, Any] = {}
+    for section, fields in _fields_by_section_and_key().items():
+        raw_section = json_values.fields(body.get(section)) if section else body
+        for key, raw in raw_section.items():
             if field := fields.get(key):
-                given[field.name] = field.form.read(raw)
-    values = {name: value for name, value in given.items() if value is not None}
+                sent_values[field.name] = field.form.read(raw)
+    values = {name: value for name, value in sent_values.items() if value is not None}
     if wal := json_values.mapping(body.get("wal")):
         values["wal"] = _read_positions(wal)
-    if _OWN in body:
+    if _PGCTL in body:
         values.setdefault("pgctl_version", "")
-    implied: dict[str, Any] = {}
-    for applies, empty in _LEFT_OUT_IF_EMPTY:
+    implied_values: dict[str, Any] = {}
+    for applies, empty_values in _LEFT_OUT_IF_EMPTY:
         if applies(values):
-            implied |= empty
-    return MemberReport._make(map((implied | given | values).get, MemberReport._fields))
+            implied_values |= empty_values
+    # A field that was sent with an unusable value is unknown, and not empty.
+    all_values = implied_values | sent_values | values
+    return MemberReport._make(all_values.get(name) for name in MemberReport._fields)
 
 
 def read_identity(body: Mapping[str, object]) -> AgentId:
@@ -115,12 +125,12 @@ def read_identity(body: Mapping[str, object]) -> AgentId:
 
 def write_pgctl_fields(report: MemberReport) -> Mapping[str, object]:
     """Returns only pgctl's fields, as the clusters of a pair exchange them."""
-    return json_values.fields(write(report).get(_OWN))
+    return json_values.fields(write(report).get(_PGCTL))
 
 
 def read_pgctl_fields(fields: Mapping[str, object] | None) -> MemberReport:
     """Reads what `write_pgctl_fields` returns."""
-    return read({_OWN: fields})
+    return read({_PGCTL: fields})
 
 
 def write_fields(report: MemberReport, *names: str) -> dict[str, object]:
@@ -142,32 +152,34 @@ class _Field(NamedTuple):
 
 @cache
 def _fields() -> tuple[_Field, ...]:
-    left_out = {name for _, empty in _LEFT_OUT_IF_EMPTY for name in empty}
+    left_out = {name for _, empty_values in _LEFT_OUT_IF_EMPTY for name in empty_values}
     fields = []
     for index, (name, kind) in enumerate(MemberReport.__annotations__.items()):
-        section, key = _PLACES.get(name, (_TOP if index < _FIRST_OWN else _OWN, name))
+        section, key = _SECTION_AND_KEY.get(name, (_TOP if index < _FIRST_PGCTL_FIELD else _PGCTL, name))
         form = _FORMS_BY_NAME.get(name) or Codec(_FORMS, _SPARSE).form(kind)
         fields.append(_Field(name, section, key, form, name in left_out))
     return tuple(fields)
 
 
 @cache
-def _by_place() -> Mapping[str, Mapping[str, _Field]]:
+def _fields_by_section_and_key() -> Mapping[str, Mapping[str, _Field]]:
     return {
-        section: {field.key: field for field in _fields() if field.section == section} for section in (_TOP, _PATRONI, _OWN)
+        section: {field.key: field for field in _fields() if field.section == section}
+        for section in (_TOP, _PATRONI, _PGCTL)
     }
 
 
 def _read_positions(raw: object) -> WalPositions | None:
     if not isinstance(raw, dict):
         return None
+    null_positions = (key for key, value in raw.items() if value is None and key.endswith("_location"))
     return WalPositions(
-        json_values.position(raw.get("location")),
-        json_values.position(raw.get("received_location")),
-        json_values.position(raw.get("replayed_location")),
-        json_values.text(raw.get("replayed_timestamp")),
-        read_flag(raw.get("paused")),
-        next((key for key, value in raw.items() if value is None and key.endswith("_location")), ""),
+        location=json_values.position(raw.get("location")),
+        received_location=json_values.position(raw.get("received_location")),
+        replayed_location=json_values.position(raw.get("replayed_location")),
+        replayed_timestamp=json_values.text(raw.get("replayed_timestamp")),
+        paused=read_flag(raw.get("paused")),
+        hidden=next(null_positions, ""),
     )
 
 
@@ -186,7 +198,8 @@ def _read_wal_end(raw: object) -> WalEnd | None:
 def _read_lag(raw: object) -> Lag | None:
     if not isinstance(raw, list) or len(raw) != len(Lag._fields):
         return None
-    return Lag(json_values.seconds(raw[0]) or 0, json_values.integer(raw[1]), json_values.seconds(raw[2]))
+    age, size, seconds = raw
+    return Lag(json_values.seconds(age) or 0, json_values.integer(size), json_values.seconds(seconds))
 
 
 def _write_lag(lag: Lag) -> object:

@@ -35,11 +35,11 @@ def contradictions(written: Mapping[str, object]) -> tuple[str, ...]:
         for flag, priority in _PRIORITY_TAGS.items()
         if written.get(flag) is not None and written.get(priority) is not None
     )
-    found = read(written)
-    is_ineffective = found.preferred_leader and found.nofailover
-    return (
-        (*both_given, "preferred_leader has no effect on a member that is never promoted") if is_ineffective else both_given
-    )
+    tags = read(written)
+    is_ineffective = tags.preferred_leader and tags.nofailover
+    if is_ineffective:
+        return (*both_given, "preferred_leader has no effect on a member that is never promoted")
+    return both_given
 
 
 def unreadable(written: Mapping[str, object]) -> Iterator[tuple[str, str]]:
@@ -65,15 +65,16 @@ def _flag(value: object) -> bool:
 def _flag_and_priority(written: Mapping[str, object], flag: str) -> tuple[bool, int]:
     """Returns a flag and its priority. The flag wins if it is given; otherwise a priority of 0 or less sets it."""
     try:
-        number = parse_int(written.get(_PRIORITY_TAGS[flag]))
+        priority = parse_int(written.get(_PRIORITY_TAGS[flag]))
     except (ValueError, OverflowError):
-        number = 1
-    is_set = _flag(written[flag]) if written.get(flag) is not None else number <= 0
-    return is_set, 0 if is_set else max(number, 1)
+        priority = 1
+    is_set = _flag(written[flag]) if written.get(flag) is not None else priority <= 0
+    return is_set, 0 if is_set else max(priority, 1)
 
 
 def _is_published(key: str, value: object, written: Mapping[str, object]) -> bool:
-    """Null tags are never published: Patroni fails on them."""
+    """Returns whether a tag goes into the member's key. A null tag never does, because Patroni fails on it."""
     if value is None:
         return False
-    return key not in _FLAGS or _flag(value) or written.get(_PRIORITY_TAGS.get(key, "")) is not None
+    has_priority = written.get(_PRIORITY_TAGS.get(key, "")) is not None
+    return key not in _FLAGS or _flag(value) or has_priority

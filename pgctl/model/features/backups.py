@@ -93,6 +93,7 @@ class RepositoryState(NamedTuple):
     last_attempt: Run | None = None
     """The last backup that ended, or failed."""
     testing: Run | None = None
+    """The restore test under way."""
     last_test: Run | None = None
     """The last restore test. Its duration is only a part of the time that a recovery would take."""
     requested: str = ""
@@ -101,10 +102,11 @@ class RepositoryState(NamedTuple):
     declined: tuple[str, ...] = ()
     """The members that lack disk space for the restore test that is due."""
     runs: int = 0
+    """The counter from which each run gets its `number`."""
     configuration: str = ""
     """A salted hash of the repository's options and secrets. A member accepts no others."""
     proposed: str = ""
-    """The same for those that `pgctl backup enable` is checking."""
+    """The hash of the options and secrets that `pgctl backup enable` is checking."""
     key_expires_at: float = 0
     """When the credentials expire, if they say so."""
     settings_error: str = ""
@@ -114,8 +116,9 @@ class RepositoryState(NamedTuple):
     highest_timeline: int = 0
     """The highest timeline in the repository, of whichever cluster. The next promotion takes a higher number."""
     owner: str = ""
+    """The id under which this cluster records its timelines in the repository. Only the owner may write to it."""
     former_owner: str = ""
-    """The id under which this cluster records its timelines there, and that of the cluster which it has succeeded."""
+    """The id of the cluster that was the owner before this one."""
     take_over: bool = False
     """An operator has decided that this cluster becomes the owner."""
     displaced_by: str = ""
@@ -123,8 +126,9 @@ class RepositoryState(NamedTuple):
     partner_term: int = 0
     """The highest term that the partner has recorded there, if that is above this cluster's: the partner was promoted."""
     restore_set: str = ""
+    """The backup that `pgbackrest restore` must be given, if its default would be one from another timeline history."""
     restore_timeline: int = 0
-    """The backup and the timeline that pgBackRest must be told, because its defaults would take another history's."""
+    """The target timeline that it must be given, for the same reason."""
 
     @property
     def member_error_lines(self) -> tuple[str, ...]:
@@ -149,12 +153,19 @@ class RepositoryState(NamedTuple):
     @property
     def problems(self) -> tuple[Problem, ...]:
         """What endangers a restore now. The age of the last backup is reported by the leader's key."""
-        failed = (
-            f"the last {what} failed on {run.member}: {run.error}" if run is not None and run.error else ""
-            for what, run in (("backup", self.last_attempt), ("restore test", self.last_test))
+        texts = (
+            self.repository_error or self.settings_error,
+            self.archiving_error,
+            self.hole,
+            _describe_failure("backup", self.last_attempt),
+            _describe_failure("restore test", self.last_test),
+            self.overdue,
         )
-        texts = (self.repository_error or self.settings_error, self.archiving_error, self.hole, *failed, self.overdue)
         return tuple(Problem(kind, text) for kind, text in zip(PROBLEM_KINDS, texts, strict=True) if text)
+
+
+def _describe_failure(what: str, run: Run | None) -> str:
+    return f"the last {what} failed on {run.member}: {run.error}" if run is not None and run.error else ""
 
 
 class BackupState(NamedTuple):
@@ -208,7 +219,7 @@ def to_mapping(value: BackupState | RepositoryState | Run) -> dict[str, object]:
     fields = value._asdict()
     if isinstance(value, RepositoryState):
         fields["member_errors"] = value.member_error_lines
-    return {name: to_mapping(each) if isinstance(each, Run) else each for name, each in fields.items() if each}
+    return {name: to_mapping(field) if isinstance(field, Run) else field for name, field in fields.items() if field}
 
 
 def pgbackrest_needed(installed: str, major: int) -> str | None:

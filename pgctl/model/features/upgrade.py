@@ -1,4 +1,9 @@
-"""The plan of a major upgrade, as it is stored in the DCS. Every agent respects it; `pgctl.upgrade` carries it out."""
+"""The plan of a major upgrade, as it is stored in the DCS. Every agent respects it; `pgctl.upgrade` carries it out.
+
+An upgrade *in place* stops the leader and runs pg_upgrade. In a *live* upgrade a standby, the `new_primary`, gets the new
+version and follows by logical replication, until the leader stops for it: that is the *handover*. Afterwards one member,
+the `keeper`, may follow with the former version, so that the cluster can roll back.
+"""
 
 from enum import StrEnum
 from typing import NamedTuple
@@ -14,7 +19,7 @@ SLOT_PREFIX = "pgctl_upgrade_"
 """The prefix of the names of a live upgrade's slots."""
 
 FORMAT = 2
-"""The version of a live upgrade's plan. From 2 on `new_primary` claims its data before it acquires the leader lock, and
+"""The version of a live upgrade's plan. From 2 on `new_primary` sets `claimed` before it acquires the leader lock, and
 a server that follows another version admits clients read-only.
 """
 AUTOMATIC = "automatic"
@@ -46,7 +51,7 @@ class Step(StrEnum):
 
 
 class UpgradeProgress(NamedTuple):
-    """How far a member is with its present part of a live upgrade. What is not counted has a total of 0."""
+    """How far a member is with its present part of a live upgrade. A total is 0 if this phase does not count that."""
 
     phase: str = ""
     """Such as "cloning"."""
@@ -55,7 +60,7 @@ class UpgradeProgress(NamedTuple):
     bytes: int = 0
     bytes_total: int = 0
     seconds_left: int = 0
-    """Of this phase, at its speed so far; 0 if that is not known."""
+    """The time that this phase still needs, at its speed so far; 0 if that is not known."""
 
     def __str__(self) -> str:
         parts = (
@@ -96,7 +101,7 @@ class UpgradePlan(NamedTuple):
     rollback_step: str = ""
     """That member's state: empty at first, FOLLOWING, or GIVEN_UP, by an operator or for the reason in `fault`."""
     format: int = 0
-    """Live: `FORMAT`. An agent of an earlier release drops it, and so asks the others to do as it does."""
+    """Live: `FORMAT`. An agent of an earlier release drops the field, so that all follow the earlier protocol."""
     claimed: bool = False
     """Live: `new_primary` may have accepted writes."""
     fallback: str = ""
@@ -127,8 +132,10 @@ class UpgradePlan(NamedTuple):
     @property
     def keeper(self) -> str:
         """The member that keeps the former version, so that the cluster can roll back; empty if it cannot."""
-        possible = not self.is_rollback and self.step in (Step.UPGRADED, Step.DONE) and self.rollback_step != Step.GIVEN_UP
-        return self.rollback_member if possible else ""
+        can_roll_back = (
+            not self.is_rollback and self.step in (Step.UPGRADED, Step.DONE) and self.rollback_step != Step.GIVEN_UP
+        )
+        return self.rollback_member if can_roll_back else ""
 
     @property
     def handed_over(self) -> bool:
@@ -157,7 +164,11 @@ class UpgradePlan(NamedTuple):
         return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
 
     def is_closed_to_clients(self, member: str, identifier: str | None, upgraded_from: str, leader: str | None) -> bool:
-        """Returns whether that member's server, with such data, is closed to clients although it is out of recovery."""
+        """Returns whether that member's server is closed to clients although it is out of recovery.
+
+        That is so for the `keeper`, and for `new_primary` until it is the leader. `identifier` is the system identifier of
+        the member's data, and `upgraded_from` that of the data from which a live upgrade has made them.
+        """
         if self.keeper == member and identifier == self.old:
             return True
         if not self.open or self.method != LIVE or self.new_primary != member:
@@ -181,9 +192,19 @@ class UpgradePlan(NamedTuple):
     def reversed(self, step: Step) -> "UpgradePlan":
         """Returns the plan with the two versions and the two leaders exchanged, at that step."""
         return self._replace(
-            to=self.former, former=self.to, leader=self.new_primary, new_primary=self.leader, old=self.new, new=self.old,
-            step=step, fault="", copies=(), copied=(), claimed=False, fallback="",
-        )  # fmt: skip
+            to=self.former,
+            former=self.to,
+            leader=self.new_primary,
+            new_primary=self.leader,
+            old=self.new,
+            new=self.old,
+            step=step,
+            fault="",
+            copies=(),
+            copied=(),
+            claimed=False,
+            fallback="",
+        )
 
     def fallen_back(self, kind: str, why: str) -> "UpgradePlan":
         """Returns the plan that makes the former leader's data authoritative again, as a rollback's handover does."""
@@ -192,9 +213,9 @@ class UpgradePlan(NamedTuple):
         )
 
     def abandoned(self, why: str) -> "UpgradePlan | None":
-        """Returns the plan once the old version's data is to stay the cluster's; None if that is settled already.
+        """Returns the plan with the upgrade given up; None if it is too late for that, or has been done already.
 
-        A live upgrade only gets an error: its leader has yet to remove what it keeps for the new version.
+        A live upgrade only gets its `fault` set, because its leader must first remove what it keeps for the new version.
         """
         if not self.revocable or (self.method == LIVE and self.fault):
             return None
@@ -202,4 +223,5 @@ class UpgradePlan(NamedTuple):
 
     def failed(self, why: str) -> "UpgradePlan":
         """Returns the plan with `why` as its error. A failed rollback restores the plan of the finished upgrade."""
-        return (self.reversed(Step.DONE) if self.is_rollback else self)._replace(fault=why[:_LONGEST_REASON])
+        plan = self.reversed(Step.DONE) if self.is_rollback else self
+        return plan._replace(fault=why[:_LONGEST_REASON])

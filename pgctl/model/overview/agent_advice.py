@@ -1,4 +1,7 @@
-"""How a person looks after a member's agent, which may be Patroni: with systemd on a host, with kubectl for a Pod. Pure."""
+"""Words the advice on how to start a member's agent, or to read its log. Pure.
+
+The agent's *program* is pgctl-agent or Patroni. On a host a systemd *unit* runs it, and for a Pod the advice uses kubectl.
+"""
 
 from __future__ import annotations
 
@@ -8,28 +11,32 @@ from typing import TYPE_CHECKING
 
 from pgctl.model.stored.cluster import Cluster
 
-if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+if TYPE_CHECKING:  # `pgctl list` in a pipe asks no member, and starts faster without this import
     from pgctl.model.reports.peer_status import PeerStatus
 
 AGENT = "pgctl-agent"
 PATRONI = "patroni"
 _SHARED_VERSION = "4.1.0"
 """The agent publishes this version of Patroni as its own, so a key with it may be from either program."""
+_DEBIAN_CLUSTER_NAME = r"\d\d-\w+"
+"""Debian names a cluster of Patroni like `16-main`, and runs it by the unit `patroni@16-main`."""
+_SHELL_SAFE_UNIT = r"\w[\w:.@-]*"
+"""People paste the name of a unit into a shell, so no other name is shown."""
 
 
 def programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> tuple[str, ...]:
     """Returns the program that a member runs. If the member does not show that, it returns those of its cluster."""
     members = cluster.members if cluster is not None else ()
-    by_member = {str(each.name): PATRONI for each in members if each.version not in (None, _SHARED_VERSION)}
-    by_member |= {each.name: PATRONI if each.patroni else AGENT for each in answers if each.answered}
+    by_member = {str(member.name): PATRONI for member in members if member.version not in (None, _SHARED_VERSION)}
+    by_member |= {answer.name: PATRONI if answer.patroni else AGENT for answer in answers if answer.answered}
     if name in by_member:
         return (by_member[name],)
-    seen = set(by_member.values())
+    cluster_programs = set(by_member.values())
     if cluster is not None and "events" in cluster.revisions:  # every leader that runs pgctl writes this key
-        seen.add(AGENT)
+        cluster_programs.add(AGENT)
     elif cluster is not None and "initialize" in cluster.revisions:
-        seen.add(PATRONI)
-    return tuple(sorted(seen)) or (AGENT,)
+        cluster_programs.add(PATRONI)
+    return tuple(sorted(cluster_programs)) or (AGENT,)
 
 
 def describe_programs(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
@@ -38,8 +45,8 @@ def describe_programs(cluster: Cluster | None, name: str = "", answers: Collecti
 
 
 def units(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> tuple[str, ...]:
-    """Returns the systemd units of `programs`. After the move, both programs have the same one."""
-    return tuple(dict.fromkeys(unit(cluster, name, each) for each in programs(cluster, name, answers)))
+    """Returns the systemd units of `programs`. After a migration from Patroni, both may have the same unit."""
+    return tuple(dict.fromkeys(unit(cluster, name, program) for program in programs(cluster, name, answers)))
 
 
 def describe_units(cluster: Cluster | None, name: str = "", answers: Collection[PeerStatus] = ()) -> str:
@@ -47,39 +54,39 @@ def describe_units(cluster: Cluster | None, name: str = "", answers: Collection[
     return " or ".join(units(cluster, name, answers))
 
 
-def unit(cluster: Cluster | None, name: str = "", of: str = AGENT) -> str:
-    """Returns the unit that runs this program on a member's host. Without the member's key, it goes by the other hosts."""
+def unit(cluster: Cluster | None, name: str = "", program: str = AGENT) -> str:
+    """Returns the unit that runs this program on a member's host. Without the member's key, that of the other hosts."""
     if cluster is None:
-        return of
+        return program
     member = cluster.member(name)
-    if member is not None and (member.unit or of == AGENT) and member.version == _SHARED_VERSION:
-        published: tuple[str, ...] = (member.unit,)
+    # An agent publishes no unit if that is pgctl-agent, so only then does an empty one mean anything.
+    if member is not None and member.version == _SHARED_VERSION and (member.unit or program == AGENT):
+        published_units: tuple[str, ...] = (member.unit,)
     else:
-        published = (*(each.unit for each in cluster.members), cluster.event_history.reported.unit)
-    # Debian names a cluster of Patroni VERSION-CLUSTER, and runs it by that instance of a template.
-    is_debian_cluster = of == PATRONI and re.fullmatch(r"\d\d-\w+", cluster.scope)
-    plain_names = (each for each in published if re.fullmatch(r"\w[\w:.@-]*", each))  # people paste them into a shell
-    return next(plain_names, f"{PATRONI}@{cluster.scope}" if is_debian_cluster else of)
+        published_units = (*(other.unit for other in cluster.members), cluster.event_history.reported.unit)
+    is_debian_cluster = program == PATRONI and re.fullmatch(_DEBIAN_CLUSTER_NAME, cluster.scope)
+    default_unit = f"{PATRONI}@{cluster.scope}" if is_debian_cluster else program
+    return next((unit for unit in published_units if re.fullmatch(_SHELL_SAFE_UNIT, unit)), default_unit)
 
 
 def for_unreachable_agent(cluster: Cluster | None, name: str, answers: Collection[PeerStatus] = ()) -> str:
     """Returns advice for an unreachable agent. It advises no restart: the agent may run, and fail to start again."""
     if kubectl := _kubectl(cluster):
         return f"look for the cause with `{kubectl} describe pod {name}` and `{kubectl} logs {name}`"
-    services = units(cluster, name, answers)
+    unit_names = units(cluster, name, answers)
     first_step = how_to_start(cluster, name, answers)
-    if len(services) == 1:
-        first_step = f"run `systemctl start {services[0]}` on the host of {name} if it is stopped"
+    if len(unit_names) == 1:
+        first_step = f"run `systemctl start {unit_names[0]}` on the host of {name} if it is stopped"
     has_pgctl = programs(cluster, name, answers) == (AGENT,)
     doctor = "`pgctl doctor` and " if has_pgctl else ""
-    return f"{first_step}. If that does not help, check the network, and run {doctor}`{_journalctl(services)}` there"
+    return f"{first_step}. If that does not help, check the network, and run {doctor}`{_journalctl(unit_names)}` there"
 
 
 def describe_log(cluster: Cluster, name: str, answers: Collection[PeerStatus] = ()) -> str:
     """Returns the agent's log and how to read it, as the object of a sentence."""
     kubectl = _kubectl(cluster)
-    services = units(cluster, name, answers)
-    command = f"`{kubectl} logs {name}`" if kubectl else f"`{_journalctl(services)}` on the host of {name}"
+    unit_names = units(cluster, name, answers)
+    command = f"`{kubectl} logs {name}`" if kubectl else f"`{_journalctl(unit_names)}` on the host of {name}"
     is_patroni = programs(cluster, name, answers) == (PATRONI,)
     return f"Patroni's log ({command})" if is_patroni else f"the agent's log ({command})"
 
@@ -104,8 +111,8 @@ def how_to_start(cluster: Cluster | None, names: str = "", answers: Collection[P
     return f"start {to_start}{which} on the host of {names} if it is stopped"
 
 
-def _journalctl(services: Collection[str]) -> str:
-    return " -u ".join(("journalctl", *services))
+def _journalctl(unit_names: Collection[str]) -> str:
+    return " -u ".join(("journalctl", *unit_names))
 
 
 def _kubectl(cluster: Cluster | None) -> str | None:

@@ -15,11 +15,13 @@ from pgctl.model.overview import agent_advice
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 
-if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+if TYPE_CHECKING:  # `pgctl list` in a pipe asks no member, and starts faster without this import
     from pgctl.model.reports.peer_status import PeerStatus
 
 
 class Expected(Enum):
+    """What a healthy member does, given its role and its settings."""
+
     PRIMARY = auto()
     STREAMS = auto()
     DRAINED = auto()
@@ -40,15 +42,15 @@ class Expected(Enum):
 def of_member(cluster: Cluster, member: Member, answer: PeerStatus | None = None) -> Expected:
     """Returns what is expected of a member, by its key and by its answer if it has given one."""
     is_leader = member.name == cluster.leader_name
-    remote = cluster.settings.standby_cluster
-    if is_leader and remote is None:
+    remote_primary = cluster.settings.standby_cluster
+    if is_leader and remote_primary is None:
         return Expected.PRIMARY
     if cluster.upgrade.is_upgrade_subscriber(member.name):
         return Expected.OTHER_VERSION
     runs_without_stream = member.state == State.RUNNING and not membership.is_streaming(member)
     if runs_without_stream and member.delayed_by > 0:
         return Expected.DELAYED
-    has_no_remote_server = is_leader and remote is not None and not (remote.host or remote.port)
+    has_no_remote_server = is_leader and remote_primary is not None and not (remote_primary.host or remote_primary.port)
     if member.tags.nostream or has_no_remote_server:
         return Expected.FOLLOWS_ARCHIVE
     if runs_without_stream and _runs_patroni(cluster, member, answer) and _may_have_wal_to_replay(cluster, member, answer):
@@ -60,30 +62,33 @@ def _runs_patroni(cluster: Cluster, member: Member, answer: PeerStatus | None) -
     return answer.patroni if answer else agent_advice.PATRONI in agent_advice.programs(cluster, member.name)
 
 
-def _may_have_wal_to_replay(cluster: Cluster, key: Member, answer: PeerStatus | None) -> bool:
+def _may_have_wal_to_replay(cluster: Cluster, member: Member, answer: PeerStatus | None) -> bool:
     """Returns whether a standby of Patroni may not have needed its upstream yet.
 
-    A server has no receive position until it first asks for WAL. The key of Patroni 4.1 shows that. Answers give the replay
-    position in its place, and earlier keys have only one position.
+    A server has no receive position until it first asks its upstream for WAL. Only the member key of Patroni 4.1 shows that:
+    its REST answers repeat the replay position instead, and the keys of earlier releases have only one position. So the last
+    resort is a guess, from the tag nofailover, or from WAL that the standby has confirmed and not replayed.
     """
     if answer is not None and answer.replay_held:
         return False
-    received = answer.received if answer else key.receive_lsn
-    replayed = answer.replayed if answer else key.replay_lsn
+    received = answer.received if answer else member.receive_lsn
+    replayed = answer.replayed if answer else member.replay_lsn
     if received and replayed and received != replayed:
         return received > replayed
-    if key.replay_lsn:
-        return key.receive_lsn is None
-    confirmed = cluster.status.slots.get(slot_name(key.name), 0)
-    return key.tags.nofailover or (replayed is not None and confirmed > replayed)
+    if member.replay_lsn:
+        return member.receive_lsn is None
+    confirmed = cluster.status.slots.get(slot_name(member.name), 0)
+    return member.tags.nofailover or (replayed is not None and confirmed > replayed)
 
 
 def upstream(cluster: Cluster, member: Member) -> str | None:
     """Returns the member from which a standby streams. It is None for the leader, with `nostream`, and without a leader."""
     if member.name == cluster.leader_name or member.tags.nostream:
         return None
-    preferred = cluster.member(member.tags.replicatefrom or "")
-    if preferred is None or preferred.name == member.name:
+    preferred_upstream = cluster.member(member.tags.replicatefrom or "")
+    if preferred_upstream is None or preferred_upstream.name == member.name:
         return cluster.leader_name
-    avoids_drained_upstream = preferred.drained and agent_advice.programs(cluster, member.name) != (agent_advice.PATRONI,)
-    return cluster.leader_name if avoids_drained_upstream else preferred.name
+    avoids_drained_upstream = preferred_upstream.drained and agent_advice.programs(cluster, member.name) != (
+        agent_advice.PATRONI,
+    )
+    return cluster.leader_name if avoids_drained_upstream else preferred_upstream.name

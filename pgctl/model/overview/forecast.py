@@ -1,6 +1,6 @@
-"""What a request would do: the steps, how long writes would wait, and what could be lost. Pure.
+"""Forecasts what a switchover, restart or reinitialization would do: the steps, the downtime, and what could be lost. Pure.
 
-The waiting time is not a guess: the event history records the write downtime of earlier events.
+The write downtime is not a guess: the event history records that of earlier events.
 """
 
 from collections.abc import Collection, Mapping, Sequence
@@ -29,7 +29,7 @@ _MAX_UNCERTAINTY_S = 5.0
 
 
 class WritesWait(NamedTuple):
-    """The expected pause in whole sentences, and the seconds of the last time if known."""
+    """The expected write downtime, as whole sentences in `text`, and as seconds in `last` if there is an estimate."""
 
     text: str
     last: float | None = None
@@ -61,12 +61,14 @@ def document(scope: str, forecast: Forecast) -> dict[str, object]:
 
 def measured_downtime(event_history: EventHistory, what: EventKind) -> WritesWait:
     """Returns the write downtime of the last successful events of this kind."""
-    downtimes = [
-        (event.refused.max_s, event.at[:10])
-        for event in sorted(event_history.events, key=lambda event: event.at)
-        if event.what == what and not event.failed and event.refused is not None and event.refused.max_s is not None
-        if event.refused.max_s - event.refused.min_s <= _MAX_UNCERTAINTY_S
-    ]
+    downtimes = []
+    for event in sorted(event_history.events, key=lambda event: event.at):
+        downtime = event.refused
+        if event.what != what or event.failed or downtime is None or downtime.max_s is None:
+            continue
+        if downtime.max_s - downtime.min_s <= _MAX_UNCERTAINTY_S:
+            day = event.at[:10]
+            downtimes.append((downtime.max_s, day))
     if not downtimes:
         return WritesWait(f"Writes will pause. It is not known for how long, because no {what} has been measured here yet.")
     last, day = downtimes[-1]
@@ -89,31 +91,34 @@ def of_switchover(
         return Forecast(action, steps, _downtime_until_promoted(cluster, request, statuses), loss_with_all_wal(lost))
     also_lost = f" The promotion may also lose {' and '.join(lost)}." if lost else ""
     candidate = request.candidate or ""
+    if cluster.leader is None:
+        writes = _downtime_without_leader(candidate)
+    else:
+        writes = _downtime_until_promoted(cluster, request, statuses)
+    return Forecast(action, steps, writes, _wal_loss_of_failover(cluster, statuses, candidate) + also_lost)
+
+
+def _wal_loss_of_failover(cluster: Cluster, statuses: Mapping[str, PeerStatus], candidate: str) -> str:
+    """Returns the sentences on the WAL that a manual failover to the candidate would lose."""
     status = statuses.get(candidate)
     if status is None or not status.reachable or status.lsn is None:
-        loss = f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
-        waits = (
-            _downtime_until_promoted(cluster, request, statuses) if cluster.leader else _downtime_without_leader(candidate)
-        )
-        return Forecast(action, steps, waits, loss + also_lost)
+        return f"An unknown amount of WAL may be lost, because {candidate} has not reported its position."
     lag = _lag(cluster, statuses, candidate)
-    behind = lag.at_least
     if cluster.leader is not None:
-        at_least = f"at least {show_bytes(behind)}" if behind else "unknown"
-        loss = (
+        lower_bound = f"at least {show_bytes(lag.at_least)}" if lag.at_least else "unknown"
+        return (
             f"The WAL that {candidate} has not received when {cluster.leader.name} stops will be lost. "
-            f"At present that is {at_least if lag.receive is None else show_bytes(lag.receive)}."
+            f"At present that is {lower_bound if lag.receive is None else show_bytes(lag.receive)}."
         )
-        return Forecast(action, steps, _downtime_until_promoted(cluster, request, statuses), loss + also_lost)
     loss = "Anything that the former leader wrote after it last reported its position may be lost."
-    if behind:
-        loss = f"{candidate} lacks {show_bytes(behind)} of WAL, which will be lost. {loss}"
-    return Forecast(action, steps, _downtime_without_leader(candidate), loss + also_lost)
+    if lag.at_least:
+        return f"{candidate} lacks {show_bytes(lag.at_least)} of WAL, which will be lost. {loss}"
+    return loss
 
 
 def _lag(cluster: Cluster, statuses: Mapping[str, PeerStatus], name: str) -> WalLag:
-    shown = pictures.draw(cluster, statuses.values()).members.get(name)
-    return shown.lag if shown else WalLag()
+    member_picture = pictures.draw(cluster, statuses.values()).members.get(name)
+    return member_picture.lag if member_picture else WalLag()
 
 
 def loss_with_all_wal(lost: Sequence[str]) -> str:
@@ -131,23 +136,26 @@ def _losses_besides_commits(
     cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]
 ) -> tuple[str, ...]:
     """Returns what is lost besides commits. A switchover waits for slots to be ready, unless their loss is allowed."""
-    best = next(iter(_candidates(cluster, request, statuses)), None)
+    best_candidate = next(iter(_candidates(cluster, request, statuses)), None)
     leader = statuses.get(cluster.leader_name or "")
-    losses = promotion_losses.find(leader.report if leader else None, best, Wal.ALL if request.switchover else Wal.SOME)
+    losses = promotion_losses.find(
+        leader.report if leader else None, best_candidate, Wal.ALL if request.switchover else Wal.SOME
+    )
     waits_for_slots = request.switchover and not request.allow_slot_loss
-    left_out = Kind.UNREADY_SLOTS if waits_for_slots else Kind.COMMITS
-    return tuple(loss.what for loss in losses if loss.kind is not left_out)
+    ignored_kind = Kind.UNREADY_SLOTS if waits_for_slots else Kind.COMMITS
+    return tuple(loss.what for loss in losses if loss.kind is not ignored_kind)
 
 
 def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
     """Returns the downtime of the last switchover, unless the next leader must replay much WAL while writes wait."""
-    best = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", False))
-    size = replay.backlog(best.lsn, best.replayed)
-    name = best.name
-    if size < replay.BACKLOG_STEP or (request.switchover and not best.replay_held):
+    best_candidate = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", reachable=False))
+    backlog_bytes = replay.backlog(best_candidate.lsn, best_candidate.replayed)
+    name = best_candidate.name
+    if backlog_bytes < replay.BACKLOG_STEP or (request.switchover and not best_candidate.replay_held):
         return measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
-    text = f"Writes will pause for {replay.forecast(size)}, because {name} must replay {show_bytes(size)} of WAL first."
-    return WritesWait(text, size / replay.SLOW_REPLAY)
+    duration = replay.forecast(backlog_bytes)
+    text = f"Writes will pause for {duration}, because {name} must replay {show_bytes(backlog_bytes)} of WAL first."
+    return WritesWait(text, backlog_bytes / replay.SLOW_REPLAY)
 
 
 def of_restart(
@@ -159,9 +167,9 @@ def of_restart(
     *,
     moves: bool = False,
 ) -> Forecast:
-    """Returns the forecast of restarting `members` in this order. `when` and `condition` follow a verb, or are empty.
+    """Returns the forecast of restarting `members` in this order. Those in `unready` are skipped, for the reason given.
 
-    With `moves` the leader hands over before its server is restarted.
+    `when` and `condition` are phrases that follow a verb, or are empty. With `moves` the leader switches over first.
     """
     steps = [f"The agents will restart these servers one at a time, beginning{when}:"] if when else []
     writes = WritesWait(NO_WAIT)
@@ -198,12 +206,12 @@ def _restart_of_standby(cluster: Cluster, member: Member, condition: str) -> str
 def cautions(cluster: Cluster, request: FailoverRequest) -> tuple[str, ...]:
     """Returns warnings about commits that may be lost, and about an earlier request that this one replaces."""
     lines = []
-    earlier = cluster.failover_request
-    if earlier is not None and (earlier.scheduled_at or earlier.schedule_error):
-        at = f" at {earlier.scheduled_at.isoformat()}" if earlier.scheduled_at else ""
+    open_request = cluster.failover_request
+    if open_request is not None and (open_request.scheduled_at or open_request.schedule_error):
+        at = f" at {open_request.scheduled_at.isoformat()}" if open_request.scheduled_at else ""
         lines.append(f"this replaces the switchover that is scheduled{at}")
-    elif earlier is not None and not request.switchover:
-        lines.append(f"this replaces a {'switchover' if earlier.switchover else 'failover'} that is under way")
+    elif open_request is not None and not request.switchover:
+        lines.append(f"this replaces a {'switchover' if open_request.switchover else 'failover'} that is under way")
     name = request.candidate
     is_synchronous_cluster = cluster.settings.synchronous and cluster.sync.active
     if name and not request.switchover and is_synchronous_cluster and not cluster.sync.lists(name):
@@ -217,16 +225,16 @@ def switchover_steps(cluster: Cluster, request: FailoverRequest, statuses: Mappi
     opening = f"{leader} will be stopped and become a standby, and " if leader else "The cluster has no leader, and "
     ranked = _candidates(cluster, request, statuses)
     new_leader = describe_new_leader(cluster, request, statuses)
-    made_synchronous = (f"{new_leader} will first be made a synchronous standby, while writes continue.",)
-    return (
-        *_replay_step(request, next(iter(ranked), None)),
-        *(made_synchronous if sync_candidate.is_pending(cluster, request) else ()),
-        f"{opening}{new_leader} will be promoted.",
-        *pooler_steps(cluster),
-        *holdups.forecast(statuses.get(leader or ""), next(iter(ranked), None)),
-        *_end_of_rollback_step(cluster),
-        *(_describe_candidate(cluster, status) for status in ranked),
-    )
+    best_candidate = ranked[0] if ranked else None
+    steps = list(_replay_step(request, best_candidate))
+    if sync_candidate.is_pending(cluster, request):
+        steps.append(f"{new_leader} will first be made a synchronous standby, while writes continue.")
+    steps.append(f"{opening}{new_leader} will be promoted.")
+    steps += pooler_steps(cluster)
+    steps += holdups.forecast(statuses.get(leader or ""), best_candidate)
+    steps += _end_of_rollback_step(cluster)
+    steps += [_describe_candidate(cluster, status) for status in ranked]
+    return tuple(steps)
 
 
 def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> str:
@@ -238,19 +246,21 @@ def describe_new_leader(cluster: Cluster, request: FailoverRequest, statuses: Ma
 def _replay_step(request: FailoverRequest, candidate: PeerStatus | None) -> tuple[str, ...]:
     if candidate is None or not request.switchover or candidate.replay_held:
         return ()
-    size = replay.backlog(candidate.lsn, candidate.replayed)
-    return (
-        (f"{candidate.name} will first replay {show_bytes(size)} of WAL, while writes continue.",)
-        if size >= _NOTABLE_WAL
-        else ()
-    )
+    backlog_bytes = replay.backlog(candidate.lsn, candidate.replayed)
+    if backlog_bytes < _NOTABLE_WAL:
+        return ()
+    return (f"{candidate.name} will first replay {show_bytes(backlog_bytes)} of WAL, while writes continue.",)
 
 
 def _candidates(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> tuple[PeerStatus, ...]:
     """Returns the requested member, or else those that could take over, best first. An unreachable one may return."""
-    contest = election.from_answers(cluster, statuses, request)
-    ranked = election.ranked(contest, election.candidates(cluster, statuses))
-    return tuple(each for each in ranked if request.candidate or election.blocker(contest, each, Assume.RETURNS) is None)
+    trial_election = election.from_answers(cluster, statuses, request)
+    ranked = election.ranked(trial_election, election.candidates(cluster, statuses))
+    return tuple(
+        standby
+        for standby in ranked
+        if request.candidate or election.blocker(trial_election, standby, Assume.RETURNS) is None
+    )
 
 
 def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
@@ -265,8 +275,8 @@ def _describe_candidate(cluster: Cluster, status: PeerStatus) -> str:
 
 def pooler_steps(cluster: Cluster) -> tuple[str, ...]:
     """Returns what happens to clients of the poolers that the settings name."""
-    named = cluster.settings.postgresql.get("poolers")
-    names = [str(name) for name in named] if isinstance(named, (list, tuple)) and cluster.leader else []
+    poolers = cluster.settings.postgresql.get("poolers")
+    names = [str(name) for name in poolers] if isinstance(poolers, (list, tuple)) and cluster.leader else []
     return (f"Meanwhile these poolers hold their clients: {', '.join(names)}.",) if names else ()
 
 
@@ -283,8 +293,8 @@ def reinit_step(name: str, why_data_go_first: str | None, *, sets_aside: bool = 
             f"{name} will be stopped, and its data will be deleted BEFORE it is cloned again, because {why_data_go_first}."
         )
     if sets_aside:
-        kept = "may have commits that no other member has, so it stays beside the new data directory until you delete it"
-        return f"{name} will be stopped and cloned again. Its present data {kept}."
+        why_kept = "may have commits that no other member has, so it stays beside the new data directory until you delete it"
+        return f"{name} will be stopped and cloned again. Its present data {why_kept}."
     return f"{name} will be stopped and cloned again. Its present data will be deleted once the clone works."
 
 
@@ -295,13 +305,21 @@ def of_reinit(
     data_go_first: Mapping[str, str],
     set_aside: Collection[str] = (),
 ) -> Forecast:
-    """Returns the forecast of cloning `members` again. `unready` and `data_go_first` map names to reasons."""
+    """Returns the forecast of cloning `members` again.
+
+    `unready` says why a member is skipped, and `data_go_first` why its data must be deleted before the clone. The members
+    in `set_aside` keep their present data beside the new.
+    """
     names = [member.name for member in members]
     ready = [name for name in names if name not in unready]
     steps = [reinit_step(name, data_go_first.get(name), sets_aside=name in set_aside) for name in ready]
     other_standbys = [member.name for member in cluster.members if member.name not in {*names, cluster.leader_name}]
-    stored = [election.stored_status(each) for each in cluster.members if each.name in other_standbys and is_streaming(each)]
-    eligible = election.eligible(Election(cluster, made_synchronous=True), stored)
+    statuses = [
+        election.stored_status(standby)
+        for standby in cluster.members
+        if standby.name in other_standbys and is_streaming(standby)
+    ]
+    eligible = election.eligible(Election(cluster, made_synchronous=True), statuses)
     steps.append(
         f"Until then {', '.join(eligible) or 'no member'} could take over from {cluster.leader_name or 'a leader'}."
     )

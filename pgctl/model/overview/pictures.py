@@ -1,8 +1,8 @@
-"""This module draws the one picture of a cluster that every view, check and precondition reads. It does no I/O.
+"""Draws the picture of a cluster: the state and lag of each member, which every view and check then reads. Pure.
 
 There are two sources. A member's answer is as old as its last cycle, and its WAL positions are current. Its key in the DCS
-outlives the member by a `ttl`. So an answer goes before a key, and a key does not vouch for a member that was asked and
-gives no sign of life. What no source shows is None.
+outlives the member by a `ttl`. So an answer takes precedence over a key, and a key is not trusted if its member was asked
+and gives no sign of life. What no source shows is None.
 
 Keys are written at different moments, and the difference between their positions is mostly the WAL of the time between. So a
 lag is known only from two positions of the same moment: those of two answers, those in one key, or the leader's own and that
@@ -24,7 +24,7 @@ from pgctl.model.stored.cluster import Cluster, Leader, Revision, Status
 from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 
-if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+if TYPE_CHECKING:  # `pgctl list` in a pipe asks no member, and starts faster without this import
     from pgctl.model.reports.peer_status import PeerStatus
 
     Answers = Mapping[str, PeerStatus]
@@ -85,22 +85,25 @@ class Picture(NamedTuple):
     @property
     def standbys(self) -> list[MemberPicture]:
         """All members but the leader, also those without a key."""
-        return [each for each in self.members.values() if each.name != self.cluster.leader_name]
+        return [member for member in self.members.values() if member.name != self.cluster.leader_name]
 
     def dependents(self, name: str) -> list[str]:
         """Returns the standbys that stream from this member, directly or through others."""
-        found = [name]
-        for upstream in found:
-            found += [each.name for each in self.standbys if each.upstream == upstream and each.name not in found]
-        return sorted(found[1:])
+        chain = [name]
+        for upstream in chain:  # it grows meanwhile
+            followers = (standby.name for standby in self.standbys if standby.upstream == upstream)
+            chain += [follower for follower in followers if follower not in chain]
+        return sorted(chain[1:])
 
     def state(self, name: str) -> str:
         """Returns a member's state as the tables show it."""
-        shown = self.members[name]
-        if shown.source is Source.NONE:
+        picture = self.members[name]
+        if picture.source is Source.NONE:
             return membership.SILENT
         is_standby = name != self.cluster.leader_name
-        return (is_standby and shown.member.replication_state) or shown.member.state
+        if is_standby and picture.member.replication_state:
+            return picture.member.replication_state
+        return picture.member.state
 
 
 def draw(
@@ -111,34 +114,34 @@ def draw(
     The servers in `listening` accept connections, although their agents gave no answer. Unless the `dcs_answers`, `cluster`
     is an earlier reading of unknown age, which only says who the members are and who was the leader.
     """
-    results = {status.name: status for status in asked}
-    answers = {name: status for name, status in results.items() if status.answered}
-    keys = {str(member.name): member for member in cluster.members}
+    statuses = {status.name: status for status in asked}
+    answers = {name: status for name, status in statuses.items() if status.answered}
+    member_keys = {str(member.name): member for member in cluster.members}
     last_leader = membership.last_leader(cluster)
-    known = membership.with_silent(cluster)
+    known_members = membership.with_silent(cluster)
     if not dcs_answers:
         cluster = _with_leader_from_answers(cluster, answers)
 
     def is_key_trusted(name: str) -> bool:
-        was_not_asked = name not in results
-        caller_may_be_cut_off = not answers  # that no agent answers says little about the members
-        may_be_alive = was_not_asked or results[name].refused or name in listening or caller_may_be_cut_off
-        return dcs_answers and name in keys and may_be_alive
+        was_not_asked = name not in statuses
+        caller_may_be_partitioned = not answers  # that no agent answers says little about the members
+        may_be_alive = was_not_asked or statuses[name].refused or name in listening or caller_may_be_partitioned
+        return dcs_answers and name in member_keys and may_be_alive
 
     members: dict[str, MemberPicture] = {}
-    for member in known:
+    for member in known_members:
         if member.name in answers:
-            shown = _picture_from_answer(cluster, member, answers)
+            picture = _picture_from_answer(cluster, member, answers)
         elif is_key_trusted(member.name):
-            shown = _picture_from_key(cluster, member, answers)
+            picture = _picture_from_key(cluster, member, answers)
         else:
-            shown = MemberPicture(member, Source.NONE)
-        with_stored_positions = shown.member._replace(receive_lsn=member.receive_lsn, replay_lsn=member.replay_lsn)
+            picture = MemberPicture(member, Source.NONE)
+        with_stored_positions = picture.member._replace(receive_lsn=member.receive_lsn, replay_lsn=member.replay_lsn)
         expected = expectations.of_member(cluster, with_stored_positions, answers.get(member.name))
-        members[member.name] = shown._replace(expected=expected, upstream=expectations.upstream(cluster, member))
-    updated = cluster._replace(members=tuple(members[name].member for name in keys))
+        members[member.name] = picture._replace(expected=expected, upstream=expectations.upstream(cluster, member))
+    updated_cluster = cluster._replace(members=tuple(members[name].member for name in member_keys))
     is_led = cluster.leader is not None and (dcs_answers or cluster.leader_name in answers)
-    return Picture(updated, members, cluster.leader_name or last_leader, is_led)
+    return Picture(updated_cluster, members, cluster.leader_name or last_leader, is_led)
 
 
 def role(cluster: Cluster, name: str) -> str:
@@ -156,43 +159,45 @@ def is_overdue(cluster: Cluster, answer: PeerStatus) -> bool:
 
 
 def is_unobserved(cluster: Cluster, answer: PeerStatus) -> bool:
-    """Returns whether no recent cycle is behind the state in an answer, and no query either.
+    """Returns whether the state in an answer rests neither on a recent cycle nor on a query.
 
-    An agent that has found its server hanging has slow cycles.
+    An agent that has found its server hanging has slow cycles, so its answer may be older, up to twice the `ttl`.
     """
     report = answer.report
     if answer.state and not answer.has_probed:
         return True
-    hangs = answer.state == UNKNOWN and (report.looked_age_s or 0.0) <= 2 * cluster.settings.ttl
+    server_hangs = answer.state == UNKNOWN and (report.looked_age_s or 0.0) <= 2 * cluster.settings.ttl
     was_just_queried = bool(report.current_lsn) and answer.state == State.RUNNING
-    return is_overdue(cluster, answer) and not was_just_queried and not hangs
+    return is_overdue(cluster, answer) and not was_just_queried and not server_hangs
 
 
-def _with_leader_from_answers(last: Cluster, answers: Answers) -> Cluster:
-    """Returns the last reading with the leader that the answers show. The last one stays unless they speak against it."""
-    leading = [name for name, answer in answers.items() if answer.primary or answer.role == Role.STANDBY_LEADER]
-    leader = last.leader
-    if leading and last.leader_name not in leading:
-        leader = Leader(MemberName(leading[0]), Revision(0))
-    elif not leading and last.leader_name in answers:
+def _with_leader_from_answers(last_reading: Cluster, answers: Answers) -> Cluster:
+    """Returns the last reading with the leader that the answers show. The former leader stays unless they contradict it."""
+    leader_names = [name for name, answer in answers.items() if answer.primary or answer.role == Role.STANDBY_LEADER]
+    leader = last_reading.leader
+    if leader_names and last_reading.leader_name not in leader_names:
+        leader = Leader(MemberName(leader_names[0]), Revision(0))
+    elif not leader_names and last_reading.leader_name in answers:
         leader = None
-    identifier = last.initialize or next((answer.identifier for answer in answers.values() if answer.identifier), "")
-    return last._replace(leader=leader, initialize=identifier, status=Status(retain_slots=last.status.retain_slots))
+    identifier = last_reading.initialize or next((answer.identifier for answer in answers.values() if answer.identifier), "")
+    return last_reading._replace(
+        leader=leader, initialize=identifier, status=Status(retain_slots=last_reading.status.retain_slots)
+    )
 
 
-def _picture_from_answer(cluster: Cluster, key: Member, answers: Answers) -> MemberPicture:
-    answer = answers[key.name]
-    stream = None if is_overdue(cluster, answer) else answer.report.replication_state
-    member = key._replace(
+def _picture_from_answer(cluster: Cluster, member_key: Member, answers: Answers) -> MemberPicture:
+    answer = answers[member_key.name]
+    replication_state = None if is_overdue(cluster, answer) else answer.report.replication_state
+    member = member_key._replace(
         role=answer.role,
         state=UNKNOWN if is_unobserved(cluster, answer) else answer.state,
-        timeline=answer.timeline or key.timeline,
+        timeline=answer.timeline or member_key.timeline,
         xlog_location=answer.lsn,
         receive_lsn=answer.received,
         replay_lsn=answer.replayed,
-        replication_state=stream or None,
+        replication_state=replication_state or None,
     )
-    streams = _streams(cluster, member, answers, reports_stream=stream is not None)
+    streams = _streams(cluster, member, answers, reports_stream=replication_state is not None)
     age = answer.report.looked_age_s or 0.0
     if _has_old_positions(answer):
         lag = WalLag(at_least=_lag_from_dcs(cluster, member).at_least)
@@ -216,11 +221,12 @@ def _streams(cluster: Cluster, member: Member, answers: Answers, *, reports_stre
         return membership.is_streaming(member)
     if member.name == cluster.leader_name:
         return None  # its upstream is in another cluster
-    recent = {name: answer for name, answer in answers.items() if _knows_its_standbys(cluster, answer)}
-    senders = (row for answer in recent.values() for row in answer.report.replication or ())
+    upstream_answers = {name: answer for name, answer in answers.items() if _knows_its_standbys(cluster, answer)}
+    senders = (row for answer in upstream_answers.values() for row in answer.report.replication or ())
     if any(row.state == "streaming" and sync.is_shown_as(member.name, row.application_name) for row in senders):
         return True
-    return False if (expectations.upstream(cluster, member) or cluster.leader_name) in recent else None
+    upstream = expectations.upstream(cluster, member) or cluster.leader_name
+    return False if upstream in upstream_answers else None
 
 
 def _knows_its_standbys(cluster: Cluster, answer: PeerStatus) -> bool:
@@ -236,14 +242,14 @@ def _lag_from_answers(cluster: Cluster, standby: PeerStatus, answers: Answers) -
     """Returns the lag of a standby that has answered. The leader's position in the DCS is older, and gives a lower bound."""
     if standby.name == cluster.leader_name or standby.primary or not standby.lsn:
         return WalLag()
-    leader = answers.get(cluster.leader_name or "") or next((each for each in answers.values() if each.primary), None)
+    leader = answers.get(cluster.leader_name or "") or next((answer for answer in answers.values() if answer.primary), None)
     flushed = (sender.flush_lsn or Lsn(0) for sender in leader.senders_to(standby.name)) if leader else ()
     received = max((standby.lsn, *flushed))
     at_least = lsns.lag(cluster.status.optime, received)
     if leader is None or not leader.lsn or _has_old_positions(leader):
         return WalLag(at_least=at_least)
     replay = lsns.lag(leader.lsn, standby.replayed) if standby.replayed else None
-    return WalLag(lsns.lag(leader.lsn, received), replay, at_least)
+    return WalLag(receive=lsns.lag(leader.lsn, received), replay=replay, at_least=at_least)
 
 
 def _has_old_positions(answer: PeerStatus) -> bool:
@@ -266,6 +272,7 @@ def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
     if not membership.is_leading(cluster.leader_member):  # the last primary may have written more than it has published
         return WalLag(at_least=receive)
     if not member.replay_lsn:
-        return WalLag(receive, None, receive)
+        return WalLag(receive=receive, at_least=receive)
     unreplayed = received - member.replay_lsn
-    return WalLag(receive, min(receive + unreplayed, lsns.lag(leader_lsn, member.replay_lsn)), receive)
+    replay = min(receive + unreplayed, lsns.lag(leader_lsn, member.replay_lsn))
+    return WalLag(receive=receive, replay=replay, at_least=receive)

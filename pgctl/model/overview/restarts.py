@@ -1,4 +1,9 @@
-"""Decides which pending restarts may be done, and in which order, for the command line and the agents alike. Pure."""
+"""Decides which pending restarts may be done, and in which order, for the command line and the agents alike. Pure.
+
+A *limit* is a parameter such as max_connections, which must not be lower on a standby than on its primary. So a limit is
+raised on the standbys first, and lowered on the leader first. A standby's change is *blocked* until it has replayed that.
+Members that are scheduled to restart at the same time take *turns*, one after the other.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives import quoting
 from pgctl.primitives.units import Wall, parse_int
 
-if TYPE_CHECKING:  # `pgctl list` in a pipe has no answers, and is quicker without their types
+if TYPE_CHECKING:  # `pgctl list` in a pipe asks no member, and starts faster without this import
     from pgctl.model.reports.peer_status import PeerStatus
 
 IN_TRANSITION = frozenset({State.RESTARTING, State.STOPPING, State.STARTING})
@@ -30,7 +35,8 @@ def version_error(text: str) -> str | None:
     if not re.fullmatch(r"\d{1,9}\.\d+(\.\d+)?", text):
         return f"Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: {text}"
     parts = text.split(".")
-    return None if len(parts) == (2 if int(parts[0]) >= 10 else 3) else f"Invalid PostgreSQL version: {text}"
+    expected_parts = 2 if int(parts[0]) >= 10 else 3
+    return None if len(parts) == expected_parts else f"Invalid PostgreSQL version: {text}"
 
 
 # --- a change that a server does not start with ---------------------------------------------------------------------
@@ -51,22 +57,25 @@ def blocker(cluster: Cluster, except_member: str | None = None) -> str | None:
             return f"{member.name} did not start with {member.failed_start.change}: {advice}"
     if not failed:
         return None
-    names = ", ".join(sorted({each.name for member in cluster.members for each in member.pending_restart_reason}))
+    names = ", ".join(sorted({change.name for member in cluster.members for change in member.pending_restart_reason}))
     suspects = f"; if that is since the change of {names}, take it back" if names else ""
     return f"the server of {failed[0].name} does not start{suspects}"
 
 
 def revert_advice(cluster: Cluster, failure: FailedStart) -> str:
     """Returns the advice on how to revert the settings with which a server failed to start."""
-    stored = _stored_parameters(cluster)
-    in_dcs = [each for each in failure.parameters if each.name in stored or not each.new]
-    set_locally = [each.name for each in failure.parameters if each not in in_dcs]
-    options = [word for each in in_dcs for word in ("-p", f"{each.name}={_former_value(each)}")]
-    places = [f"with `{' '.join(map(shell_word, ('pgctl', 'edit-config', cluster.scope, *options)))}`"] if in_dcs else []
-    places += (
-        [f"where {', '.join(set_locally)} was set: with ALTER SYSTEM, or in a file of that host"] if set_locally else []
-    )
-    return f"take it back {', and '.join(places)}"
+    stored_names = _stored_parameters(cluster)
+    in_dcs = [change for change in failure.parameters if change.name in stored_names or not change.new]
+    set_locally = [change.name for change in failure.parameters if change not in in_dcs]
+    instructions = []
+    if in_dcs:
+        command = ["pgctl", "edit-config", cluster.scope]
+        for change in in_dcs:
+            command += ["-p", f"{change.name}={_former_value(change)}"]
+        instructions.append(f"with `{' '.join(map(shell_word, command))}`")
+    if set_locally:
+        instructions.append(f"where {', '.join(set_locally)} was set: with ALTER SYSTEM, or in a file of that host")
+    return f"take it back {', and '.join(instructions)}"
 
 
 def _stored_parameters(cluster: Cluster) -> set[str]:
@@ -88,7 +97,7 @@ def shell_word(word: str) -> str:
 
 def limits_to_lower(member: Member | None) -> tuple[str, ...]:
     """Returns the limits, such as max_connections, that the member's next restart would lower."""
-    return tuple(each.name for each in (member.pending_restart_reason if member else ()) if _lowers_limit(each))
+    return tuple(change.name for change in _pending_changes(member) if _lowers_limit(change))
 
 
 def may_lower_limits(member: Member) -> bool:
@@ -103,7 +112,7 @@ def limits_lowered_by_leader(leader: Member | None) -> tuple[str, ...]:
 
 def blocked_limits(member: Member | None) -> tuple[str, ...]:
     """Returns the limits that a standby cannot lower until it has replayed the same change of its primary."""
-    return tuple(each.name for each in (member.pending_restart_reason if member else ()) if each.waits)
+    return tuple(change.name for change in _pending_changes(member) if change.waits)
 
 
 def is_due(cluster: Cluster, member: Member) -> bool:
@@ -122,9 +131,12 @@ def without_useless_restart(cluster: Cluster, member: Member) -> Member:
 
 def held_by_remote_primary(cluster: Cluster) -> str | None:
     """Returns which limits no restart in a standby cluster can lower, or None. `LOWER_THERE_FIRST` is what would help."""
-    leader = cluster.leader_member
-    held = [f"{each.name} to {each.new}" for each in (leader.pending_restart_reason if leader else ()) if each.waits]
-    return f"a restart would not lower {', '.join(held)}, because the remote primary has more" if held else None
+    blocked = [f"{change.name} to {change.new}" for change in _pending_changes(cluster.leader_member) if change.waits]
+    return f"a restart would not lower {', '.join(blocked)}, because the remote primary has more" if blocked else None
+
+
+def _pending_changes(member: Member | None) -> tuple[PendingParameter, ...]:
+    return member.pending_restart_reason if member else ()
 
 
 def _lowers_limit(change: PendingParameter) -> bool:
@@ -136,7 +148,7 @@ def _lowers_limit(change: PendingParameter) -> bool:
 
 def are_all_blocked(changes: Iterable[PendingParameter]) -> bool:
     """Returns whether there are changes, and a restart would bring none of them now."""
-    return {each.waits for each in changes} == {True}
+    return {change.waits for change in changes} == {True}
 
 
 def has_to_replay(cluster: Cluster, name: str) -> bool:
@@ -182,7 +194,7 @@ def testable_changes(member: Member) -> frozenset[tuple[str, str]]:
     """Returns the name and new value of each pending change that a standby can try first. It cannot try a lowered limit."""
     if member.pending_restart and not member.pending_restart_reason:
         return frozenset({UNNAMED_CHANGE})
-    return frozenset((each.name, each.new) for each in member.pending_restart_reason if not _lowers_limit(each))
+    return frozenset((change.name, change.new) for change in member.pending_restart_reason if not _lowers_limit(change))
 
 
 def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
@@ -192,8 +204,11 @@ def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
 
 def share_a_parameter(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
     """Returns whether two sets of changes may concern the same parameter. Members may give a value in different units."""
-    is_unnamed = UNNAMED_CHANGE in (*some, *others)
-    return bool(some and others) and (is_unnamed or not {name for name, _ in some}.isdisjoint(name for name, _ in others))
+    if not some or not others:
+        return False
+    has_unnamed_change = UNNAMED_CHANGE in (*some, *others)
+    shared_names = {name for name, _ in some} & {name for name, _ in others}
+    return has_unnamed_change or bool(shared_names)
 
 
 # --- taking turns ---------------------------------------------------------------------------------------------------
@@ -206,32 +221,35 @@ def restart_order(cluster: Cluster, members: Sequence[Member]) -> tuple[Member, 
     changes too restarts twice, before and after the leader: it needs a raised limit before its primary has it, and its
     start shows whether a server works with the other changes.
     """
-    standbys = sorted((each for each in members if each.name != cluster.leader_name), key=lambda each: each.name)
-    leader = [each for each in members if each.name == cluster.leader_name]
-    is_named_by_standbys = (
-        bool(leader) and UNNAMED_CHANGE in testable_changes(leader[0]) and any(map(limits_to_lower, standbys))
-    )
-    if not leader or not (limits_lowered_by_leader(leader[0]) or is_named_by_standbys):
+    standbys = sorted((member for member in members if member.name != cluster.leader_name), key=lambda member: member.name)
+    leader = [member for member in members if member.name == cluster.leader_name]  # one or none
+    if not leader:
+        return tuple(standbys)
+    # If the leader does not name its changes, those of the standbys show whether a limit is lowered.
+    standbys_show_lowering = UNNAMED_CHANGE in testable_changes(leader[0]) and any(map(limits_to_lower, standbys))
+    if not limits_lowered_by_leader(leader[0]) and not standbys_show_lowering:
         return (*standbys, *leader)
-    early = [each for each in standbys if testable_changes(each)]
-    return (*early, *leader, *standbys)
+    restarted_twice = [standby for standby in standbys if testable_changes(standby)]
+    return (*restarted_twice, *leader, *standbys)
 
 
 def restarting_members(cluster: Cluster) -> frozenset[str]:
     """Returns the members whose servers restart, or are about to for a schedule."""
-    has_turn = (Stage.CLAIMED, Stage.RESTARTING)
-    return frozenset(each.name for each in cluster.members if each.state == State.RESTARTING or stage(each) in has_turn)
+    stages_of_own_turn = (Stage.CLAIMED, Stage.RESTARTING)
+    return frozenset(
+        member.name for member in cluster.members if member.state == State.RESTARTING or stage(member) in stages_of_own_turn
+    )
 
 
 def unfinished_restarts(cluster: Cluster, restarted: Collection[str]) -> list[str]:
     """Returns those of the members that were seen restarting whose restart has not ended. The next one waits for them."""
-    busy = restarting_members(cluster) | {each.name for each in cluster.members if each.state in IN_TRANSITION}
+    busy = restarting_members(cluster) | {member.name for member in cluster.members if member.state in IN_TRANSITION}
     return sorted(busy.intersection(restarted))
 
 
 def member_left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:
     """Returns a member that was seen restarting, and is now down or gone. Then no further server is restarted."""
-    running = (each.name for each in cluster.members if each.state == State.RUNNING)
+    running = (member.name for member in cluster.members if member.state == State.RUNNING)
     return min(set(restarted).difference(running, unfinished_restarts(cluster, restarted)), default=None)
 
 
@@ -248,17 +266,20 @@ def due_at(restart: ScheduledRestart) -> Wall:
 
 def participants(cluster: Cluster, restart: ScheduledRestart) -> list[Member]:
     """Returns the members that take turns from the same time on as `restart`, and are not done yet."""
-    in_turn = (each for each in cluster.members if stage(each) is not None)
-    return [each for each in in_turn if each.scheduled_restart and due_at(each.scheduled_restart) == due_at(restart)]
+    in_turn = (member for member in cluster.members if stage(member) is not None)
+    return [member for member in in_turn if member.scheduled_restart and due_at(member.scheduled_restart) == due_at(restart)]
 
 
 def scheduled_turns(cluster: Cluster) -> tuple[str, ...]:
-    """Returns the `restart_order` of the turns that are left of the earliest scheduled restart of several members."""
-    schedules = {each.name: each.scheduled_restart for each in cluster.members if each.scheduled_restart and stage(each)}
+    """Returns the members that have yet to take their turn in the earliest scheduled restart, in `restart_order`."""
+    schedules = {
+        member.name: member.scheduled_restart for member in cluster.members if member.scheduled_restart and stage(member)
+    }
     if not schedules:
         return ()
-    turns = [each.name for each in restart_order(cluster, participants(cluster, min(schedules.values(), key=due_at)))]
+    earliest = min(schedules.values(), key=due_at)
+    turns = [member.name for member in restart_order(cluster, participants(cluster, earliest))]
     for name, restart in schedules.items():
         if restart.second_turn and turns.count(name) > 1:
-            turns.remove(name)
+            turns.remove(name)  # its first turn is over
     return tuple(turns)

@@ -8,13 +8,13 @@ from pgctl.primitives.units import show_bytes
 
 
 def lag(cluster: Cluster) -> int | None:
-    """Bytes of WAL that the server of the other version has yet to apply; None if that is unknown.
+    """Returns the bytes of WAL that the server of the other version has yet to apply; None if that is unknown.
 
     Only a primary that runs writes its own position and those of its slots as of one moment.
     """
     if not membership.is_leading(cluster.leader_member):
         return None
-    confirmed = min((at for slot, at in cluster.status.slots.items() if cluster.upgrade.keeps_slot(slot)), default=None)
+    confirmed = min((lsn for slot, lsn in cluster.status.slots.items() if cluster.upgrade.keeps_slot(slot)), default=None)
     return None if confirmed is None else lsns.lag(cluster.status.optime, confirmed)
 
 
@@ -24,15 +24,16 @@ def keeper_state(cluster: Cluster) -> str:
         return "is unreachable"
     if not membership.is_leading(cluster.leader_member):
         return "has no primary to follow"
-    behind = lag(cluster)
-    return f"is {show_bytes(behind)} behind" if behind else "follows"
+    lag_bytes = lag(cluster)
+    return f"is {show_bytes(lag_bytes)} behind" if lag_bytes else "follows"
 
 
 def progress(cluster: Cluster) -> str | None:
     """Returns what each member does for the upgrade, and the replication lag; None if there is neither."""
     parts = [f"{member.name}: {member.upgrade}" for member in cluster.members if member.upgrade is not None]
-    if cluster.upgrade.revocable and cluster.upgrade.step != Step.ORDERED and (behind := lag(cluster)) is not None:
-        parts.append(f"replication lag {show_bytes(behind)}")
+    is_replicating = cluster.upgrade.revocable and cluster.upgrade.step != Step.ORDERED
+    if is_replicating and (lag_bytes := lag(cluster)) is not None:
+        parts.append(f"replication lag {show_bytes(lag_bytes)}")
     return "; ".join(parts) or None
 
 
@@ -44,18 +45,21 @@ def lost_primary_advice(cluster: Cluster) -> str | None:
     if cluster.member(plan.leader) is None or not (plan.open or plan.keeper):
         return None
     how = "by itself" if plan.unclaimed else f"by `pgctl upgrade --back`, which loses what only {plan.new_primary} has"
-    lost = f"{plan.new_primary} is lost with PostgreSQL {plan.to}"
-    return f"{lost}. Unless a standby takes over within seconds, the cluster falls back to {plan.leader} {how}"
+    what_happened = f"{plan.new_primary} is lost with PostgreSQL {plan.to}"
+    return f"{what_happened}. Unless a standby takes over within seconds, the cluster falls back to {plan.leader} {how}"
 
 
 def note(cluster: Cluster) -> str | None:
     """Returns a sentence about an upgrade or a rollback that is under way; None if there is none."""
     plan = cluster.upgrade
-    if (lost := lost_primary_advice(cluster)) is not None or not plan.open:
-        return lost
-    what = f"{'Rollback' if plan.is_rollback else 'Upgrade'} to PostgreSQL {plan.to}"
+    if (advice := lost_primary_advice(cluster)) is not None:
+        return advice
+    if not plan.open:
+        return None
+    operation = f"{'Rollback' if plan.is_rollback else 'Upgrade'} to PostgreSQL {plan.to}"
     if plan.fault and plan.revocable:
-        return f"{what} is being given up: {plan.fault}"
+        return f"{operation} is being given up: {plan.fault}"
     details = progress(cluster)
     how_to_cancel = ". `pgctl upgrade --cancel` ends it" if plan.revocable else ""
-    return f"{what} under way{f': {details}' if details else ''}{how_to_cancel}"
+    with_details = f": {details}" if details else ""
+    return f"{operation} under way{with_details}{how_to_cancel}"

@@ -30,7 +30,7 @@ class Volume(NamedTuple):
     """What the removal of the present data would free."""
     least: int = 0
     most: int = 0
-    """The clone takes between `least` and `most`."""
+    """The clone needs between `least` and `most` bytes on this file system."""
 
     @property
     def usable(self) -> int:
@@ -45,7 +45,7 @@ class Volume(NamedTuple):
 
 
 class ClonePlan(NamedTuple):
-    """Each field is a reason, or None if there is none."""
+    """What stands in the way of a clone. Each field is a reason, or None if there is none."""
 
     refusal: str | None = None
     """Why the clone must not begin."""
@@ -67,8 +67,9 @@ class ClonePlan(NamedTuple):
 def plan(
     volumes: Sequence[Volume], method_obstacle: str | None, *, unmeasured: str | None = None, loss_accepted: bool = False
 ) -> ClonePlan:
-    """Returns the plan. Data go first only for a clone that is known to fit then, unless an operator accepts their loss.
+    """Returns the plan for a clone onto these volumes.
 
+    The present data are deleted first only if the clone is known to fit then, or if an operator accepts their loss.
     `unmeasured` says why the size of the source is unknown. The size of the present data then serves as an estimate.
     """
     lack_of_space = None
@@ -76,11 +77,11 @@ def plan(
         needed = _HEADROOM * (volume.present if unmeasured else volume.least)
         if volume.present and needed > volume.usable:
             lack_of_space = lack_of_space or volume.shortage(needed)
-    must_be_sure = bool(method_obstacle or lack_of_space) and not loss_accepted
-    refusal = why_too_large(volumes, at_worst=must_be_sure)
-    if refusal is None and must_be_sure and lack_of_space and unmeasured:
+    must_fit_at_worst = bool(method_obstacle or lack_of_space) and not loss_accepted
+    refusal = why_too_large(volumes, at_worst=must_fit_at_worst)
+    if refusal is None and must_fit_at_worst and lack_of_space and unmeasured:
         refusal = f"{lack_of_space}, and it is not known to fit without the present data either: {unmeasured}"
-    return ClonePlan(refusal, lack_of_space, method_obstacle)
+    return ClonePlan(refusal=refusal, lack_of_space=lack_of_space, method_obstacle=method_obstacle)
 
 
 def why_too_large(volumes: Sequence[Volume], *, at_worst: bool = False) -> str | None:

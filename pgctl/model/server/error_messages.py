@@ -12,6 +12,7 @@ _RECENT = 60.0
 _ONE_ATTEMPT = 8.0
 """Seconds. The messages of one attempt are read within two polls."""
 _LATEST_TIME = 2.0**35
+"""A later time, as from a faulty report, might not fit into a `datetime`."""
 
 
 class Subject(StrEnum):
@@ -26,14 +27,14 @@ class Subject(StrEnum):
     METHOD = "method"  # a way to clone
     SCRIPT = "script"
     TASK = "task"
-    OPTIONAL_TASK = "optional task"  # apart from TASK, for which earlier releases raise an alert
+    OPTIONAL_TASK = "optional task"  # separate from TASK, for which earlier releases raise an alert
     FILES = "files"  # why a running server or agent could not start again
     PARAMETER = "parameter"  # a value of ALTER SYSTEM that has no effect
     SUBSCRIPTION = "subscription"
 
 
 NOT_REPEATED = (Subject.JOB, Subject.REQUEST, Subject.METHOD, Subject.SCRIPT)
-"""The agent may never run such work again, so a reload ends its failures."""
+"""The agent may never run such work again, so a reload clears the errors about it."""
 OPTIONAL_TASKS = frozenset(
     {"analyze", "DCS watch", "DCS servers", "etcd leader", "end of refusal", "removed members", "last backup"}
 )

@@ -1,5 +1,7 @@
 """The list of a primary's hot pages that a candidate reads before a switchover. Pure.
 
+A relation's file is divided into *regions*, and a region into *chunks* of several pages.
+
 The unit is a chunk, not a page. That keeps the list short, and a disk reads a chunk nearly as fast as a page. Chunks also
 cover a hot table of which only a part fits into shared_buffers.
 """
@@ -39,7 +41,7 @@ class Region(NamedTuple):
     def offsets(self) -> list[int]:
         """The hot chunks begin at these bytes of the file."""
         start = self.number * REGION_BYTES
-        return [start + chunk * CHUNK_BYTES for chunk in range(CHUNKS_PER_REGION) if self.chunks >> chunk & 1]
+        return [start + chunk * CHUNK_BYTES for chunk in range(CHUNKS_PER_REGION) if self.chunks & (1 << chunk)]
 
 
 def read_regions(value: object) -> list[Region] | None:
@@ -52,4 +54,5 @@ def read_regions(value: object) -> list[Region] | None:
 def _is_region(row: object) -> bool:
     if not isinstance(row, list) or len(row) != len(Region._fields):
         return False
-    return all(type(each) is int and 0 <= each < 2**32 for each in row) and Region(*row).fork < len(_FORK_SUFFIXES)
+    has_only_uint32 = all(type(number) is int and 0 <= number < 2**32 for number in row)
+    return has_only_uint32 and Region(*row).fork < len(_FORK_SUFFIXES)

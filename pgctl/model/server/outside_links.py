@@ -1,4 +1,4 @@
-"""What in a server's data acts on other systems, and what a copy of those data tells its user about that. Pure.
+"""Describes the links of a copied cluster: subscriptions, scheduled jobs and all else that acts on other systems. Pure.
 
 A copy has the connection strings and passwords of the original. Its subscription would take the original's slot on the
 publisher, and the changes that it consumes there would never reach the original. Its scheduled jobs would run a second time.

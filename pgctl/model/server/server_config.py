@@ -44,9 +44,9 @@ class Replacement(NamedTuple):
     wal_end: WalEnd | None = None
     """The data are kept until the clone has WAL up to here."""
     loss_accepted: bool = False
-    """An operator allows them to be removed even if the source cannot be read to its end."""
+    """An operator allows the data to be removed even if the source cannot be read to its end."""
     permission: Permission | None = None
-    """With it they are deleted before the clone if they cannot be kept. Without it they never are."""
+    """Allows the data to be deleted before the clone, if they cannot be kept meanwhile."""
 
 
 class KnownTimelines(NamedTuple):
@@ -68,9 +68,9 @@ class ServerConfig:
     standby: bool = True
     upstream: Upstream | None = None
     withheld: Upstream | None = None
-    """The standby gets this upstream once its agent has compared the two servers. Nothing is written for it."""
+    """The standby gets this upstream once its agent has compared the two servers. Until then it is in no file."""
     held_back: bool = False
-    """The data is marked as one that must get no WAL, because pg_resetwal was run on its upstream."""
+    """The standby must receive no WAL, because pg_resetwal was run on its upstream. Its data directory is marked so."""
     sync_names: str | None = None
     hot_standby_feedback: bool = False
     sync_slots: bool = False
@@ -107,7 +107,7 @@ class ServerConfig:
     last_promotion: History | None = None
     """The last line of `/history`, which is kept there too; None leaves it as it is."""
     kept_names: KeptNames | None = None
-    """Likewise the names in `/sync` and `/status`."""
+    """The names in `/sync` and `/status`, which are kept there too; None leaves them as they are."""
 
 
 class OverriddenSetting(NamedTuple):
@@ -138,52 +138,50 @@ class WantedSlot:
 
 @dataclass(frozen=True, slots=True)
 class SlotPlan:
-    """Changes to slots, each harmless when repeated; done in the order drop, create, advance. `notes` are for people.
-
-    `clear_xmin` are slots that are to hold back vacuum no more. `give_up` are those of `advance` whose members still
-    need the WAL.
-    """
+    """Changes to slots, each harmless when repeated. They are made in the order drop, create, advance."""
 
     drop: tuple[str, ...] = ()
     create: tuple[WantedSlot, ...] = ()
     advance: tuple[tuple[str, Lsn], ...] = ()
     notes: tuple[str, ...] = ()
+    """Remarks for people."""
     clear_xmin: tuple[str, ...] = ()
+    """The slots that are to hold back VACUUM no more."""
     give_up: tuple[str, ...] = ()
+    """Those slots in `advance` whose members still need the WAL that is released."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogicalPlan:
-    """Work on logical slots, which can take long: `create`, `advance` to a position, `make_failover`.
-
-    `read_xmins` are the slots whose catalog_xmin is read on `leader`. `check_copyable` are checked for whether they can be
-    copied from there, and `check_failover` for whether they are failover slots there. `make_synced` are this standby's own
-    slots that are to be replaced by synchronized ones.
-    """
+    """Work on logical slots, which can take long."""
 
     create: tuple[WantedSlot, ...] = ()
     advance: tuple[tuple[WantedSlot, Lsn], ...] = ()
     make_failover: tuple[str, ...] = ()
+    """These are to become failover slots (PostgreSQL 17)."""
     read_xmins: tuple[str, ...] = ()
+    """The catalog_xmin of these slots is read on `leader`."""
     check_copyable: tuple[str, ...] = ()
+    """These are checked for whether they can be copied from `leader`."""
     check_failover: tuple[str, ...] = ()
+    """These are checked for whether they are failover slots on `leader`."""
     leader: Upstream | None = None
     make_synced: tuple[str, ...] = ()
+    """This standby's own slots that are to be replaced by synchronized ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogicalResult:
-    """The result of a LogicalPlan.
-
-    `xmins` has the leader's catalog_xmin for each slot. `broken` has the slots that are unusable on this server, each with
-    its confirmed position. A restart would bring the `copyable` slots. `failover` and `not_failover` sort the leader's
-    slots.
-    """
+    """The result of a LogicalPlan."""
 
     xmins: tuple[tuple[str, int], ...] = ()
+    """The leader's catalog_xmin for each slot."""
     broken: tuple[tuple[str, Lsn | None], ...] = ()
+    """The slots that are unusable on this server, each with its confirmed position."""
     copyable: tuple[str, ...] = ()
+    """The slots that a restart of this standby would copy from the leader."""
     failover: tuple[str, ...] = ()
+    """Those of the checked slots that are failover slots on the leader. `not_failover` has those that are not."""
     not_failover: tuple[str, ...] = ()
 
 

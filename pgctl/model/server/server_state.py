@@ -16,7 +16,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.model.wal.timelines import TimelineHistory
 
 UNANSWERED = "the server runs, and does not tell its state"
-"""How the problem of a server that gives its agent no session begins. Earlier releases read it in the member key."""
+"""A member's problem begins with this text if its agent gets no session. Earlier releases rely on the text."""
 
 
 class Phase(StrEnum):
@@ -82,7 +82,7 @@ class ControlData:
 
 
 class KeptNames(NamedTuple):
-    """What a member keeps beside its data of `/sync` and `/status`, for a DCS that loses them."""
+    """The names in `/sync` and `/status`, of which a member keeps a copy on its disk in case the DCS loses them."""
 
     synchronous: tuple[str, ...] = ()
     """The leader and its synchronous standbys."""
@@ -161,7 +161,7 @@ class Slot:
 
 
 class LastBackup(NamedTuple):
-    """When this cluster's newest archived base backup ended; None if there is none. `fault`: why that is unknown."""
+    """When this cluster's newest archived base backup ended; None if there is none. `fault` says why it is unknown."""
 
     ended: float | None = None
     fault: str = ""
@@ -316,6 +316,7 @@ class ServerState:
     restored_to: str = ""
     """The data is recovered to this recovery target (ISO 8601), and no further."""
     to_recover: RestoredBackup | None = None
+    """The data is a backup that an operator has restored, and that has yet to be recovered."""
     history: TimelineHistory | None = None
     """The history of the data's timeline; None if no file has it."""
     replaced_data: ReplacedData | None = None
@@ -335,7 +336,8 @@ class ServerState:
 
     def is_source_of(self, positions: Positions) -> bool:
         """Returns whether the positions were read from the same postmaster, in the same role."""
-        return (self.phase, self.postmaster and self.postmaster.start_time) == (positions.phase, positions.start_time)
+        is_same_postmaster = self.postmaster is not None and self.postmaster.start_time == positions.start_time
+        return is_same_postmaster and self.phase == positions.phase
 
     def with_positions(self, positions: Positions) -> "ServerState":
         """Returns the state with these newer positions, unless they are of another postmaster or role."""

@@ -1,4 +1,7 @@
-"""Who may change which key of `/config`. Every write that is not a step of a pair's protocol is checked here. Pure.
+"""Decides who may change which key of `/config`. Pure.
+
+A *pair* is a primary cluster and a standby cluster at two sites. Their agents agree by a *protocol* which of them accepts
+writes. Every write that is not a step of that protocol is checked here.
 
     key                                                     owner
     `pair`                                                  the protocol
@@ -26,41 +29,41 @@ _UPSTREAM_KEYS = ("host", "port", "primary_slot_name")
 class Change(Enum):
     """The kinds of writes."""
 
-    EDIT = auto()  # an operator means every difference
+    EDIT = auto()  # an operator intends every difference from the stored settings
     REPLACEMENT = auto()  # an operator supplies all settings, and may leave out the protocol's keys
     UNPAIRING = auto()  # an operator ends the pair
     RECONCILIATION = auto()  # pgctl derives or restores settings, which never changes the cluster's role
-    PROTOCOL = auto()
+    PROTOCOL = auto()  # the agents take a step of the pair's protocol
 
 
 def kind_of_patch(patch: Document) -> Change:
     return Change.UNPAIRING if "pair" in patch and patch["pair"] is None else Change.EDIT
 
 
-def permitted_document(stored: Document | None, wanted: Document, change: Change) -> Document:
+def permitted_document(stored: Document | None, requested: Document, change: Change) -> Document:
     """Returns the document to write in the place of `stored`.
 
     Raises RequestRefused if it changes another owner's key, or would store the placeholder of a secret.
     """
     if change not in (Change.PROTOCOL, Change.RECONCILIATION):  # pgctl itself never starts from hidden settings
-        wanted = secret_settings.restore(wanted, stored or {})
+        requested = secret_settings.restore(requested, stored or {})
     if stored is None or change is Change.PROTOCOL:
-        return wanted
+        return requested
     protocol_settings = {key: stored[key] for key in _PROTOCOL_KEYS if key in stored}
     if change is Change.RECONCILIATION:
-        return {key: value for key, value in wanted.items() if key not in _PROTOCOL_KEYS} | protocol_settings
+        return {key: value for key, value in requested.items() if key not in _PROTOCOL_KEYS} | protocol_settings
     pair = settings_document.read(protocol_settings)[0].pair
     if pair is None:
-        if wanted.get("pair") is not None and "pair" not in stored:  # an unreadable record may be repaired
+        if requested.get("pair") is not None and "pair" not in stored:  # an unreadable record may be repaired
             raise _refusal("this cluster has no partner", "Leave out the setting pair, which the agents keep.")
-        return wanted
+        return requested
     if change is Change.UNPAIRING:
         if pair.step is not Step.SETTLED:
             raise _refusal("a change of roles is under way", "`pgctl status` names its next step.")
-        return _without_slot_of_pair(wanted)
-    document = {**protocol_settings, **wanted} if change is Change.REPLACEMENT else wanted
+        return _without_slot_of_pair(requested)
+    document = {**protocol_settings, **requested} if change is Change.REPLACEMENT else requested
     _check_owners(pair, stored, document)
-    return {**document, "pair": stored["pair"]}  # `equal_as_text` takes "1" for 1
+    return {**document, "pair": stored["pair"]}  # keep its types: the check takes "1" for 1
 
 
 def _without_slot_of_pair(document: Document) -> Document:
@@ -70,16 +73,16 @@ def _without_slot_of_pair(document: Document) -> Document:
     return merge.merge_patch(document, {"standby_cluster": {"primary_slot_name": None}})[0]
 
 
-def _check_owners(pair: Pair, stored: Document, wanted: Document) -> None:
+def _check_owners(pair: Pair, stored: Document, requested: Document) -> None:
     """Raises RequestRefused if an operator's write changes a key of the protocol, or of the primary cluster."""
-    if not merge.equal_as_text(stored["pair"], wanted.get("pair")):
+    if not merge.equal_as_text(stored["pair"], requested.get("pair")):
         hint = "Keep it as `pgctl show-config` prints it. `pgctl unpair` removes it."
         raise _refusal("the agents keep the setting pair", hint)
-    if not merge.equal_as_text(_upstream(stored), _upstream(wanted)):
+    if not merge.equal_as_text(_upstream(stored), _upstream(requested)):
         hint = "Use `pgctl switchover --to-cluster`, or in an emergency `pgctl promote-cluster`."
         raise _refusal(f"in the pair with {pair.partner}, the agents decide whom standby_cluster follows", hint)
     before = shared_settings(stored)
-    after = shared_settings(wanted)
+    after = shared_settings(requested)
     edited = sorted(key for key in {*before, *after} if not merge.equal_as_text(before.get(key), after.get(key)))
     if edited and not pair.is_primary:
         hint = f"Run this on a member of {pair.partner}."

@@ -25,7 +25,10 @@ def _integer_between(lowest: int, highest: int = _MAX_BACKENDS) -> Callable[[obj
 
 
 def _boolean(value: object) -> str | None:
-    return {True: "on", False: "off", None: None}[parse_bool(value)]
+    is_on = parse_bool(value)
+    if is_on is None:
+        return None
+    return "on" if is_on else "off"
 
 
 def _only_on(value: object) -> str | None:
@@ -38,7 +41,7 @@ def _wal_level(value: object) -> str | None:
 
 
 def _keep_size(value: object) -> str | None:
-    """Returns a size, with a bare number in MB as PostgreSQL reads it; at least one segment, or none."""
+    """Accepts a wal_keep_size of 0, or of at least one segment. A bare number is in MB, as PostgreSQL reads it."""
     try:
         size = parse_int(value) * 1024**2 if str(value).strip().isdigit() else parse_bytes(str(value))
     except ValueError:
@@ -57,13 +60,17 @@ class ManagedParameter(NamedTuple):
     not_below_primary: bool = False
     """A standby must not have less than its primary."""
     newer: tuple[int, str] | None = None
-    """A major version of PostgreSQL, and the default from there on."""
+    """The major version of PostgreSQL from which the parameter has another default, and that default."""
 
     def text(self, value: object, major: int = 0) -> str:
         """Returns the text to write for a configured value; the default if the value is absent or not acceptable."""
         accepted = None if value is None else self.accept(value)
-        default = self.newer[1] if self.newer is not None and major >= self.newer[0] else self.default
-        return default if accepted is None else accepted
+        if accepted is not None:
+            return accepted
+        if self.newer is None:
+            return self.default
+        first_major, newer_default = self.newer
+        return newer_default if major >= first_major else self.default
 
 
 COMMAND_LINE = (

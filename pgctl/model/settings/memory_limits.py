@@ -10,7 +10,7 @@ _BYTES_PER_UNIT = {
     "shared_buffers": 8192, "temp_buffers": 8192, "wal_buffers": 8192, "min_dynamic_shared_memory": 1024**2,
     "work_mem": 1024, "maintenance_work_mem": 1024, "autovacuum_work_mem": 1024, "logical_decoding_work_mem": 1024,
 }  # fmt: skip
-"""The bytes that a bare number counts."""
+"""For each memory parameter, the bytes that PostgreSQL takes a number without a unit to mean."""
 _USABLE_SHARE = 0.9
 """The system and the server's processes need the rest."""
 
@@ -22,7 +22,7 @@ def too_large(parameters: Mapping[str, object], memory: int) -> Iterator[Rejecte
         if not memory or not unit:
             continue
         text = str(value).strip()
-        with suppress(ValueError):  # the server names a value that is no size
+        with suppress(ValueError):  # the server itself reports a value that is no size
             size = parse_bytes(text) * (1 if text[-1:].isalpha() else unit)
             if size > memory * _USABLE_SHARE:
                 yield RejectedParameter(name, text, f"too large for a host with {show_bytes(memory)} of memory")

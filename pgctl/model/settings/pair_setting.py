@@ -16,7 +16,10 @@ from pgctl.model.values import json_codec, json_values, merge
 from pgctl.model.wal.lsns import Lsn
 
 OWN_SETTINGS = ("pair", "standby_cluster", "pause", "proxy", "witness_sites", "accepted_findings", *merge.SLOT_SETTINGS)
-"""What each site has for itself, besides `postgresql.poolers`. Nobody would consume a slot at the other site."""
+"""The settings that the two clusters do not share, besides `postgresql.poolers`.
+
+The slots are among them, because nobody would consume a slot at the other site.
+"""
 
 SLOT = "pgctl_standby_cluster"
 """The replication slot that the primary cluster keeps for the standby cluster."""
@@ -34,7 +37,7 @@ class Term(NamedTuple):
     forced: bool = False
     """An emergency promotion began it, or the withdrawal of one. So the other cluster may have WAL that is not in it."""
     declined: str = ""
-    """Why the other cluster did not accept the term before, and gave it back by this one."""
+    """Why the other cluster has declined the previous term. With this term it gives the right to accept writes back."""
     since: float = 0.0
     """When it began, in seconds since 1970."""
 
@@ -45,7 +48,7 @@ class Term(NamedTuple):
 
     @property
     def rank(self) -> tuple[int, bool, bool, "Term"]:
-        """The place of this term in the order of all terms. Of two different terms, one is always the higher.
+        """The sort key of this term. Of two different terms, one is always the higher.
 
         With equal numbers an emergency promotion wins, because it makes the other cluster keep its WAL.
         """
@@ -152,10 +155,10 @@ def read_proxy(value: object) -> Proxy:
 def to_mapping(value: object) -> object:
     """Returns the plain value of a record or of a part of one, without the fields that are empty."""
     if isinstance(value, tuple) and hasattr(value, "_asdict"):
-        plain = {name: to_mapping(each) for name, each in value._asdict().items()}
-        return {name: each for name, each in plain.items() if each}
+        fields = {name: to_mapping(field) for name, field in value._asdict().items()}
+        return {name: field for name, field in fields.items() if field}
     if isinstance(value, Mapping):
-        return {name: to_mapping(each) for name, each in value.items()}
+        return {name: to_mapping(item) for name, item in value.items()}
     if isinstance(value, tuple):
         return list(value)
     return value.value if isinstance(value, Step) else value

@@ -22,9 +22,13 @@ class Pooler(NamedTuple):
 
 def read(text: object) -> Pooler | None:
     """Reads `host`, `host:port` or `host:port/database`. Returns None for anything else."""
-    address, slash, database = text.strip().partition("/") if isinstance(text, str) else ("", "", "")
-    place = addresses.split(address, PORT)
-    return None if place is None or (slash and not database) else Pooler(*place, database)
+    if not isinstance(text, str):
+        return None
+    address, slash, database = text.strip().partition("/")
+    host_and_port = addresses.split(address, PORT)
+    if host_and_port is None or (slash and not database):
+        return None
+    return Pooler(*host_and_port, database)
 
 
 def error(text: object) -> str | None:

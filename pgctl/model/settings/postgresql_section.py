@@ -26,7 +26,11 @@ SHAPES: dict[str, tuple[type, ...]] = {
 
 
 class PostgresqlKey(NamedTuple):
-    """`scope` says where the key may be set: L in the local file, D in the DCS, B in both, where the local one wins."""
+    """A key of the section.
+
+    `scope` says where it may be set: L in the local file, D in the DCS, B in both, where the local file wins. `shape` is one
+    of `SHAPES`.
+    """
 
     name: str
     scope: str
@@ -141,7 +145,8 @@ def replica_methods(value: object) -> tuple[str, ...]:
     names = value.split(",") if isinstance(value, str) else value
     if not isinstance(names, (list, tuple, Mapping)):
         return ()
-    return tuple(name for each in names if each is not None and (name := str(each).strip()))
+    stripped_names = (str(name).strip() for name in names if name is not None)
+    return tuple(name for name in stripped_names if name)
 
 
 def changed_parameters(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
@@ -174,8 +179,8 @@ def changed_rules(before: Mapping[str, object], after: Mapping[str, object]) -> 
 
 def changed_keys(before: Mapping[str, object], after: Mapping[str, object]) -> dict[str, object]:
     """Returns a section with the other keys that `after` adds or changes, as far as a member's own file may replace them."""
-    shared = (key.name for key in TABLE if key.scope == "B" and key.name not in PARAMETERS)
-    return {key: after[key] for key in shared if after.get(key) not in (None, before.get(key))}
+    keys_for_both = (key.name for key in TABLE if key.scope == "B" and key.name not in PARAMETERS)
+    return {key: after[key] for key in keys_for_both if after.get(key) not in (None, before.get(key))}
 
 
 def why_ignored(key: str, name: str, value: object) -> str | None:
@@ -253,37 +258,47 @@ def errors(written: Mapping[str, object], *, local: bool, settings: Collection[s
     `settings` are the names of the cluster's settings, which people often write here by mistake.
     """
     clone_methods = replica_methods(written.get("create_replica_methods") or written.get("create_replica_method"))
-    found = []
+    problems = []
     for name, value in written.items():
-        key = KEYS.get(name)
-        if key is None and (place := proper_section(str(name), settings)) is not None:
-            is_cluster_wide = place != "postgresql.parameters" or str(name).lower() in managed_parameters.NAMES
-            if local and is_cluster_wide:
-                place = "bootstrap.dcs" if place == "the top level" else f"bootstrap.dcs.{place}"
-            found.append((name, f"has no effect here: it belongs to {place}"))
-        elif key is None:
+        if name in KEYS:
+            problems += [(name, error) for error in _value_errors(KEYS[name], value, local=local)]
+        elif (place := _where_it_belongs(str(name), settings, local=local)) is not None:
+            problems.append((name, f"has no effect here: it belongs to {place}"))
+        else:
             defines_clone_method = name in clone_methods or (isinstance(value, Mapping) and "command" in value)
             if not defines_clone_method:
-                found.append((name, f"unknown key{spelling.hint_in_brackets(str(name), KEYS)}"))
-        elif key.scope == ("D" if local else "L"):
-            where = "in the cluster's settings" if local else "in each member's own file"
-            found.append((name, f"has no effect here: it is set {where}"))
-        elif (error := shape_error(value, key.shape)) is not None:
-            found.append((name, error))
-        elif key.shape == "names" and isinstance(value, Mapping):
-            found.append(
-                (name, f"is a mapping: its names are the methods, in this order: {', '.join(replica_methods(value))}")
-            )
-        elif key.shape in ("list", "names") and isinstance(value, (list, tuple)) and None in value:
-            found.append((name, f"item {value.index(None) + 1} is empty and is left out"))
-        elif name.startswith("pg_hba") and isinstance(value, (list, tuple)):
-            line_errors = ((line, hba_error(line)) for line in value if isinstance(line, str))
-            found.extend((name, f"{_quoted(line)}: {error}") for line, error in line_errors if error is not None)
-        elif name == "poolers" and isinstance(value, (list, tuple)):
-            found.extend((name, error) for error in map(poolers.error, value) if error is not None)
+                problems.append((name, f"unknown key{spelling.hint_in_brackets(str(name), KEYS)}"))
     if local:
-        return tuple(found)  # `config.build` warns of its unreadable values
-    return (*found, *unreadable_values(written), *_ignored_parameters(written))
+        return tuple(problems)  # `config.build` warns of its unreadable values
+    return (*problems, *unreadable_values(written), *_ignored_parameters(written))
+
+
+def _where_it_belongs(name: str, settings: Collection[str], *, local: bool) -> str | None:
+    """Returns the `proper_section` of a misplaced key. In the local file the cluster's settings are in `bootstrap.dcs`."""
+    section = proper_section(name, settings)
+    is_cluster_wide = section != "postgresql.parameters" or name.lower() in managed_parameters.NAMES
+    if section is not None and local and is_cluster_wide:
+        return "bootstrap.dcs" if section == "the top level" else f"bootstrap.dcs.{section}"
+    return section
+
+
+def _value_errors(key: PostgresqlKey, value: object, *, local: bool) -> Iterator[str]:
+    """Yields what is wrong with the value of a known key, in the `local` file or else in the DCS."""
+    scope_without_effect = "D" if local else "L"
+    if key.scope == scope_without_effect:
+        where = "in the cluster's settings" if local else "in each member's own file"
+        yield f"has no effect here: it is set {where}"
+    elif (error := shape_error(value, key.shape)) is not None:
+        yield error
+    elif key.shape == "names" and isinstance(value, Mapping):
+        yield f"is a mapping: its names are the methods, in this order: {', '.join(replica_methods(value))}"
+    elif key.shape in ("list", "names") and isinstance(value, (list, tuple)) and None in value:
+        yield f"item {value.index(None) + 1} is empty and is left out"
+    elif key.name.startswith("pg_hba") and isinstance(value, (list, tuple)):
+        line_errors = ((line, hba_error(line)) for line in value if isinstance(line, str))
+        yield from (f"{_quoted(line)}: {error}" for line, error in line_errors if error is not None)
+    elif key.name == "poolers" and isinstance(value, (list, tuple)):
+        yield from (error for error in map(poolers.error, value) if error is not None)
 
 
 def has_wrong_shape(name: str, value: object) -> bool:

@@ -1,6 +1,6 @@
 """The setting `proxy`: which hosts run the proxies of `pgctl setup --proxy`, and which address they share. Pure.
 
-Root's files are made from these values, so `read` lets only names, addresses and numbers through.
+Configuration files that root owns are made from these values, so `read` accepts only names, addresses and numbers.
 """
 
 import ipaddress
@@ -32,7 +32,7 @@ READ_BALANCE = """\
     stick match src if cancels
     stick store-request src unless cancels"""
 """How HAProxy spreads the clients of the read port, in the file of `pgctl setup` and in that of `pgctl haproxy`."""
-_NAME = r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?"
+_HOST_NAME = r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?"
 
 
 class Proxy(NamedTuple):
@@ -55,8 +55,8 @@ def read(value: object) -> Proxy:
     """Reads the setting. Raises ValueError with the rest of a sentence that begins with its name."""
     if not isinstance(value, Mapping) or not isinstance(hosts := value.get("hosts") or {}, Mapping):
         raise ValueError("must be a mapping whose `hosts` maps the names of members to their addresses")
-    if unknown := postgresql_section.unknown_key_errors(value, Proxy._fields):
-        raise ValueError(f"has an {unknown[0]}")
+    if unknown_keys := postgresql_section.unknown_key_errors(value, Proxy._fields):
+        raise ValueError(f"has an {unknown_keys[0]}")
     pooler = parse_bool(str(value.get("pooler") or False))
     router_id = json_values.integer(value.get("router_id") or 0)
     if pooler is None:
@@ -64,23 +64,24 @@ def read(value: object) -> Proxy:
     if router_id is None or not 0 <= router_id <= 255:
         raise ValueError("must have a number from 1 to 255 as router_id")
     return Proxy(
-        {_name(name): address(hosts[name]) for name in sorted(hosts, key=str)},
-        address(value["virtual_address"]) if value.get("virtual_address") else "",
-        pooler,
-        tuple(address(each) if ":" in each else _name(each) for each in json_values.listed(value.get("names"))),
-        router_id,
+        hosts={_host_name(name): address(hosts[name]) for name in sorted(hosts, key=str)},
+        virtual_address=address(value["virtual_address"]) if value.get("virtual_address") else "",
+        pooler=pooler,
+        names=tuple(address(name) if ":" in name else _host_name(name) for name in json_values.listed(value.get("names"))),
+        router_id=router_id,
     )
 
 
 def address(value: object) -> str:
     """Returns an IP address in its usual spelling. Raises ValueError as `read` does."""
     try:
-        return str(ipaddress.ip_address(ipaddress.ip_address(str(value)).packed))  # without a zone, which is any text
+        packed = ipaddress.ip_address(str(value)).packed  # this drops an IPv6 zone, which could be any text
+        return str(ipaddress.ip_address(packed))
     except ValueError:
         raise ValueError(f'needs an IP address, such as 192.0.2.50, not "{value}"') from None
 
 
-def _name(value: object) -> str:
-    if not re.fullmatch(_NAME, str(value)):
+def _host_name(value: object) -> str:
+    if not re.fullmatch(_HOST_NAME, str(value)):
         raise ValueError(f'needs the name of a host, not "{value}"')
     return str(value)

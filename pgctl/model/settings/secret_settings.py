@@ -26,34 +26,34 @@ def for_accounts(document: Document) -> Document:
 
 
 def for_access_files(document: Document) -> Document:
-    """Returns the settings with a placeholder for each secret."""
+    """Returns the settings for a client that has only an access file, with a placeholder for each secret."""
     return json_values.fields(_hide(document, ()))
 
 
-def restore(wanted: Document, stored: Document) -> Document:
-    """Returns `wanted` with the stored secrets in the place of their placeholders.
+def restore(requested: Document, stored: Document) -> Document:
+    """Returns `requested` with the stored secrets in the place of their placeholders.
 
     Raises RequestRefused if a placeholder stands for no stored secret, or if that is in doubt.
     """
-    return json_values.fields(_restore(wanted, stored, ()))
+    return json_values.fields(_restore(requested, stored, ()))
 
 
-def _hide(value: object, place: KeyPath) -> object:
-    if place == ("witness_sites",):  # its keys are the names of hosts
+def _hide(value: object, path: KeyPath) -> object:
+    if path == ("witness_sites",):  # its keys are the names of hosts
         return value
     if isinstance(value, Mapping):
-        return {name: _hide(inner, (*place, str(name))) for name, inner in value.items()}
+        return {name: _hide(inner, (*path, str(name))) for name, inner in value.items()}
     if value in (None, "") or isinstance(value, bool):
         return value
-    if quoting.is_secret_name(place[-1]):
+    if quoting.is_secret_name(path[-1]):
         return HIDDEN
     if isinstance(value, list | tuple):
-        return [_hide(item, place) for item in value]
+        return [_hide(item, path) for item in value]
     if not isinstance(value, str):
         return value
-    if place[0] != "notify":
+    if path[0] != "notify":
         return quoting.without_secrets(value)
-    return HIDDEN_URL if place[-1] in _SECRET_URLS else quoting.without_secrets(quoting.without_urls(value, HIDDEN_URL))
+    return HIDDEN_URL if path[-1] in _SECRET_URLS else quoting.without_secrets(quoting.without_urls(value, HIDDEN_URL))
 
 
 def _has_placeholder(value: object) -> bool:
@@ -64,35 +64,36 @@ def _has_placeholder(value: object) -> bool:
     return isinstance(value, str) and (HIDDEN_URL in value or quoting.has_placeholder(value))
 
 
-def _restore(wanted: object, stored: object, place: KeyPath) -> object:
-    if wanted == stored or not _has_placeholder(wanted):
-        return wanted
-    if isinstance(wanted, Mapping):
-        known = json_values.fields(stored)
-        return {name: _restore(inner, known.get(name), (*place, str(name))) for name, inner in wanted.items()}
-    if stored is not None and wanted in (HIDDEN, _hide(stored, place)):
+def _restore(requested: object, stored: object, path: KeyPath) -> object:
+    if requested == stored or not _has_placeholder(requested):
+        return requested
+    if isinstance(requested, Mapping):
+        stored_section = json_values.fields(stored)
+        return {name: _restore(inner, stored_section.get(name), (*path, str(name))) for name, inner in requested.items()}
+    if stored is not None and requested in (HIDDEN, _hide(stored, path)):
         return stored
-    if isinstance(wanted, list | tuple) and isinstance(stored, list | tuple):
-        return _restore_items(wanted, stored, place)
-    raise _refusal(place)
+    if isinstance(requested, list | tuple) and isinstance(stored, list | tuple):
+        return _restore_items(requested, stored, path)
+    raise _refusal(path)
 
 
-def _restore_items(wanted: Sequence[object], stored: Sequence[object], place: KeyPath) -> list[object]:
+def _restore_items(requested: Sequence[object], stored: Sequence[object], path: KeyPath) -> list[object]:
     """Finds each item by its text, because lines may have been added or moved. A changed line gets no secret."""
-    originals: dict[str, object] = {}
+    originals: dict[str, object] = {}  # the stored items, by how they look with their secrets hidden
     ambiguous = set()
     for item in stored:
-        shown = repr(_hide(item, place))
+        shown = repr(_hide(item, path))
         if originals.setdefault(shown, item) != item:
             ambiguous.add(shown)
-    with_placeholders = {repr(item) for item in wanted if _has_placeholder(item)}
-    if not with_placeholders <= originals.keys() - ambiguous:
-        raise _refusal(place)
-    return [originals.get(repr(item), item) for item in wanted]
+    with_placeholders = {repr(item) for item in requested if _has_placeholder(item)}
+    restorable = originals.keys() - ambiguous
+    if not with_placeholders.issubset(restorable):
+        raise _refusal(path)
+    return [originals.get(repr(item), item) for item in requested]
 
 
-def _refusal(place: KeyPath) -> RequestRefused:
+def _refusal(path: KeyPath) -> RequestRefused:
     return RequestRefused(
-        f"nothing was stored: {'.'.join(place)} has a placeholder, and it is unclear which secret that stands for",
+        f"nothing was stored: {'.'.join(path)} has a placeholder, and it is unclear which secret that stands for",
         hint=f"Replace {HIDDEN} or {HIDDEN_URL} by the real value. `pgctl show-config` on a member prints the stored ones.",
     )

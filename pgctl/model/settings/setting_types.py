@@ -157,15 +157,15 @@ def _read_flag(value: object) -> tuple[bool, str]:
     return parsed, ""
 
 
-def _on_off_or(third: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
-    """Returns the reader of an enumeration whose values are on, off and `third`."""
+def _on_off_reader(third_value: StrEnum) -> Callable[[object], tuple[StrEnum, str]]:
+    """Returns the reader of an enumeration whose values are on, off and `third_value`."""
 
     def reader(value: object) -> tuple[StrEnum, str]:
-        if str(value).strip().lower() == third:
-            return third, ""
+        if str(value).strip().lower() == third_value:
+            return third_value, ""
         if (parsed := parse_bool(value)) is None:
-            raise ValueError(f"must be on, off or {third}, not {show_value(value)}")
-        return type(third)("on" if parsed else "off"), ""
+            raise ValueError(f"must be on, off or {third_value}, not {show_value(value)}")
+        return type(third_value)("on" if parsed else "off"), ""
 
     return reader
 
@@ -187,11 +187,9 @@ def _read_standby_cluster(value: object) -> tuple[StandbyCluster | None, str]:
     """Reads `standby_cluster`, which needs host, port or restore_command. A list of hosts is joined with commas."""
     section, _ = _read_mapping(value)
     port = json_values.integer(section.get("port"))
-    why = (
-        ""
-        if port is not None or not section.get("port")
-        else f"has a port that is not a number, {show_value(section['port'])}"
-    )
+    why = ""
+    if port is None and section.get("port"):
+        why = f"has a port that is not a number, {show_value(section['port'])}"
     methods = section.get("create_replica_methods")
     texts = {
         key: None if section.get(key) in (None, "") else str(section[key])
@@ -210,11 +208,13 @@ def _read_standby_cluster(value: object) -> tuple[StandbyCluster | None, str]:
         host = None if host in (None, "") else str(host)
     names = postgresql_section.replica_methods(methods)
     own_configuration = json_values.flag(section.get("own_configuration"))
-    remote = StandbyCluster(host=host, port=port, create_replica_methods=names, own_configuration=own_configuration, **texts)
-    has_source = bool(host or port or remote.restore_command)
+    standby_cluster = StandbyCluster(
+        host=host, port=port, create_replica_methods=names, own_configuration=own_configuration, **texts
+    )
+    has_source = bool(host or port or standby_cluster.restore_command)
     if section and not has_source and not why:
         why = "names neither host, port nor restore_command, so there is nothing to follow"
-    return (remote if has_source else None), why
+    return (standby_cluster if has_source else None), why
 
 
 def _read_notify(value: object) -> tuple[Notify | None, str]:
@@ -229,7 +229,7 @@ def _read_notify(value: object) -> tuple[Notify | None, str]:
     if notify.format and notify.format not in tuple(WebhookFormat):
         raise ValueError(f"has a format that is none of {', '.join(WebhookFormat)}")
     for key, url in (("url", notify.url), ("heartbeat", notify.heartbeat)):
-        if url and not (re.fullmatch(_URL, url) and _has_host_and_valid_port(url)):
+        if url and not (re.fullmatch(_URL_PATTERN, url) and _has_host_and_valid_port(url)):
             raise ValueError(f"has a {key} that is not https://HOST/PATH or http://HOST/PATH, in ASCII and without a login")
     return (notify if given else None), ""
 
@@ -243,9 +243,9 @@ def _has_host_and_valid_port(url: str) -> bool:
 
 def _read_slots(value: object) -> tuple[Mapping[str, object], str]:
     slots, _ = _read_mapping(value)
-    bad = [name for name in slots if not re.match(_SLOT_NAME, name)]
-    why = f"leaves out {', '.join(bad)}: a slot's name is 1 to 63 of a-z, 0-9 and _" if bad else ""
-    return {name: slot for name, slot in slots.items() if name not in bad}, why
+    invalid_names = [name for name in slots if not re.match(_SLOT_NAME_PATTERN, name)]
+    why = f"leaves out {', '.join(invalid_names)}: a slot's name is 1 to 63 of a-z, 0-9 and _" if invalid_names else ""
+    return {name: slot for name, slot in slots.items() if name not in invalid_names}, why
 
 
 def _read_sites(value: object) -> tuple[Mapping[str, str], str]:
@@ -256,8 +256,8 @@ def _read_sites(value: object) -> tuple[Mapping[str, str], str]:
 
 
 def _read_names(value: object) -> tuple[tuple[str, ...], str]:
-    """Takes a list, or a text with commas."""
-    if not isinstance(value, str) and not (isinstance(value, list) and all(isinstance(each, str) for each in value)):
+    """Reads a list, or a text with commas."""
+    if not isinstance(value, str) and not (isinstance(value, list) and all(isinstance(name, str) for name in value)):
         raise ValueError(f"must be a list of names, not {show_value(value)}")
     return json_values.listed(value), ""
 
@@ -292,17 +292,17 @@ def show_value(value: object) -> str:
     return "nothing" if value is None else str(value)
 
 
-_URL = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
-_SLOT_NAME = r"[a-z0-9_]{1,63}\Z"
+_URL_PATTERN = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
+_SLOT_NAME_PATTERN = r"[a-z0-9_]{1,63}\Z"
 READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.TIMING: _read_timing,
     Kind.SECONDS: _number_reader(parse_duration),
     Kind.BYTES: _number_reader(parse_bytes),
     Kind.COUNT: _number_reader(parse_int),
     Kind.FLAG: _read_flag,
-    Kind.SYNC: _on_off_or(SyncMode.QUORUM),
+    Kind.SYNC: _on_off_reader(SyncMode.QUORUM),
     Kind.CROSS_SITE: _read_cross_site,
-    Kind.CONSENT: _on_off_or(Consent.PENDING),
+    Kind.CONSENT: _on_off_reader(Consent.PENDING),
     Kind.STANDBY: _read_standby_cluster,
     Kind.NOTIFY: _read_notify,
     Kind.SLOTS: _read_slots,
@@ -330,8 +330,8 @@ def slot_errors(slots: Mapping[str, object], matchers: tuple[Mapping[str, object
     """
     for name, slot in slots.items():
         if isinstance(slot, Mapping):
-            found = tuple(_key_errors(slot, ("type", "cluster_type", *_LOGICAL_SLOT_KEYS))) or _missing_key_errors(slot)
-            yield from (f"slots.{name}: {why}" for why in found)
+            errors = tuple(_key_errors(slot, ("type", "cluster_type", *_LOGICAL_SLOT_KEYS))) or _missing_key_errors(slot)
+            yield from (f"slots.{name}: {why}" for why in errors)
         elif slot is False or slot not in (None, 0):  # null and 0 mean a physical slot; false could mean none
             yield f"slots.{name} must be a mapping such as {{type: physical}}, not {show_value(slot)}"
     for matcher in matchers:
@@ -357,5 +357,5 @@ def _key_errors(entry: Mapping[str, object], known: tuple[str, ...]) -> Iterator
 def _missing_key_errors(slot: Mapping[str, object]) -> tuple[str, ...]:
     """Returns what a logical slot lacks. Without a `type`, `database` or `plugin` shows that a logical one is meant."""
     missing = [key for key in _LOGICAL_SLOT_KEYS if not slot.get(key)]
-    logical = slot.get("type") == "logical" or (not slot.get("type") and len(missing) < len(_LOGICAL_SLOT_KEYS))
-    return (f"a logical slot needs {' and '.join(missing)}",) if logical and missing else ()
+    is_logical = slot.get("type") == "logical" or (not slot.get("type") and len(missing) < len(_LOGICAL_SLOT_KEYS))
+    return (f"a logical slot needs {' and '.join(missing)}",) if is_logical and missing else ()

@@ -10,17 +10,19 @@ from pgctl.model.settings.settings_table import BY_NAME, TABLE, Setting, Setting
 from pgctl.model.values import json_values, plain_values
 
 _DEFAULTS = Settings()
-_SINGLE = frozenset({*MAXIMUM, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
+_SCALAR_KINDS = frozenset({*MAXIMUM, Kind.FLAG, Kind.SYNC, Kind.CONSENT})
 """Kinds whose value is one number or word."""
 
 
 def read(
-    document: Mapping[str, object] | None, previous: Settings | None = None, kept: Mapping[str, object] = empty_mapping()
+    document: Mapping[str, object] | None,
+    previous: Settings | None = None,
+    leader_substitutes: Mapping[str, object] = empty_mapping(),
 ) -> tuple[Settings, tuple[str, ...]]:
     """Returns the settings in effect, and a note on each value that is not taken as written.
 
     Without a document `previous` stays in effect. An unusable value does not affect the others. It is replaced by the
-    leader's value in `kept`, else by the one in `previous`, else by the largest allowed number or the default. A value below
+    leader's substitute, else by the one in `previous`, else by the largest allowed number or the default. A value below
     its minimum counts as the minimum.
 
     The minimums of ttl, loop_wait and retry_timeout are lower than Patroni's 20, 1 and 3. pgctl renews the lease on its own
@@ -30,11 +32,12 @@ def read(
     if document is None:
         return before, ()
     values, rejected, remarks = _read_values(document)
-    leader_values = _read_values(kept)[0]
+    leader_values = _read_values(leader_substitutes)[0]
     for name, _ in rejected:  # an absent setting gets its default, not the previous value
         if name not in values:
-            nearest = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
-            values[name] = leader_values.get(name, getattr(before, name) if nearest is None else nearest)
+            maximum = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
+            local_substitute = getattr(before, name) if maximum is None else maximum
+            values[name] = leader_values.get(name, local_substitute)
     if parameter_errors := _parameter_errors(values):
         values["postgresql"] = plain_values.with_usable_values(values["postgresql"], before.postgresql)
         remarks += [f"{sentence}: the last good value stays in effect" for sentence in parameter_errors]
@@ -44,19 +47,21 @@ def read(
 
 
 def substitutes_in_effect(document: Mapping[str, object], in_effect: Settings) -> dict[str, object]:
-    """Returns the numbers and words that are in effect instead of the document's unusable values."""
+    """Returns the scalar values that are in effect instead of the document's unusable ones. The leader publishes them."""
     values, rejected, _ = _read_values(document)
-    found = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
-    return {name: value for name, value in found.items() if isinstance(value, (int, float, str))}
+    substitutes = {name: getattr(in_effect, name) for name, _ in rejected if name not in values}
+    return {name: value for name, value in substitutes.items() if isinstance(value, (int, float, str))}
 
 
 def with_usable_values(document: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:
     """Returns the document with each unusable value taken from `before`, or left out if `before` has none."""
     document = plain_numbers(document)
     values, rejected, _ = _read_values(document)
-    broken = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
-    mended = plain_values.with_usable_values({key: value for key, value in document.items() if key not in broken}, before)
-    return mended | {key: before[key] for key in broken if key in before}
+    unusable_keys = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
+    repaired = plain_values.with_usable_values(
+        {key: value for key, value in document.items() if key not in unusable_keys}, before
+    )
+    return repaired | {key: before[key] for key in unusable_keys if key in before}
 
 
 def repair_timing(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[float, float, float]:
@@ -72,20 +77,20 @@ def repair_timing(ttl: float, loop_wait: float, retry_timeout: float) -> tuple[f
 def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each error in a document that is about to be stored, in the order of the table."""
     names = [name for row in TABLE for name in (row.name, *row.older)]
-    places = {key: postgresql_section.proper_section(str(key), ()) for key in document if key not in names}
-    misplaced = {key: place for key, place in places.items() if place is not None}
+    proper_sections = {key: postgresql_section.proper_section(str(key), ()) for key in document if key not in names}
+    misplaced = {key: path for key, path in proper_sections.items() if path is not None}
     values, rejected, _ = _read_values(document)
     section = values.get("postgresql", {})
-    remote = document.get("standby_cluster")
-    remote = remote if isinstance(remote, Mapping) else {}
-    known = set(StandbyCluster._fields)
+    standby_cluster = document.get("standby_cluster")
+    standby_cluster = standby_cluster if isinstance(standby_cluster, Mapping) else {}
+    standby_cluster_keys = set(StandbyCluster._fields)
     sentences = [
         *postgresql_section.unknown_key_errors({key: None for key in document if key not in misplaced}, names),
-        *(f"{key} has no effect here: it belongs to {place}" for key, place in misplaced.items()),
+        *(f"{key} has no effect here: it belongs to {path}" for key, path in misplaced.items()),
         *(f"{name} {why}" for name, why in rejected),
         *_parameter_errors(values),
         *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
-        *(f"standby_cluster: {why}" for why in postgresql_section.unknown_key_errors(remote, known)),
+        *(f"standby_cluster: {why}" for why in postgresql_section.unknown_key_errors(standby_cluster, standby_cluster_keys)),
         *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(section, local=False, settings=names)),
     ]
     if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
@@ -106,12 +111,12 @@ def plain_numbers(document: Mapping[str, object]) -> dict[str, object]:
     An unreadable value stays, and `errors` reports it.
     """
     rows = {name: row for row in TABLE for name in (row.name, *row.older)}
-    plain = {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}
-    if isinstance(remote := plain.get("standby_cluster"), Mapping):
-        plain["standby_cluster"] = parameter_durations.in_server_units(remote)
-    if isinstance(section := plain.get("postgresql"), Mapping):
-        plain["postgresql"] = {key: _plain_in_section(key, value) for key, value in section.items()}
-    return plain
+    converted = {key: plain_number(rows[key].kind, value) if key in rows else value for key, value in document.items()}
+    if isinstance(standby_cluster := converted.get("standby_cluster"), Mapping):
+        converted["standby_cluster"] = parameter_durations.in_server_units(standby_cluster)
+    if isinstance(section := converted.get("postgresql"), Mapping):
+        converted["postgresql"] = {key: _plain_in_section(key, value) for key, value in section.items()}
+    return converted
 
 
 def _plain_in_section(key: str, value: object) -> object:
@@ -124,8 +129,8 @@ def _plain_in_section(key: str, value: object) -> object:
 def unusable_value_errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
-    rejected = (f"{name} {why}" for name, why in _read_values(document)[1] if BY_NAME[name].kind in _SINGLE)
-    malformed = (f"{place} {why}" for place, why in plain_values.errors(document))
+    rejected = (f"{name} {why}" for name, why in _read_values(document)[1] if BY_NAME[name].kind in _SCALAR_KINDS)
+    malformed = (f"{path} {why}" for path, why in plain_values.errors(document))
     section = json_values.fields(document.get("postgresql"))
     unreadable = (f"postgresql.{key} {why}" for key, why in postgresql_section.unreadable_values(section))
     return tuple(dict.fromkeys((*malformed, *rejected, *unreadable)))
@@ -133,13 +138,14 @@ def unusable_value_errors(document: Mapping[str, object]) -> tuple[str, ...]:
 
 def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> object:
     """Returns the largest allowed number in place of one that is too large; None for any other value."""
+    if row.kind not in MAXIMUM:
+        return None
+    _, stored_value = _stored_name_and_value(row, document)
     try:
-        too_large = (
-            row.kind in MAXIMUM and READERS[row.kind](_stored_name_and_value(row, document)[1])[0] > MAXIMUM[row.kind]
-        )
+        number, _ = READERS[row.kind](stored_value)
     except ValueError:
         return None
-    return MAXIMUM[row.kind] if too_large else None
+    return MAXIMUM[row.kind] if number > MAXIMUM[row.kind] else None
 
 
 def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
@@ -156,7 +162,8 @@ def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[t
         malformed = None if row.name == "postgresql" else next(plain_values.errors(value), None)
         try:
             if malformed is not None:
-                raise ValueError(malformed[1])
+                _, why_malformed = malformed
+                raise ValueError(why_malformed)
             values[row.name], why = READERS[row.kind](value)
         except ValueError as error:
             rejected.append((row.name, str(error)))
@@ -174,7 +181,7 @@ def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[t
 
 def _parameter_errors(values: Mapping[str, Any]) -> tuple[str, ...]:
     """Returns the unusable values in the section `postgresql`, where one bad value does not spoil the others."""
-    return tuple(f"{place} {why}" for place, why in plain_values.errors(values.get("postgresql"), "postgresql"))
+    return tuple(f"{path} {why}" for path, why in plain_values.errors(values.get("postgresql"), "postgresql"))
 
 
 def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tuple[str, object]:
@@ -182,7 +189,8 @@ def _stored_name_and_value(row: Setting, document: Mapping[str, object]) -> tupl
     names = (*row.older, row.name) if row.older_wins else (row.name, *row.older)
     for name in names:
         value = document.get(name)
-        if value is not None and (value or not row.older_wins):
+        is_given = bool(value) if row.older_wins else value is not None
+        if is_given:
             return name, value
     return row.name, document.get(row.name)
 

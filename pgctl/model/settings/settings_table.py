@@ -18,7 +18,10 @@ from pgctl.model.settings.setting_types import SyncMode as SyncMode
 
 
 class Settings(NamedTuple):
-    """Settings in effect: defaults filled in, bounds kept, timing repaired. Durations in seconds, sizes in bytes."""
+    """The settings in effect, with defaults filled in and within their bounds. `TABLE` explains each of them.
+
+    Durations are in seconds, and sizes in bytes.
+    """
 
     ttl: float = 30
     loop_wait: float = 10
@@ -75,7 +78,7 @@ class Settings(NamedTuple):
 
     @property
     def probe_interval(self) -> float:
-        """Seconds between two probes of a server that serves, and until one that does not is reported."""
+        """Seconds between two probes of a running server. A server that fails them for as long is reported."""
         return self.primary_probe_timeout / 3
 
     @property
@@ -85,7 +88,7 @@ class Settings(NamedTuple):
 
     @property
     def synchronous(self) -> bool:
-        """Synchronous replication is wanted; never in a standby cluster."""
+        """Whether synchronous replication is wanted. It never is in a standby cluster."""
         return self.synchronous_mode is not SyncMode.OFF and self.standby_cluster is None
 
     @property
@@ -102,12 +105,12 @@ class Settings(NamedTuple):
 
 
 def margin(ttl: float) -> float:
-    """Seconds before the end of a lease of `ttl` at which the fence stops a writable server: a sixth of it, 1 to 5."""
+    """Returns how many seconds before the end of a lease the fence stops a primary: a sixth of the `ttl`, from 1 to 5."""
     return min(5.0, max(1.0, ttl / 6))
 
 
 class Setting(NamedTuple):
-    """One setting. `older` are former names that are still read. They take precedence if `older_wins` is set."""
+    """A row of `TABLE`. `older` are former names that are still read. They take precedence if `older_wins` is set."""
 
     name: str
     kind: Kind
@@ -130,7 +133,7 @@ NEW_CLUSTER: Mapping[str, object] = {
     "synchronous_mode": True,
     "failover_on_crash": True,
 }
-"""The settings of a new cluster, however it begins, unless its `bootstrap.dcs` has others. With them a lost host costs no
+"""The settings of every new cluster, unless its `bootstrap.dcs` has others. With them a lost host costs no
 commit and at most ten seconds: the lease, half a second until etcd notices its end, and the promotion. An outage of the DCS
 does not stop the primary. The defaults differ: they are Patroni's, for clusters that rely on them and for members that run
 Patroni.
@@ -139,39 +142,44 @@ NEW_WITH_SITES: Mapping[str, object] = {"failover_site_first": True}
 """A new cluster also gets these if the member that creates it has a site."""
 
 TABLE: tuple[Setting, ...] = (
-    Setting("ttl", Kind.TIMING, "how long the leader's lease lasts if it is not renewed", 5),
-    Setting("loop_wait", Kind.TIMING, "the longest time between two cycles of the agent's main loop", 1),
-    Setting("retry_timeout", Kind.TIMING, "how long the agent retries one operation on the DCS or on the server", 1),
+    Setting("ttl", Kind.TIMING, "how long the leader's lease lasts if it is not renewed", minimum=5),
+    Setting("loop_wait", Kind.TIMING, "the longest time between two cycles of the agent's main loop", minimum=1),
+    Setting("retry_timeout", Kind.TIMING, "how long the agent retries one operation on the DCS or on the server", minimum=1),
     Setting(
-        "maximum_lag_on_failover", Kind.BYTES, "the largest lag with which a standby is still promoted automatically", 0
+        "maximum_lag_on_failover",
+        Kind.BYTES,
+        "the largest lag with which a standby is still promoted automatically",
+        minimum=0,
     ),
     Setting(
         "maximum_lag_on_syncnode",
         Kind.BYTES,
         "the largest lag with which a standby stays synchronous; 0 or -1 means no limit",
-        -1,
+        minimum=-1,
     ),
     Setting(
         "maximum_delay_on_syncnode",
         Kind.SECONDS,
         "how long a synchronous standby may take to confirm WAL before a faster one replaces it; 0 means no limit",
-        0,
+        minimum=0,
     ),
     Setting(
         "failover_catchup_timeout",
         Kind.SECONDS,
         "how long a candidate may fetch missing WAL from a member that cannot be promoted; 0 turns that off",
-        0,
+        minimum=0,
     ),
     Setting("check_timeline", Kind.FLAG, "do not promote a standby that is on an older timeline than the cluster"),
-    Setting("max_timelines_history", Kind.COUNT, "how many past timelines the history in the DCS keeps; 0 keeps all", 0),
+    Setting(
+        "max_timelines_history", Kind.COUNT, "how many past timelines the history in the DCS keeps; 0 keeps all", minimum=0
+    ),
     Setting(
         "primary_start_timeout",
         Kind.SECONDS,
         "how long a start after a crash, or a promotion, may take before another member takes over; with 0 a crash "
         "causes a failover at once",
-        0,
-        ("master_start_timeout",),
+        minimum=0,
+        older=("master_start_timeout",),
     ),
     Setting(
         "failover_on_crash",
@@ -183,27 +191,27 @@ TABLE: tuple[Setting, ...] = (
         Kind.SECONDS,
         "how long a shutdown may take after its checkpoint before the agent forces it; with 0 it may stall for 30 s, "
         "or 60 s if the agent itself is stopping",
-        0,
-        ("master_stop_timeout",),
+        minimum=0,
+        older=("master_stop_timeout",),
     ),
     Setting(
         "primary_probe_timeout",
         Kind.SECONDS,
         "how long a running primary may fail to accept connections or commits before it is restarted or replaced; 0 "
         "turns the probe off",
-        0,
+        minimum=0,
     ),
     Setting(
         "primary_race_backoff",
         Kind.SECONDS,
         "how long a standby delays the election while it still receives WAL from the old primary",
-        0,
+        minimum=0,
     ),
     Setting(
         "prewarm_timeout",
         Kind.SECONDS,
         "how long the candidate of a switchover may read the primary's hot pages beforehand; 0 turns that off",
-        0,
+        minimum=0,
     ),
     Setting(
         "analyze_after_promotion",
@@ -212,7 +220,7 @@ TABLE: tuple[Setting, ...] = (
     ),
     Setting("synchronous_mode", Kind.SYNC, "use synchronous replication, and promote only synchronous standbys"),
     Setting("synchronous_mode_strict", Kind.FLAG, "let commits wait while there is no synchronous standby"),
-    Setting("synchronous_node_count", Kind.COUNT, "how many standbys must confirm each commit", 1),
+    Setting("synchronous_node_count", Kind.COUNT, "how many standbys must confirm each commit", minimum=1),
     Setting(
         "synchronous_cross_site",
         Kind.CROSS_SITE,
@@ -234,7 +242,7 @@ TABLE: tuple[Setting, ...] = (
         "host_silence_timeout",
         Kind.SECONDS,
         "how long a host may answer no probes before it counts as lost, at least 1 s; 0 turns these probes off",
-        0,
+        minimum=0,
     ),
     Setting(
         "pause",
@@ -246,13 +254,13 @@ TABLE: tuple[Setting, ...] = (
         "member_slots_ttl",
         Kind.SECONDS,
         "how long the members keep the replication slot of a member that is gone; 0 drops it at once",
-        0,
+        minimum=0,
     ),
     Setting(
         "maximum_backup_age",
         Kind.SECONDS,
         "the age at which pgctl reports the last base backup as too old; 0 turns the check off",
-        0,
+        minimum=0,
     ),
     Setting(
         "notify",
@@ -261,40 +269,47 @@ TABLE: tuple[Setting, ...] = (
         "requested every minute",
     ),
     Setting(
-        "backup_full_interval", Kind.SECONDS, "the time between two full backups; with 0 they are taken only on request", 0
+        "backup_full_interval",
+        Kind.SECONDS,
+        "the time between two full backups; with 0 they are taken only on request",
+        minimum=0,
     ),
     Setting(
         "backup_incremental_interval",
         Kind.SECONDS,
         "the time between two incremental backups; with 0 they are taken only on request",
-        0,
+        minimum=0,
     ),
     Setting(
         "backup_offset",
         Kind.SECONDS,
         "the intervals of backups and restore tests count from this long after Sunday 00:00 UTC",
-        0,
+        minimum=0,
     ),
     Setting(
         "backup_retention",
         Kind.SECONDS,
         "how far back you can restore from the first repository, rounded up to whole days",
-        86400,
+        minimum=86400,
     ),
     Setting(
         "backup_second_retention",
         Kind.SECONDS,
         "how far back you can restore from the second repository, rounded up to whole days",
-        86400,
+        minimum=86400,
     ),
-    Setting("restore_test_interval", Kind.SECONDS, "the time between two restore tests; with 0 they run only on request", 0),
+    Setting(
+        "restore_test_interval",
+        Kind.SECONDS,
+        "the time between two restore tests; with 0 they run only on request",
+        minimum=0,
+    ),
     Setting(
         "slots",
         Kind.SLOTS,
         "the permanent replication slots, which survive a failover",
-        None,
-        ("permanent_replication_slots", "permanent_slots"),
-        True,
+        older=("permanent_replication_slots", "permanent_slots"),
+        older_wins=True,
     ),
     Setting("ignore_slots", Kind.MATCHERS, "the replication slots that the agents must not drop"),
     Setting("proxy", Kind.PROXY, "the proxies that `pgctl setup --proxy` runs, with their hosts and the virtual address"),

@@ -1,8 +1,10 @@
 """What the DCS records of each access file, and whether a token is valid. Pure.
 
-An access file has a random token, and the DCS only its hash. A token that the DCS does not list is refused, so losing or
-damaging the document lets nobody in. The token is no certificate, because etcd and PostgreSQL take every certificate of the
-cluster's CA for a member's.
+An access file lets a person or a job use the REST API from another host.
+
+It has a random token, and the DCS only its hash. A token that the DCS does not list is refused, so losing or damaging the
+document lets nobody in. The token is no certificate, because etcd and PostgreSQL take every certificate of the cluster's CA
+for a member's.
 """
 
 import hashlib
@@ -56,8 +58,8 @@ def digest(token: str) -> str:
 
 def find(grants: Iterable[Grant], token: str) -> Grant | None:
     """Returns the token's grant. The time of the comparison can reveal only a hash."""
-    wanted = digest(token)
-    return next((grant for grant in grants if grant.digest == wanted), None)
+    token_digest = digest(token)
+    return next((grant for grant in grants if grant.digest == token_digest), None)
 
 
 def refusal(grant: Grant | None, now: Wall) -> str | None:

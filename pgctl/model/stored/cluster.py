@@ -70,7 +70,7 @@ class Cluster(NamedTuple):
     revisions: Mapping[str, Revision] = MappingProxyType({})
     """Key name under the cluster's path → revision; absent keys are absent."""
     substitute_settings: Mapping[str, object] = MappingProxyType({})
-    """The numbers and words that are in effect instead of stored settings that cannot be used."""
+    """The scalar values that are in effect instead of stored settings that cannot be used."""
     alarms: tuple[Alarm, ...] = ()
     """Empty also if the DCS was not asked for them."""
     backup: BackupState = BackupState()
@@ -83,7 +83,7 @@ class Cluster(NamedTuple):
         return next((member for member in self.members if member.name == name), None)
 
     def member_of_pair(self, name: str) -> Member | None:
-        """Returns that member of this cluster or of its partner. Of the partner's only the addresses are known."""
+        """Returns that member of this cluster or of its partner. Of a partner's member only the addresses are known."""
         return next((member for member in (*self.members, *self.partner_members) if member.name == name), None)
 
     @property
@@ -92,7 +92,10 @@ class Cluster(NamedTuple):
         pair = self.settings.pair
         if pair is None:
             return ()
-        return tuple(Member.from_addresses(pair.partner, name, at.api_url, at.conn_url) for name, at in pair.members.items())
+        return tuple(
+            Member.from_addresses(pair.partner, name, address.api_url, address.conn_url)
+            for name, address in pair.members.items()
+        )
 
     @property
     def leader_name(self) -> MemberName | None:
@@ -104,7 +107,7 @@ class Cluster(NamedTuple):
         return self.member(self.leader.name) if self.leader else None
 
     def why_tagged(self, name: str, tag: str) -> str:
-        """Returns why that member has a tag that a drain sets too. The text follows the member's name."""
+        """Returns the origin of a member's tag, as text to follow its name: a drain, or else its configuration."""
         return "is drained" if self.is_drained(name) else f"has the tag {tag}"
 
     def site_of(self, name: str) -> str | None:
@@ -118,7 +121,9 @@ class Cluster(NamedTuple):
         A leader whose switchover fails must be able to take its lock back, so an incomplete drain needs another leader.
         """
         drain = self.drains.get(name)
-        return drain is not None and self.leader_name != name and (drain.complete or self.leader is not None)
+        if drain is None or self.leader_name == name:
+            return False
+        return drain.complete or self.leader is not None
 
     @property
     def synchronous(self) -> bool:
@@ -132,8 +137,8 @@ class Cluster(NamedTuple):
         A Patroni leader does not say, so the cluster's parameters count too.
         """
         parameters = json_values.fields(self.settings.postgresql.get("parameters"))
-        lowered = not waits_for_standby(parameters.get("synchronous_commit", "on"))
-        return self.status.local_commits or ("the server" if lowered else "")
+        is_lowered = not waits_for_standby(parameters.get("synchronous_commit", "on"))
+        return self.status.local_commits or ("the server" if is_lowered else "")
 
     @property
     def failsafe_members(self) -> Mapping[str, str]:
@@ -146,11 +151,11 @@ class Cluster(NamedTuple):
 
         An upgrade records the new identifier in its own key first, and in `initialize` later.
         """
-        value = self.initialize or ""
+        identifier = self.initialize or ""
         upgrade = self.upgrade
-        if upgrade.step == Step.UPGRADED and value == upgrade.old:
-            value = upgrade.new
-        return value if value.isdigit() and len(value) >= 10 else None
+        if upgrade.step == Step.UPGRADED and identifier == upgrade.old:
+            identifier = upgrade.new
+        return identifier if identifier.isdigit() and len(identifier) >= 10 else None
 
     def backend_crash_counts(self, wall: float) -> Mapping[str, int]:
         """Returns each member's number of crashes in the present series of `BackendCrashes`, if there is one."""

@@ -14,6 +14,7 @@ from pgctl.primitives.units import show_moment
 MAX_DURATION_S = 30 * 86400
 """A drain may be announced for at most so many seconds."""
 _LAST_MOMENT = 2**36
+"""A later time might not fit into a `datetime`."""
 
 
 class Drain(NamedTuple):
@@ -22,11 +23,11 @@ class Drain(NamedTuple):
     by: str = ""
     at: float = 0
     until: float = 0
-    """Until then the member's absence is no fault."""
+    """Until then the member's absence is not reported as a problem."""
     complete: bool = False
     """The member has given up its roles and its sessions. Until it has, it still takes over if there is no leader."""
     host: str = ""
-    """The member's key, which has its address too, ends while the host is down."""
+    """The member's address. It is stored here too, because the member's key expires while its host is down."""
     nofailover: bool = False
     """The member's own configuration keeps it from being promoted."""
 
@@ -60,6 +61,7 @@ class Sessions(NamedTuple):
     """The clients' sessions on a drained standby, after those that were due have been ended."""
 
     left: int = 0
+    """How many sessions remain."""
     interrupted: tuple[float, ...] = ()
     """For how many seconds each transaction had run that was ended in its course."""
     cut: tuple[int, ...] = ()

@@ -18,7 +18,11 @@ IMPLAUSIBLE_TTL_S = 3600.0
 
 @dataclass(frozen=True, slots=True)
 class Ping:
-    """`slots` maps slot names to positions on the leader, whose own position has its own name. `ttl` is 0 if not sent."""
+    """The request with which the leader `name` asks a member for its promise.
+
+    `slots` has the position of each slot on the leader, and under the leader's own name its WAL position. `ttl` is 0 if it
+    was not sent.
+    """
 
     name: str
     conn_url: str
@@ -54,7 +58,7 @@ class Promise:
 
 
 class Offer(NamedTuple):
-    """With this a member tells a leader in failsafe mode that `/failover` asks it to take over, and that it can."""
+    """A member's offer to take over from a leader in failsafe mode, which cannot read the request in `/failover` itself."""
 
     candidate: str
     request: int
@@ -99,6 +103,6 @@ def read(body: Mapping[str, object]) -> Ping | None:
     if not name or not conn_url or not api_url:
         return None
     slots = json_values.fields(body.get("slots"))
-    positions = {slot: at for slot, value in slots.items() if (at := json_values.position(value)) is not None}
+    positions = {slot: lsn for slot, value in slots.items() if (lsn := json_values.position(value)) is not None}
     ttl = json_values.seconds(json_values.fields(body.get("pgctl")).get("ttl")) or 0.0
     return Ping(name, conn_url, api_url, positions, ttl if ttl < IMPLAUSIBLE_TTL_S else 0.0)

@@ -19,9 +19,10 @@ _HALF_LENGTH = 32
 
 
 class JoinToken(NamedTuple):
-    """A token as stored. `used_by` is the host that has used it, and `request` the hash of its certificate request.
+    """A token as stored, with only the hash of its `secret`.
 
-    The same host may ask again, in case the answer did not reach it.
+    `used_by` is the host that has used it, and `request` the hash of its certificate request. The same host may ask again,
+    in case the answer did not reach it.
     """
 
     secret: str
@@ -48,26 +49,27 @@ def read_token(token: str) -> tuple[str, str] | None:
 
 def refusal(token: JoinToken | None, request: str, now: Wall) -> str | None:
     """Returns why this token does not admit the host with this request; None if it does."""
-    another = "Make another one there: pgctl token new"
+    advice = "Make another one there: pgctl token new"
     if token is None:
-        return f"this token is not known: it was copied wrongly, was revoked, or expired days ago. {another}"
+        return f"this token is not known: it was copied wrongly, was revoked, or expired days ago. {advice}"
     if token.used_by and token.request != request:
-        return f"this token was used by {token.used_by}, and is valid only once. {another}"
-    return f"this token has expired: it is valid for an hour. {another}" if now >= token.expires else None
+        return f"this token was used by {token.used_by}, and is valid only once. {advice}"
+    return f"this token has expired: it is valid for an hour. {advice}" if now >= token.expires else None
 
 
 def with_token(tokens: Iterable[JoinToken], token: JoinToken, now: Wall) -> tuple[JoinToken, ...]:
     """Returns the tokens with the present state of `token`, without those that expired long ago."""
-    others = (each for each in tokens if each.secret != token.secret and now < each.expires + _KEPT_AFTER_EXPIRY)
+    others = (other for other in tokens if other.secret != token.secret and now < other.expires + _KEPT_AFTER_EXPIRY)
     return (*others, token)
 
 
 def read_tokens(text: str) -> tuple[JoinToken, ...]:
     """Returns the valid tokens of the document; other items are dropped."""
     listed = json_values.fields(json_values.load(text)).get("tokens")
-    found = (json_codec.read_stored(JoinToken, row) for row in json_values.rows(listed))
-    return tuple(token for token in found if token.secret)
+    tokens = (json_codec.read_stored(JoinToken, row) for row in json_values.rows(listed))
+    return tuple(token for token in tokens if token.secret)
 
 
 def write_tokens(tokens: Iterable[JoinToken]) -> str:
-    return json_values.dump({"tokens": [{name: each for name, each in row._asdict().items() if each} for row in tokens]})
+    rows = [{name: value for name, value in token._asdict().items() if value} for token in tokens]
+    return json_values.dump({"tokens": rows})

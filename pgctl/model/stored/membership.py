@@ -1,4 +1,7 @@
-"""Says which members a cluster has, and what part each one plays. Pure."""
+"""Says which members a cluster has, and what part each one plays. Pure.
+
+A member is *silent* if its key in the DCS has expired, but other keys still name it.
+"""
 
 from collections.abc import Collection
 
@@ -45,8 +48,8 @@ def all_stream(cluster: Cluster, names: Collection[str]) -> bool:
 def archive_problems(cluster: Cluster) -> tuple[str, ...]:
     """Returns the problems of the archive. The cluster works, but could not be restored to a recent point in time."""
     leader = cluster.leader_member
-    own = leader.archive_problems if leader is not None else ()
-    return (*own, *(problem.text for problem in cluster.backup.problems))
+    leader_problems = leader.archive_problems if leader is not None else ()
+    return (*leader_problems, *(problem.text for problem in cluster.backup.problems))
 
 
 def silent_members(cluster: Cluster) -> dict[str, str]:
@@ -55,41 +58,53 @@ def silent_members(cluster: Cluster) -> dict[str, str]:
     Such a member holds the leader key, is synchronous, is in the failsafe topology, or has a retained slot. A former leader
     counts only while its slot is kept; without one it left on purpose.
     """
-    registered = {member.name.lower() for member in cluster.members}
+    names_with_key = {member.name.lower() for member in cluster.members}
     failsafe = (cluster.failsafe or {}) if cluster.settings.failsafe_mode else {}
     synchronous = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.settings.synchronous else ()
     urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
     slots = {slot_name(member.name) for member in cluster.members}
     if slots_without_member := [slot for slot in cluster.status.retain_slots if slot not in slots]:
-        named = (name for event in cluster.event_history.events for name in (event.member, event.source, event.target))
-        leaders = (line.leader for line in cluster.history.lines)
-        names_by_slot = {
-            slot_name(name): name for name in (*named, *cluster.event_history.reported.members, *leaders, *urls) if name
-        }
+        names_by_slot = {slot_name(name): name for name in (*_names_in_histories(cluster), *urls) if name}
         for slot in slots_without_member:
             urls.setdefault(names_by_slot.get(slot, slot), "")
-    return {name: url for name, url in urls.items() if name and name.lower() not in registered}
+    return {name: url for name, url in urls.items() if name and name.lower() not in names_with_key}
+
+
+def _names_in_histories(cluster: Cluster) -> list[str]:
+    """Returns the members that the event history and `/history` mention. A slot's name alone does not show its member's."""
+    names: list[str] = []
+    for event in cluster.event_history.events:
+        names += (event.member, event.source, event.target)
+    names += cluster.event_history.reported.members
+    names += (line.leader for line in cluster.history.lines)
+    return names
 
 
 def last_leader(cluster: Cluster) -> str:
     """Returns the leader, or the last one if there is none; empty if the DCS does not say."""
-    promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
+    last_promoted = cluster.history.lines[-1].leader if cluster.history.lines else ""
     # A leader writes its claim and `/sync` before its promotion, and may lose the DCS before it reports that.
     claim = cluster.timeline_claim
     is_unreported = claim.timeline > cluster.history.timeline and cluster.sync.leader == claim.member
-    unreported = claim.member if is_unreported else None
-    return cluster.leader_name or unreported or cluster.event_history.reported.leader or cluster.sync.leader or promoted
+    unreported_leader = claim.member if is_unreported else None
+    return (
+        cluster.leader_name
+        or unreported_leader
+        or cluster.event_history.reported.leader
+        or cluster.sync.leader
+        or last_promoted
+    )
 
 
 def with_silent(cluster: Cluster) -> tuple[Member, ...]:
-    """All members, also the `silent_members` ones, of which only the name and perhaps the API URL are known."""
+    """Returns all members, also the silent ones, of which only the name and perhaps the API URL are known."""
     identifier = None if cluster.upgrade.open else cluster.known_identifier
-    expected = ClusterId(cluster.scope, identifier or "")
-    unseen = (
-        Member(MemberName(name), api_url=url or None, state=SILENT, cluster=expected)
+    cluster_id = ClusterId(cluster.scope, identifier or "")
+    members_without_key = (
+        Member(MemberName(name), api_url=url or None, state=SILENT, cluster=cluster_id)
         for name, url in silent_members(cluster).items()
     )
-    return (*cluster.members, *unseen)
+    return (*cluster.members, *members_without_key)
 
 
 def possible_failsafe_leaders(cluster: Cluster) -> tuple[Member, ...]:
@@ -99,4 +114,6 @@ def possible_failsafe_leaders(cluster: Cluster) -> tuple[Member, ...]:
     """
     if cluster.leader is not None or not cluster.settings.failsafe_mode:
         return ()
-    return tuple(each for each in with_silent(cluster) if each.api_url and (each.state == SILENT or is_leading(each)))
+    return tuple(
+        member for member in with_silent(cluster) if member.api_url and (member.state == SILENT or is_leading(member))
+    )

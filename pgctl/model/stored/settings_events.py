@@ -37,29 +37,29 @@ def changed_names(before: Mapping[str, object], after: Mapping[str, object]) -> 
 def with_settings_change(
     event_history: EventHistory, before: Cluster, written: Mapping[str, object], at: str, by: str
 ) -> EventHistory:
-    """Returns the present event history with the change that replaced the settings of the reading `before`."""
+    """Returns the event history with the events for the change from the settings in `before` to those `written`."""
     if not event_history.known or before.config is None:
         return event_history
-    former = digest(before.config)
-    present = digest(written)
-    if present != former:
+    former_digest = digest(before.config)
+    new_digest = digest(written)
+    if new_digest != former_digest:
         event = Event(at, EventKind.SETTINGS, by=by, why=changed_names(before.config, written))
-        is_first = event_history.reported.config == former
-        event_history = _with_event(event_history, event, is_first=is_first)
-        if is_first:
-            event_history = event_history._replace(reported=event_history.reported._replace(config=present))
+        is_before_leader = event_history.reported.config == former_digest
+        event_history = _with_event(event_history, event, is_before_leader=is_before_leader)
+        if is_before_leader:
+            event_history = event_history._replace(reported=event_history.reported._replace(config=new_digest))
     paused = settings_document.read(written, before.settings)[0].pause
     if paused != before.settings.pause:
         event = Event(at, EventKind.PAUSE if paused else EventKind.RESUME, by=by)
-        event_history = _with_event(event_history, event, is_first=event_history.reported.pause != paused)
+        event_history = _with_event(event_history, event, is_before_leader=event_history.reported.pause != paused)
         event_history = event_history._replace(reported=event_history.reported._replace(pause=paused))
     return event_history
 
 
-def _with_event(event_history: EventHistory, event: Event, *, is_first: bool) -> EventHistory:
-    """Adds the event. Unless it `is_first`, it takes the place of the one that the leader has written for that change."""
-    kept = list(event_history.events)
-    last = next((each for each in reversed(kept) if each.what == event.what), None)
-    if not is_first and last is not None and not last.by and last.why in ("", event.why):
-        kept.remove(last)
-    return event_history._replace(events=events.trimmed(sorted((*kept, event), key=lambda each: each.at)))
+def _with_event(event_history: EventHistory, event: Event, *, is_before_leader: bool) -> EventHistory:
+    """Adds the event. If the leader has already recorded the change without an author, it replaces that event."""
+    remaining = list(event_history.events)
+    last_of_kind = next((other for other in reversed(remaining) if other.what == event.what), None)
+    if not is_before_leader and last_of_kind is not None and not last_of_kind.by and last_of_kind.why in ("", event.why):
+        remaining.remove(last_of_kind)
+    return event_history._replace(events=events.trimmed(sorted((*remaining, event), key=lambda other: other.at)))

@@ -20,7 +20,9 @@ LONGEST_NAME = 63
 """The bytes that PostgreSQL keeps of an application_name, which identifies a standby."""
 
 _SYNC_NAMES_PATTERN = r"(?is)\s*(?:(ANY|FIRST)?\s*(\d+)\s*\((.*)\)|(.*?))\s*\Z"
+"""`ANY 2 (a, b)`, `2 (a, b)` or `a, b`. The groups are the method, the count, the list in brackets, and the bare list."""
 _NAME_PATTERN = r'"((?:[^"]|"")*)"|([^\s,"]+)'
+"""A name in double quotes, or a plain one."""
 
 
 def name_error(name: str) -> str | None:
@@ -56,15 +58,16 @@ def is_shown_as(name: str, application_name: str) -> bool:
 
     PostgreSQL truncates the name, and replaces other bytes than ASCII by `?` or, from version 16 on, by `\\xNN`.
     """
-    kept = name.encode(errors="replace")[:LONGEST_NAME]
-    spellings = (
-        "".join(chr(byte) if 32 <= byte < 127 else escape.format(byte) for byte in kept) for escape in ("?", "\\x{:02x}")
-    )
-    return application_name in (name, *(each[:LONGEST_NAME] for each in spellings))
+    name_bytes = name.encode(errors="replace")[:LONGEST_NAME]
+    spellings = [name]
+    for escape in ("?", "\\x{:02x}"):
+        escaped = "".join(chr(byte) if 32 <= byte < 127 else escape.format(byte) for byte in name_bytes)
+        spellings.append(escaped[:LONGEST_NAME])
+    return application_name in spellings
 
 
 class SyncState(NamedTuple):
-    """`/sync`: its leader, the synchronous standbys, and the votes that a race needs. Without a leader it is not active."""
+    """The key `/sync`: its leader, the synchronous standbys, and as `quorum` the votes that a candidate needs."""
 
     leader: str | None = None
     standbys: tuple[str, ...] = ()
@@ -86,9 +89,9 @@ class SyncState(NamedTuple):
 
 
 class SyncNames(NamedTuple):
-    """`synchronous_standby_names`: `needed` of `names` must confirm each commit; no names: no member has to.
+    """The value of `synchronous_standby_names`: `needed` of the `names` must confirm each commit.
 
-    `quorum`: written as ANY.
+    Without names no standby has to. With `quorum` the value is written as ANY.
     """
 
     names: frozenset[str] = frozenset()
@@ -102,7 +105,8 @@ def parse_sync_names(text: str) -> SyncNames:
     assert match is not None, "the last alternative matches any text"
     method, count, in_brackets, bare = match.groups()
     names = frozenset(
-        inside.replace('""', '"') or plain for inside, plain in re.findall(_NAME_PATTERN, in_brackets or bare or "")
+        quoted_name.replace('""', '"') or plain_name
+        for quoted_name, plain_name in re.findall(_NAME_PATTERN, in_brackets or bare or "")
     )
     names = frozenset({PLACEHOLDER}) if "*" in names else names
     quorum = (method or "").upper() == "ANY"

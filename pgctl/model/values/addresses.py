@@ -5,10 +5,12 @@ from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 _ADDRESS = re.compile(r"(?:\[([^\[\]\s]+)\]|([^:,\s/?#@\[\]]+))(?::([0-9]{1,5}))?\Z")
+"""`[::1]:5432` or `db1:5432`, with or without the port. The groups are the host in brackets, the plain host and the port."""
 _PORT = r"[1-9][0-9]{3,4}\Z"
 _LOOPBACK = ("*", "localhost", "0.0.0.0", "127.0.0.1", "::", "::1")
 """Listen addresses that include the loopback interface."""
 _IPV6 = re.compile(r"[0-9A-Fa-f.]*:[0-9A-Fa-f.:]*:[0-9A-Fa-f.:]*(%\w+)?\Z")
+"""An IPv6 address without brackets, such as `fe80::1%eth0`."""
 
 
 def split(address: str, port: int) -> tuple[str, int] | None:
@@ -18,14 +20,15 @@ def split(address: str, port: int) -> tuple[str, int] | None:
     """
     address = address.strip()
     if _IPV6.match(address):
-        host, _, last = address.rpartition(":")
-        ends_in_port = re.match(_PORT, last) and _IPV6.match(host) and (host.count(":") == 7 or "::" in host)
-        return (host, int(last)) if ends_in_port else (address, port)
+        host, _, last_group = address.rpartition(":")
+        ends_in_port = re.match(_PORT, last_group) and _IPV6.match(host) and (host.count(":") == 7 or "::" in host)
+        return (host, int(last_group)) if ends_in_port else (address, port)
     match = _ADDRESS.match(address)
     if match is None:
         return None
-    number = int(match[3]) if match[3] else port
-    return (match[1] or match[2], number) if 0 < number < 65536 else None
+    bracketed_host, plain_host, port_text = match.groups()
+    number = int(port_text) if port_text else port
+    return (bracketed_host or plain_host, number) if 0 < number < 65536 else None
 
 
 def split_connect_string(hosts: object) -> tuple[list[str], str]:
@@ -53,9 +56,9 @@ def host_port(conn_url: str) -> tuple[str, int] | None:
     return split(netloc.rpartition("@")[2], 5432) if netloc else None
 
 
-def local_host_name(listens: Sequence[str]) -> str:
+def local_host_name(listen_hosts: Sequence[str]) -> str:
     """Returns the host name by which a local program reaches a server that listens on these addresses."""
-    return "localhost" if not listens or any(host in _LOOPBACK for host in listens) else listens[0]
+    return "localhost" if not listen_hosts or any(host in _LOOPBACK for host in listen_hosts) else listen_hosts[0]
 
 
 def postgres_url(host: str, port: int, database: str = "postgres") -> str:

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 _INVALID_CHARACTER = "[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff\ufffd\ufffe\uffff]"
 """Control characters except tab and newline, halves of surrogate pairs, and the marks of undecodable text."""
 _NUMBER = r"(?a)\s*[-+]?(\d+\.?\d*([eE][-+]?\d+)?|[Ii]nfinity|NaN)\s*[A-Za-z]*\s*\Z"
+"""A number with an optional unit, such as `1e400` or `5 MB`. The first group is the number."""
 _LARGEST = 2**64
 
 
@@ -26,20 +27,21 @@ def error(value: object) -> str | None:
     return f"is larger than {_LARGEST}" if isinstance(value, int) and abs(value) > _LARGEST else None
 
 
-def errors(value: object, place: str = "") -> Iterator[tuple[str, str]]:
-    """Yields (place, what is wrong) for each unusable leaf and name below `value`."""
+def errors(value: object, path: str = "") -> Iterator[tuple[str, str]]:
+    """Yields (dotted path, what is wrong) for each unusable value and key below `value`."""
     if isinstance(value, Mapping):
         for name, inner in value.items():
-            where = f"{place}.{name}" if place else str(name)
+            inner_path = f"{path}.{name}" if path else str(name)
             if (why := error(str(name))) is not None:
-                yield ascii(where)[1:-1], f"has a name that {why}"
+                escaped_path = ascii(inner_path)[1:-1]  # without the quotes
+                yield escaped_path, f"has a name that {why}"
             else:
-                yield from errors(inner, where)
+                yield from errors(inner, inner_path)
     elif isinstance(value, (list, tuple)):
         for number, item in enumerate(value, 1):
-            yield from ((place, f"{why} (item {number})") for _, why in errors(item))
+            yield from ((path, f"{why} (item {number})") for _, why in errors(item))
     elif (why := error(value)) is not None:
-        yield place, why
+        yield path, why
 
 
 def with_usable_values(value: Mapping[str, object], before: Mapping[str, object]) -> dict[str, object]:

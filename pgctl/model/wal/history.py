@@ -1,4 +1,7 @@
-"""Past leaders by timeline: the cluster's `/history`, oldest first."""
+"""The DCS key `/history`, which has a line for each timeline that has ended, oldest first. Pure.
+
+A timeline number is *skipped* if a member claimed it for a promotion that never ended. It gets a line too, for Patroni.
+"""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -19,7 +22,7 @@ class HistoryLine(NamedTuple):
 
 
 class History(NamedTuple):
-    """`known` is False when the key is absent or unreadable: then the cluster's timeline is not known."""
+    """The lines of `/history`. `known` is False when the key is absent or unreadable."""
 
     lines: tuple[HistoryLine, ...] = ()
     known: bool = False
@@ -37,21 +40,25 @@ class History(NamedTuple):
 
         Skipped numbers, which end where they begin, are left out.
         """
-        pairs = zip((None, *self.lines), self.lines, strict=False)
-        real = (line for before, line in pairs if before is None or line.lsn != before.lsn)
-        return TimelineHistory(self.timeline, tuple(Switch(line.timeline, line.lsn, line.reason) for line in real))
+        switches = []
+        previous_lsn = None
+        for line in self.lines:
+            if line.lsn != previous_lsn:
+                switches.append(Switch(line.timeline, line.lsn, line.reason))
+            previous_lsn = line.lsn
+        return TimelineHistory(self.timeline, tuple(switches))
 
     @property
     def promotions(self) -> tuple[tuple[HistoryLine, int], ...]:
         """Each timeline that really ended, with the number of the one that followed. Skipped numbers are left out."""
-        real: list[tuple[HistoryLine, int]] = []
+        promotions: list[tuple[HistoryLine, int]] = []
         for line in self.lines:
-            if line.reason == SKIPPED_REASON and real:
-                ended, _ = real.pop()
-                real.append((ended._replace(timestamp=line.timestamp, leader=line.leader), line.timeline + 1))
+            if line.reason == SKIPPED_REASON and promotions:
+                ended, _ = promotions.pop()
+                promotions.append((ended._replace(timestamp=line.timestamp, leader=line.leader), line.timeline + 1))
             else:
-                real.append((line, line.timeline + 1))
-        return tuple(real)
+                promotions.append((line, line.timeline + 1))
+        return tuple(promotions)
 
 
 class TimelineClaim(NamedTuple):
@@ -70,21 +77,24 @@ SKIPPED_REASON = "claimed by a promotion that did not come to its end"
 def updated_history(
     stored: History, server_history: TimelineHistory, leader: str, timestamp: str, limit: int = 0
 ) -> History:
-    """`/history` as the leader writes it from its server's own history; `limit` 0 keeps all lines.
+    """Returns `/history` as the leader writes it from its server's own history. A `limit` of 0 keeps all lines.
 
     A stored line keeps its time and leader if its timeline and LSN match. A new last line gets `leader` and `timestamp`, the
     time of the promotion.
     """
-    known = {(line.timeline, line.lsn): line for line in stored.lines}
-    found = [known.get((timeline, lsn)) or HistoryLine(timeline, lsn, why) for timeline, lsn, why in server_history.switches]
-    lines = _without_gaps(found, server_history.timeline, known)
+    stored_lines = {(line.timeline, line.lsn): line for line in stored.lines}
+    server_lines = [
+        stored_lines.get((timeline, lsn)) or HistoryLine(timeline, lsn, reason)
+        for timeline, lsn, reason in server_history.switches
+    ]
+    lines = _without_gaps(server_lines, server_history.timeline, stored_lines)
     if lines and not lines[-1].leader:
         lines[-1] = lines[-1]._replace(timestamp=lines[-1].timestamp or timestamp, leader=leader, fields=5)
-    return History(tuple(lines[-limit:] if limit > 0 else lines), True)
+    return History(tuple(lines[-limit:] if limit > 0 else lines), known=True)
 
 
 def _without_gaps(
-    lines: list[HistoryLine], timeline: int, known: Mapping[tuple[int, Lsn], HistoryLine]
+    lines: list[HistoryLine], timeline: int, stored_lines: Mapping[tuple[int, Lsn], HistoryLine]
 ) -> list[HistoryLine]:
     """Adds a line for each skipped number, because Patroni takes the last line's timeline plus one as the cluster's."""
     complete: list[HistoryLine] = []
@@ -92,5 +102,5 @@ def _without_gaps(
     for line, next_timeline in zip(lines, next_timelines, strict=False):
         complete.append(line)
         skipped = ((number, line.lsn) for number in range(line.timeline + 1, next_timeline))
-        complete += [known.get(switch) or HistoryLine(*switch, SKIPPED_REASON) for switch in skipped]
+        complete += [stored_lines.get(switch) or HistoryLine(*switch, SKIPPED_REASON) for switch in skipped]
     return complete

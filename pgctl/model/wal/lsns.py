@@ -8,22 +8,22 @@ from typing import NewType
 
 Lsn = NewType("Lsn", int)
 
-_TEXT = r"([0-9A-Fa-f]{1,8})/([0-9A-Fa-f]{1,8})\Z"
+_LSN_PATTERN = r"([0-9A-Fa-f]{1,8})/([0-9A-Fa-f]{1,8})\Z"
 
 
 def parse(text: str) -> Lsn:
-    """`0/5000060` as bytes. Raises ValueError."""
-    match = re.match(_TEXT, text.strip())
+    """Converts a text such as `0/5000060` to bytes. Raises ValueError."""
+    match = re.match(_LSN_PATTERN, text.strip())
     if match is None:
         raise ValueError(f'"{text}" is not a WAL position')
     return Lsn(int(match[1], 16) << 32 | int(match[2], 16))
 
 
 def show(lsn: int) -> str:
-    """`0/5000060`: upper case, no padding, as PostgreSQL prints it."""
+    """Returns the position as PostgreSQL prints it, such as `0/5000060`: in upper case, and without padding."""
     return f"{lsn >> 32:X}/{lsn & 0xFFFFFFFF:X}"
 
 
 def lag(ahead: int, behind: int) -> int:
-    """Bytes that `behind` still misses of `ahead`, never below zero."""
+    """Returns by how many bytes `behind` lags `ahead`, or 0 if it does not."""
     return max(0, ahead - behind)

@@ -20,7 +20,7 @@ STALLED_AFTER_S = 10.0
 _NEGLIGIBLE_REPLAY_S = 0.3
 """Seconds of replay that are not worth waiting for."""
 _PART_OF_A_RECORD = 64 * 1024
-"""Bytes. Replay stands before a record of which only a part has arrived."""
+"""A smaller backlog may be just one record of which only a part has arrived, and which cannot be replayed yet."""
 
 
 def backlog(received: Lsn | None, replayed: Lsn | None) -> int:
@@ -39,7 +39,7 @@ def forecast(size: int) -> str:
 
 
 class Sample(NamedTuple):
-    """A standby had received and replayed its WAL so far at that time."""
+    """The positions up to which a standby had received and replayed WAL at the time `at`."""
 
     at: float
     received: Lsn
@@ -74,7 +74,7 @@ class CatchUp(NamedTuple):
 
     @property
     def seconds_left(self) -> float:
-        """A promotion would replay for so long, at the speed that was last seen, or else at a low one."""
+        """The seconds that a promotion would spend on replay, at the speed that was last seen, or else at a low one."""
         replayed = lag(self.latest.replayed, self.best.replayed)
         speed = replayed / (self.latest.at - self.best.at) if replayed else SLOW_REPLAY
         return self.latest.backlog / speed

@@ -10,7 +10,6 @@ Source: PostgreSQL 15, 26.3.5 Timelines.
 
 from enum import StrEnum
 from functools import lru_cache
-from itertools import accumulate
 from typing import NamedTuple
 
 from pgctl.model.wal import lsns
@@ -37,8 +36,8 @@ class TimelineHistory(NamedTuple):
 class Parting(StrEnum):
     """How two servers differ although they have the same timeline number."""
 
-    SEEN_BY_REWIND = "seen by pg_rewind"  # it compares the switch points
-    UNSEEN = "not seen by pg_rewind"  # it treats timelines with equal numbers or switch points as the same
+    SEEN_BY_REWIND = "seen by pg_rewind"  # pg_rewind compares the switch points
+    UNSEEN = "not seen by pg_rewind"  # pg_rewind treats timelines with equal numbers or switch points as the same
     HALF_REWOUND = "half rewound with another server"  # the data matches neither server, and must be cloned
     WAL_RESET = "by pg_resetwal"  # the other server may have lost commits that the data here have
 
@@ -60,7 +59,7 @@ def parse(timeline: int, text: str) -> TimelineHistory:
 
 def show(history: TimelineHistory) -> str:
     """Returns the text of its history file."""
-    return "".join(f"{each.timeline}\t{lsns.show(each.lsn)}\t{each.reason}\n" for each in history.switches)
+    return "".join(f"{switch.timeline}\t{lsns.show(switch.lsn)}\t{switch.reason}\n" for switch in history.switches)
 
 
 def with_ordered_switches(history: TimelineHistory) -> TimelineHistory:
@@ -68,13 +67,17 @@ def with_ordered_switches(history: TimelineHistory) -> TimelineHistory:
 
     A recovery that stops before its target timeline began still lists that as the parent of its own.
     """
-    ends = reversed([*accumulate((switch.lsn for switch in reversed(history.switches)), min)])
-    return history._replace(switches=tuple(each._replace(lsn=end) for each, end in zip(history.switches, ends, strict=True)))
+    newest_first: list[Switch] = []
+    for switch in reversed(history.switches):
+        lsn = min(switch.lsn, newest_first[-1].lsn) if newest_first else switch.lsn
+        newest_first.append(switch._replace(lsn=lsn))
+    return history._replace(switches=tuple(reversed(newest_first)))
 
 
 def lineage(history: TimelineHistory) -> list[TimelineHistory]:
     """Returns the history of each ancestor, oldest first, and then this one."""
-    return [*(TimelineHistory(each.timeline, history.switches[:at]) for at, each in enumerate(history.switches)), history]
+    ancestors = [TimelineHistory(switch.timeline, history.switches[:index]) for index, switch in enumerate(history.switches)]
+    return [*ancestors, history]
 
 
 def fork_point(history: TimelineHistory, timeline: int) -> Lsn | None:
@@ -102,28 +105,39 @@ class WalRange(NamedTuple):
     end: Lsn | None = None
 
 
-def diverged_ranges(own: TimelineHistory, other: TimelineHistory) -> tuple[WalRange, ...]:
-    """Returns the WAL of the own history that the other one lacks, whichever timeline is the newer one."""
-    # Each timeline is paired with its end. The newest one has no end yet.
-    ours = [*((switch.timeline, switch.lsn) for switch in own.switches), (own.timeline, None)]
-    theirs = [*((switch.timeline, switch.lsn) for switch in other.switches), (other.timeline, None)]
-    if ours[0][0] != theirs[0][0]:  # the own history file is missing
-        fork = fork_point(other, own.timeline)
-        return () if fork is None else (WalRange(own.timeline, fork),)
-    diverged_at: Lsn | None = None
-    for (timeline, end), (their_timeline, their_end) in zip(ours, theirs, strict=False):
-        if timeline != their_timeline:
-            break
-        ends = [each for each in (end, their_end) if each is not None]
-        diverged_at = min(ends, default=None)
-        if end != their_end:
-            break
+def diverged_ranges(local: TimelineHistory, other: TimelineHistory) -> tuple[WalRange, ...]:
+    """Returns the WAL of the local history that the other one lacks, whichever timeline is the newer one."""
+    local_ends = _timeline_ends(local)
+    other_ends = _timeline_ends(other)
+    local_first_timeline, _ = local_ends[0]
+    other_first_timeline, _ = other_ends[0]
+    if local_first_timeline != other_first_timeline:  # the local history file is missing
+        fork = fork_point(other, local.timeline)
+        return () if fork is None else (WalRange(local.timeline, fork),)
+    diverged_at = _end_of_shared_wal(local_ends, other_ends)
     ranges = []
-    for timeline, end in ours:
+    for timeline, end in local_ends:
         if diverged_at is not None and (end is None or end > diverged_at):
             ranges.append(WalRange(timeline, diverged_at, end))
             diverged_at = end
     return tuple(ranges)
+
+
+def _timeline_ends(history: TimelineHistory) -> list[tuple[int, Lsn | None]]:
+    """Returns each timeline with its end, oldest first. The newest one has no end yet."""
+    return [*((switch.timeline, switch.lsn) for switch in history.switches), (history.timeline, None)]
+
+
+def _end_of_shared_wal(local_ends: list[tuple[int, Lsn | None]], other_ends: list[tuple[int, Lsn | None]]) -> Lsn | None:
+    """Returns the position up to which two histories have the same WAL, or None if they do not diverge."""
+    shared_until: Lsn | None = None
+    for (timeline, end), (other_timeline, other_end) in zip(local_ends, other_ends, strict=False):
+        if timeline != other_timeline:
+            break
+        shared_until = min((lsn for lsn in (end, other_end) if lsn is not None), default=None)
+        if end != other_end:
+            break
+    return shared_until
 
 
 def can_follow(history: TimelineHistory, timeline: int, end: Lsn) -> bool:
