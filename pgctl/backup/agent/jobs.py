@@ -38,7 +38,7 @@ def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
     """
     ordinals = repository.configured_locations(job.conf.postgresql)
     reconfigure = partial(_change_restore_command, steps)
-    
+
     def is_partner_timeline(timeline: int) -> bool:
         return not job.pair.may_open(timeline)
 

@@ -245,9 +245,7 @@ class RepositoryChecker:
         else:
             needs_attention = view.me in state.member_errors
         # Only the repository shows whether an unreachable partner was promoted.
-        is_partner_unreachable = view.leads and bool(
-            superseded.partner_contact(view).failure
-        )
+        is_partner_unreachable = view.leads and bool(superseded.partner_contact(view).failure)
         symptoms = (is_partner_unreachable, *(self._read_symptoms(view) if as_primary else ()))
         if symptoms != self._symptoms:
             interval = _MIN_CHECK_INTERVAL

@@ -263,9 +263,9 @@ def test_a_tag_that_would_do_nothing_is_refused(text):
 
 
 def test_a_retention_is_stored_in_seconds_and_a_short_one_is_explained():
-    assert enable._retention(enable.Ordinal.FIRST, "3 months") == {"backup_retention": 90 * 86400}
+    assert enable._retention_patch(enable.Ordinal.FIRST, "3 months") == {"backup_retention": 90 * 86400}
     with pytest.raises(UsageError, match="it means 30 s, and the least is 24 h"):
-        enable._retention(enable.Ordinal.FIRST, "30")
+        enable._retention_patch(enable.Ordinal.FIRST, "30")
 
 
 def test_history_says_that_there_are_earlier_changes(prod):
