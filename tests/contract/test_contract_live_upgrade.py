@@ -15,7 +15,7 @@ from pgctl.model.values import pg_syntax
 from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Seconds
-from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber
+from pgctl.upgrade.postgresql import build, definitions, publisher, rows, sessions, subscriber, unreplicated
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.postgresql.sessions import Connect
 from tests.contract.logical_servers import LOGICAL, dsn, instance_of, open_on
@@ -103,8 +103,8 @@ def confirmed(of: Connect) -> None:
 def move_sequences(one: Connect, other: Connect) -> None:
     for name in DATABASES:
         with one(name) as here, other(name) as there:
-            carried.carry_sequences({name: here}, {name: there}, soon())
-            assert carried.sequence_values(here, soon()) == carried.sequence_values(there, soon())
+            unreplicated.carry_sequences({name: here}, {name: there}, soon())
+            assert unreplicated.sequence_values(here, soon()) == unreplicated.sequence_values(there, soon())
 
 
 @pytest.mark.slow
@@ -305,7 +305,7 @@ def test_rows_are_compared_whatever_their_columns_are_called(alone: Member) -> N
         one.rows("UPDATE public.named SET other = 2; REFRESH MATERIALIZED VIEW public.shown", None, soon())
         differing = rows.differing_tables(one, other, rows.tables(one, soon()), soon())
         other.rows("UPDATE public.named SET other = 2", None, soon())
-        carried.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
+        unreplicated.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
         shown = other.rows("SELECT other FROM public.shown", None, soon())
     assert ([table.name for table in differing], shown) == (["public.named"], [(2,)])
 
@@ -316,7 +316,7 @@ def test_the_password_of_a_role_with_a_percent_sign_is_carried_over(alone: Membe
         alone.sql("""CREATE ROLE "app@%" PASSWORD 'new'""")
         beta.bootstrap().sql("""CREATE ROLE "app@%" PASSWORD 'old'""")
         with open_on(alone)("") as one, open_on(beta)("") as other:
-            carried.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
+            unreplicated.copy_while_writable({"postgres": one}, {"postgres": other}, soon())
             assert other.rows(stored, None, soon()) == one.rows(stored, None, soon())
 
 
@@ -340,6 +340,6 @@ def test_sequences_pass_the_values_that_replication_brought(alone: Member) -> No
     )
     alone.sql('INSERT INTO public."100%" VALUES (-9); INSERT INTO public."Ident ity" OVERRIDING SYSTEM VALUE VALUES (1)')
     with open_on(alone)("") as conn:
-        carried.advance_sequences(conn, soon())
+        unreplicated.advance_sequences(conn, soon())
     sequences = ("plain_id_seq", "down", '"Ident ity_The Id_seq"', "untouched")
     assert [alone.sql(f"SELECT nextval('public.{name}')")[0][0] for name in sequences] == [41, -10, 6, 7]

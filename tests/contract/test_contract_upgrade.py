@@ -16,7 +16,7 @@ from pgctl.postgresql import programs
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Seconds
 from pgctl.upgrade.agent import on_server
-from pgctl.upgrade.postgresql import column_marks, place
+from pgctl.upgrade.postgresql import column_marks, directories
 from tests.contract.full_disk import fill
 from tests.contract.logical_servers import LOGICAL, dsn, open_on
 from tests.contract.pg_fixtures import BOOTSTRAP, CLOCK, Member, member, soon, stop_fast
@@ -76,7 +76,7 @@ def test_the_data_become_those_of_a_later_version_and_a_standby_is_cloned_from_t
 def test_a_failing_pg_upgrade_leaves_the_old_version_whole(old: Member, to: int) -> None:
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
-    shutil.rmtree(place.new_data(Path(old.section.data_dir)) / "pg_xact")
+    shutil.rmtree(directories.new_data(Path(old.section.data_dir)) / "pg_xact")
     with pytest.raises(ServerError, match="pg_upgrade failed"):
         on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert beside(old) == [] and serves(old) != to
@@ -202,16 +202,16 @@ def test_after_a_crash_at_any_rename_the_data_are_all_of_one_version(
         with monkeypatch.context() as patched:
             steps = number
             patched.setattr(Path, "rename", limited(Path.rename))
-            patched.setattr(place.files, "write", limited(place.files.write))
+            patched.setattr(directories.files, "write", limited(directories.files.write))
             try:
                 on_server.data_upgrade(old.server).upgrade(0, soon(240))
             except PowerFails:
                 pass
             else:
                 break
-        said = place.settle(on_server.data_upgrade(old.server).instance)
+        said = directories.settle(on_server.data_upgrade(old.server).instance)
         versions.append(serves(old))
-        assert said in ("", str(versions[-1])) and place.settle(on_server.data_upgrade(old.server).instance) == ""
+        assert said in ("", str(versions[-1])) and directories.settle(on_server.data_upgrade(old.server).instance) == ""
         if versions[-1] == to:
             break
     assert len(set(versions)) == 2, versions
@@ -222,7 +222,7 @@ def test_a_pg_upgrade_whose_agent_was_killed_is_ended_and_undone(old: Member, to
     """It would go on by itself, and link files of a server that runs again."""
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
-    work = place.work_dir(Path(old.section.data_dir))
+    work = directories.work_dir(Path(old.section.data_dir))
     child = os.fork()
     if child == 0:
         os.setsid()
@@ -231,12 +231,12 @@ def test_a_pg_upgrade_whose_agent_was_killed_is_ended_and_undone(old: Member, to
         finally:
             os._exit(0)
     until = soon(60)
-    while not any(place.new_data(Path(old.section.data_dir)).glob("postmaster.pid")) and soon(0) < until:
+    while not any(directories.new_data(Path(old.section.data_dir)).glob("postmaster.pid")) and soon(0) < until:
         CLOCK.sleep(Seconds(0.01))
     os.kill(child, signal.SIGKILL)
     os.waitpid(child, 0)
     assert work.exists()
-    assert place.settle(on_server.data_upgrade(old.server).instance) != str(to)
+    assert directories.settle(on_server.data_upgrade(old.server).instance) != str(to)
     assert beside(old) == [] and serves(old) != to
 
 
@@ -251,14 +251,14 @@ def test_a_full_disk_leaves_the_old_version_whole(bin_dir: Path, to: int, monkey
             one.sql("CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
             on_server.data_upgrade(one.server).prepare(to, soon(120))
             stop_fast(one)
-            filler, mark = disk / "filler", place.mark
+            filler, mark = disk / "filler", directories.mark
 
             def fill_once_begun(data_dir: Path, name: str, text: str = "") -> None:
                 mark(data_dir, name, text)
-                if name == place.BEGUN:
+                if name == directories.BEGUN:
                     fill(filler)
 
-            monkeypatch.setattr(place, "mark", fill_once_begun)
+            monkeypatch.setattr(directories, "mark", fill_once_begun)
             with pytest.raises(ServerError, match="No space left"):
                 on_server.data_upgrade(one.server).upgrade(0, soon(240))
             filler.unlink()
@@ -282,7 +282,7 @@ def test_a_tablespace_and_a_log_that_lie_elsewhere_are_upgraded_in_their_places(
     before = serves(old)
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
-    shutil.rmtree(place.new_data(data) / "pg_xact")
+    shutil.rmtree(directories.new_data(data) / "pg_xact")
     with pytest.raises(ServerError):
         on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert serves(old) == before and [path.name[:6] for path in space.iterdir()] == [f"PG_{before}_"]

@@ -11,7 +11,7 @@ from pgctl.model.server.server_state import DiskSpace, Phase
 from pgctl.postgresql import files
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.upgrade.agent import on_server
-from pgctl.upgrade.postgresql import place
+from pgctl.upgrade.postgresql import directories
 from tests.contract.pg_fixtures import Member, member, soon, stop_fast
 
 pytestmark = [pytest.mark.contract, pytest.mark.pg(">= 13")]
@@ -43,7 +43,7 @@ def test_a_server_changes_over_to_a_copy_and_gets_what_was_written_since(
 ) -> None:
     """Also where its pg_wal lies elsewhere. A copy that fails leaves nothing, and one that is not needed is removed."""
     data = Path(old.section.data_dir)
-    work = place.work_dir(data)
+    work = directories.work_dir(data)
     stop_fast(old)
     (data / "pg_wal").rename(data.parent / "wal")
     (data / "pg_wal").symlink_to(data.parent / "wal")

@@ -18,7 +18,7 @@ from pgctl.rest.operation import DryRun
 from pgctl.upgrade.agent import on_server
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.operations import CheckHost, RollBack, Upgrade
-from pgctl.upgrade.rules import fallback, parts
+from pgctl.upgrade.rules import assignment, fallback
 
 _POSSIBLE = Reply(200, "it is possible")
 _NO_STANDBY = "no standby both streams and may become the leader"
@@ -40,7 +40,7 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
     plan = UpgradePlan(request.to, request.way, leader=view.me, old=identifier, by=command.requested_by, former=former)
     if plan.method == LIVE:
         wanted = request.first
-        new_primary, copies = parts.assign(cluster, view.me, request.copies, [wanted] if wanted else None)
+        new_primary, copies = assignment.assign(cluster, view.me, request.copies, [wanted] if wanted else None)
         if new_primary is None:
             return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
         plan = plan._replace(
@@ -86,7 +86,7 @@ def roll_back(executor: CommandExecutor, command: Command[RollBack], view: View)
     """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
     cluster = executor.read_cluster()
     _former_version(cluster, view)
-    copies = parts.able_to_clone(cluster, (view.me, cluster.upgrade.keeper), command.body.copies)
+    copies = assignment.able_to_clone(cluster, (view.me, cluster.upgrade.keeper), command.body.copies)
     plan = cluster.upgrade.reversed(Step.FOLLOWING)._replace(by=command.requested_by, copies=copies)
     return _write(executor, cluster, plan, f"rollback to PostgreSQL {plan.to} requested")
 

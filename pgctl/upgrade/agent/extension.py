@@ -9,16 +9,16 @@ from pgctl.agent.shared.handlers import Handler
 from pgctl.model.server.server_state import ServerState
 from pgctl.upgrade import operations
 from pgctl.upgrade.agent import commands, jobs, own_restart
-from pgctl.upgrade.postgresql import place
+from pgctl.upgrade.postgresql import directories
 from pgctl.upgrade.rules import jobs as kinds
 
 
 def _with_marks(state: ServerState, data_dir: Path) -> ServerState:
     """Adds what the marks of an upgrade say, so that the rules can continue it after a restart of the agent."""
-    former = place.former_identifier(data_dir)
+    former = directories.former_identifier(data_dir)
     prepared, copy = (
-        (place.prepared_identifier(data_dir), place.copy_identifier(data_dir))
-        if place.work_dir(data_dir).exists()
+        (directories.prepared_identifier(data_dir), directories.copy_identifier(data_dir))
+        if directories.work_dir(data_dir).exists()
         else ("", "")
     )
     if not (former or prepared or copy):
@@ -52,5 +52,5 @@ EXTENSION = Extension(
         Handler(operations.FINISH, commands.end_rollback, commands.remove_former, check=commands.require_ended),
     ),
     probes=(_with_marks,),
-    cleanups=(partial(place.settle, keep_copy=True),),
+    cleanups=(partial(directories.settle, keep_copy=True),),
 )

@@ -16,7 +16,7 @@ from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.cli.rollback import LOSS_UNTIL_COPIED, WAIT_AS_SWITCHOVER
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.objects import Way
-from pgctl.upgrade.rules import parts as live_upgrade
+from pgctl.upgrade.rules import assignment as live_upgrade
 
 _BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""

@@ -7,7 +7,7 @@ from pgctl.model.features.upgrade import Step, UpgradePlan
 from pgctl.model.overview.forecast import Forecast, WritesWait, pooler_steps
 from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade.host_report import HostReport
-from pgctl.upgrade.rules import parts
+from pgctl.upgrade.rules import assignment
 
 WAIT_AS_SWITCHOVER = "Writes will pause for about as long as in a switchover."
 LOSS_UNTIL_COPIED = "No data will be lost, unless the new leader's host is lost before a standby has copied its data."
@@ -50,7 +50,7 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
     """Returns the forecast of a rollback. `have_space` are the members that have disk space for another copy."""
     plan = cluster.upgrade
     leader = cluster.leader_name or ""
-    copies = parts.able_to_clone(cluster, (leader, plan.keeper), have_space)
+    copies = assignment.able_to_clone(cluster, (leader, plan.keeper), have_space)
     others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
     late = f"Its data are copied to {', '.join(others)}"
     steps = (
@@ -65,7 +65,7 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
     missing = None if plan.keeper and plan.rollback_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
-    problems = tuple(filter(None, (missing, parts.stops_writes(cluster, copies, plan.keeper))))
+    problems = tuple(filter(None, (missing, assignment.stops_writes(cluster, copies, plan.keeper))))
     return Forecast("return", steps if plan.keeper else (), WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, problems)
 
 

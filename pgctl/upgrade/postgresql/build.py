@@ -18,7 +18,7 @@ from pgctl.postgresql.instance import Instance
 from pgctl.postgresql.process import controldata, postmasters, start
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-from pgctl.upgrade.postgresql import column_marks, definitions, place, publisher, sessions, subscriber, trial
+from pgctl.upgrade.postgresql import column_marks, definitions, directories, publisher, sessions, subscriber, trial
 from pgctl.upgrade.postgresql.definitions import Definitions, Recorded
 from pgctl.upgrade.postgresql.in_place import DataUpgrade
 from pgctl.upgrade.postgresql.publisher import Published
@@ -33,7 +33,7 @@ def build(instance: Instance, conf: ServerConfig, serving: Connect, major: int, 
     May be repeated, also after a crash of the agent. Raises ServerError; then the data are still the old version's.
     """
     upgrade = DataUpgrade(replace(instance, options=replace(instance.options, use_unix_socket=True)))
-    place.settle(instance)
+    directories.settle(instance)
     if files.known_major(instance.data_dir) == major:
         return
     if (instance.data_dir / "standby.signal").exists():
@@ -46,12 +46,12 @@ def build(instance: Instance, conf: ServerConfig, serving: Connect, major: int, 
         if not column_marks.known_to(programs.with_major(instance, major)):
             column_marks.remove(connect, until)
         upgrade.prepare(major, until)
-    place.remove(upgrade.upgrade(0, until))  # the leader still has the old data
+    directories.remove(upgrade.upgrade(0, until))  # the leader still has the old data
 
 
 def record_start(instance: Instance, published: Published, source_identifier: str) -> None:
     """Records where the local data end, and the system identifier of the server to follow. Raises ServerError."""
-    files.write(instance.data_dir / place.BEGINNING, json.dumps((*published, source_identifier)), 0o600)
+    files.write(instance.data_dir / directories.BEGINNING, json.dumps((*published, source_identifier)), 0o600)
 
 
 def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
@@ -61,7 +61,7 @@ def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
 
 def read_start(instance: Instance) -> Published:
     """Returns where the local data end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
-    text = files.read_versioned(instance.data_dir / place.BEGINNING)
+    text = files.read_versioned(instance.data_dir / directories.BEGINNING)
     if text is None:
         raise ServerError("it is not known where the data here end")
     position, databases, _ = json.loads(text)

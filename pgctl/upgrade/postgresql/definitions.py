@@ -1,9 +1,9 @@
 """Detects schema changes since the copy for the new version was made. Logical replication does not carry them over.
 
 Before its upgrade the copy has the serving server's version, so their catalogs are compared row by row. The comparison skips
-what maintenance changes, such as statistics and file numbers, and what `carried` copies. Each row counts for the object that
-owns it, such as a column for its table. Temporary objects are ignored. So are built-in objects, except those that can be
-granted or altered.
+what maintenance changes, such as statistics and file numbers, and what `unreplicated` copies. Each row counts for the object
+that owns it, such as a column for its table. Temporary objects are ignored. So are built-in objects, except those that can
+be granted or altered.
 
 Digests are kept in a file for as long as a rollback is possible, and pgctl may be updated meanwhile. So any change to what
 they cover needs a new `VERSION`, and the digests of earlier versions must remain computable.

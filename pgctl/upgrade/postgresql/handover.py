@@ -1,7 +1,7 @@
 """Compares the serving server with the other version's, and hands the cluster over to that.
 
 The long steps run while clients write: comparing the schema of all databases and the rows of all tables. Once writes
-have stopped, it waits for the last change, and `carried` copies the rest. Only the tables that kept differing are then
+have stopped, it waits for the last change, and `unreplicated` copies the rest. Only the tables that kept differing are then
 compared again. While clients write, each table and each advance of the replication renews the deadline.
 """
 
@@ -17,7 +17,7 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.objects import KINDS
-from pgctl.upgrade.postgresql import build, carried, definitions, publisher, rows, sessions, subscriber
+from pgctl.upgrade.postgresql import build, definitions, publisher, rows, sessions, subscriber, unreplicated
 from pgctl.upgrade.postgresql.meter import Meter, Report
 from pgctl.upgrade.postgresql.publisher import Published
 from pgctl.upgrade.postgresql.rows import Table
@@ -52,7 +52,7 @@ class Handover:
     _conf_loaded_at: object = None
     """When the serving server last read its configuration."""
     _schema_stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
-    _views: carried.Views = field(default_factory=dict)
+    _views: unreplicated.Views = field(default_factory=dict)
     """The materialized views, as they were when their content was carried over."""
     _tables_to_compare: dict[str, tuple[Table, ...]] = field(default_factory=dict)
     """Tables that have differed every time, by database: clients write to them all the time."""
@@ -65,7 +65,7 @@ class Handover:
         self._wait_for_changes(deadline, meter)
         subscriber.confirm_at_once(self.following.values(), deadline())
         meter.begin("refreshing materialized views")
-        self._views = carried.copy_while_writable(self.serving, self.following, deadline())
+        self._views = unreplicated.copy_while_writable(self.serving, self.following, deadline())
         self._tables_to_compare = {name: rows.tables(session, deadline()) for name, session in self.following.items()}
         self._require_same_row_counts(deadline(), meter)
         for _ in range(_COMPARISONS):
@@ -115,7 +115,7 @@ class Handover:
         sessions.require_none(_UNREPLICATED_KINDS, self.serving.items(), until, _WOULD_BE_LOST)
         if self._read_schema_stamps(until) != self._schema_stamps:
             self._compare_definitions(until)
-        carried.copy_after_writes_stop(self.serving, self.following, until, self._views)
+        unreplicated.copy_after_writes_stop(self.serving, self.following, until, self._views)
         if differing_by_database := self._differing_tables(until):
             tables = ", ".join(
                 f"{table.name} of {name}" for name, differing in differing_by_database.items() for table in differing

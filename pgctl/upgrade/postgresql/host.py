@@ -16,7 +16,7 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
-from pgctl.upgrade.postgresql import column_marks, place, sessions, trial
+from pgctl.upgrade.postgresql import column_marks, directories, sessions, trial
 
 _STATE = """SELECT current_setting('server_version_num')::int, pg_is_in_recovery(),
   (SELECT sum(pg_database_size(oid))::bigint FROM pg_database)"""
@@ -36,8 +36,8 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
         wanted = major or running // 10000
         room = files.disk_space(instance.data_dir)
         data_dir = instance.data_dir
-        kept = tuple(map(str, place.former_data_dirs(data_dir)))
-        why_not_replaceable = place.why_not_replaceable(data_dir, major)
+        kept = tuple(map(str, directories.former_data_dirs(data_dir)))
+        why_not_replaceable = directories.why_not_replaceable(data_dir, major)
         base_report = HostReport(free=room.free if room else 0, kept=kept, fixed=why_not_replaceable or "", size=size)
         if wanted == running // 10000:
             restart = _report_for_restart(old, running, pid, base_report, until)

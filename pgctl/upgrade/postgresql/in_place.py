@@ -1,7 +1,7 @@
 """Upgrades the data of the server on this host by pg_upgrade, with hard links in place of copies.
 
 Call `prepare` while the server runs. Then shut it down cleanly, call `upgrade`, and start it; `Instance.program` finds the
-new version's binaries. This module knows nothing of other members. `place` describes what a crash leaves.
+new version's binaries. This module knows nothing of other members. `directories` describes what a crash leaves.
 
 Source: PostgreSQL 17, pg_upgrade and pg_resetwal.
 """
@@ -26,7 +26,7 @@ from pgctl.primitives import file_versions
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, show_duration
 from pgctl.upgrade.host_report import PLUGINS
-from pgctl.upgrade.postgresql import column_marks, empty_data, place, sessions, trial
+from pgctl.upgrade.postgresql import column_marks, directories, empty_data, sessions, trial
 
 log = logging.getLogger(__name__)
 
@@ -56,23 +56,23 @@ class DataUpgrade:
         The server keeps running. Raises NotBegun if the upgrade is impossible; then nothing has changed.
         """
         instance = self.instance
-        place.check(instance.data_dir, major)
-        new = programs.with_major(instance, major).at(place.new_data(instance.data_dir))
+        directories.check(instance.data_dir, major)
+        new = programs.with_major(instance, major).at(directories.new_data(instance.data_dir))
         if programs.version_of(new, until) // 10000 != major:
             raise NotBegun(f"the binaries of PostgreSQL {major} are not on this host", hint="Install them.")
         try:
             with files.writing(instance.data_dir):
-                place.settle(instance)
-                place.work_dir(instance.data_dir).mkdir(mode=0o700)
+                directories.settle(instance)
+                directories.work_dir(instance.data_dir).mkdir(mode=0o700)
                 return self._prepare(new, major, until)
         except ServerError as error:
-            place.discard(instance.data_dir)
+            directories.discard(instance.data_dir)
             raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
 
     def _prepare(self, new: Instance, major: int, until: Instant) -> str:
         instance = self.instance
         old = instance.with_programs(programs.directory(instance))
-        wal = place.new_wal_dir(instance.data_dir, major)
+        wal = directories.new_wal_dir(instance.data_dir, major)
         if marked := column_marks.unknown_to(new, sessions.connect_local(instance, until), until):
             detail = f"in {', '.join(marked)}"
             raise ServerError(
@@ -95,8 +95,8 @@ class DataUpgrade:
         control = controldata.read(new)
         assert control is not None
         old_server = {"owner": owner, "locks": settings[_LOCKS]}
-        place.mark(instance.data_dir, place.OLD_SERVER, file_versions.dumps(old_server))
-        place.mark(instance.data_dir, place.IDENTIFIER, control.system_identifier)
+        directories.mark(instance.data_dir, directories.OLD_SERVER, file_versions.dumps(old_server))
+        directories.mark(instance.data_dir, directories.IDENTIFIER, control.system_identifier)
         return control.system_identifier
 
     def upgrade(self, timeline: int, until: Instant | None) -> Path:
@@ -105,7 +105,7 @@ class DataUpgrade:
         Returns where the old data are kept. Raises ServerError; the old data are then in place and complete.
         """
         instance = self.instance
-        if not place.prepared_identifier(instance.data_dir):
+        if not directories.prepared_identifier(instance.data_dir):
             raise NotBegun("no upgrade of the data has been prepared")
         control = controldata.read(instance)
         if control is None or control.state != "shut down" or postmasters.find(instance) is not None:
@@ -113,23 +113,23 @@ class DataUpgrade:
         try:
             with files.writing(instance.data_dir):
                 begun = instance.clock.now()
-                place.mark(instance.data_dir, place.BEGUN)
+                directories.mark(instance.data_dir, directories.BEGUN)
                 new = self._run_pg_upgrade(until)
                 log.info("pg_upgrade done  took=%s", show_duration(instance.clock.now() - begun, compact=True))
                 self._continue_timeline(new, control, max(timeline, control.last_timeline + 1), until)
                 _renew_slots(new)
-                place.carry_over(instance.data_dir.resolve(), new.data_dir)
-                place.sync(instance)
-                return place.exchange(instance.data_dir, instance.clock.wall())
+                directories.carry_over(instance.data_dir.resolve(), new.data_dir)
+                directories.sync(instance)
+                return directories.exchange(instance.data_dir, instance.clock.wall())
         except ServerError:
-            place.settle(instance)
+            directories.settle(instance)
             raise
 
     def _run_pg_upgrade(self, until: Instant | None) -> Instance:
         """Runs pg_upgrade. Returns the instance with the new data in its final place."""
         instance = self.instance
-        work = place.work_dir(self.instance.data_dir)
-        old_server = json.loads(files.read_versioned(work / place.OLD_SERVER) or "{}")
+        work = directories.work_dir(self.instance.data_dir)
+        old_server = json.loads(files.read_versioned(work / directories.OLD_SERVER) or "{}")
         major = files.known_major(work / "data")
         old = instance.with_programs(programs.directory(instance))
         new = programs.with_major(instance, major).at(work / "data")
@@ -141,7 +141,7 @@ class DataUpgrade:
             "--link",
             f"--old-options={' '.join(f'-c {name}={shlex.quote(value)}' for name, value in settings.items())}",
             f"--jobs={min(_MAX_JOBS, os.cpu_count() or 1)}",
-            *(("--no-sync",) if major >= _NO_SYNC_SINCE else ()),  # `place.sync` does it, in one go
+            *(("--no-sync",) if major >= _NO_SYNC_SINCE else ()),  # `directories.sync` does it, in one go
         ]
         done = trial.pg_upgrade(old, new, old_server["owner"], options, until, {})
         if not done.ok:
@@ -176,10 +176,10 @@ class DataUpgrade:
 
         The cluster cannot return to them once the new version has accepted writes.
         """
-        place.settle(self.instance)
-        former_dirs = place.former_data_dirs(self.instance.data_dir)
+        directories.settle(self.instance)
+        former_dirs = directories.former_data_dirs(self.instance.data_dir)
         for path in former_dirs:
-            place.remove(path)
+            directories.remove(path)
         return former_dirs
 
 

@@ -18,7 +18,7 @@ from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, Seconds, show_bytes
 from pgctl.upgrade.objects import OWN
-from pgctl.upgrade.postgresql import build, carried, definitions, place, publisher, sessions, subscriber, watch
+from pgctl.upgrade.postgresql import build, definitions, directories, publisher, sessions, subscriber, unreplicated, watch
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.postgresql.meter import Meter, Report
 from pgctl.upgrade.postgresql.sessions import Connect
@@ -103,7 +103,7 @@ class LiveUpgrade:
     def empty_unlogged(self, former: Upstream, until: Instant) -> None:
         """Empties the unlogged tables of the former version, before a rollback. Raises ServerError."""
         for _, conn in sessions.in_each_database(self._connect_remote(former, until), until):
-            carried.empty_unlogged(conn, until)
+            unreplicated.empty_unlogged(conn, until)
 
     def detach(self, until: Instant) -> None:
         """Makes the running former version independent of a primary that is lost. Raises ServerError."""
@@ -113,8 +113,8 @@ class LiveUpgrade:
             is_subscribed = subscriber.has_subscription(conn, until)
         if is_subscribed:
             for _, conn in sessions.in_each_database(connect_local, until):
-                carried.empty_unlogged(conn, until)
-                carried.advance_sequences(conn, until)
+                unreplicated.empty_unlogged(conn, until)
+                unreplicated.advance_sequences(conn, until)
         for _, conn in sessions.in_each_database(connect_local, until):
             subscriber.unsubscribe(conn, until)
 
@@ -147,8 +147,8 @@ class LiveUpgrade:
         """
         instance = self.instance
         data_dir = self.instance.data_dir
-        place.check(data_dir, major)
-        place.settle(instance)
+        directories.check(data_dir, major)
+        directories.settle(instance)
         with self._connect_remote(source, until)("") as conn:
             needed = int(conn.row(_TOTAL_SIZE, None, until)[0])
             room = files.disk_space(data_dir)
@@ -157,17 +157,17 @@ class LiveUpgrade:
             raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
         meter = self._meter()
         meter.begin("cloning", size=needed)
-        new = replace(programs.with_major(instance, major).at(place.new_data(data_dir)), progress=meter.read_clone)
+        new = replace(programs.with_major(instance, major).at(directories.new_data(data_dir)), progress=meter.read_clone)
         try:
             with files.writing(data_dir):
-                place.begin_copy(data_dir)
+                directories.begin_copy(data_dir)
                 clone.clone(new, source, ("basebackup",), in_haste=True)
                 identifier = controldata.identifier(new)
-                place.sync(instance)
-                place.mark(data_dir, place.COPY, identifier)
+                directories.sync(instance)
+                directories.mark(data_dir, directories.COPY, identifier)
         except ServerError:
             if not instance.cancelled():
-                place.discard(data_dir)
+                directories.discard(data_dir)
             raise
         return identifier
 
@@ -177,15 +177,15 @@ class LiveUpgrade:
         """
         try:
             leftovers.end_orphans(self.instance)
-            return str(place.exchange(self.instance.data_dir, self.instance.clock.wall()))
+            return str(directories.exchange(self.instance.data_dir, self.instance.clock.wall()))
         except ServerError:
-            place.settle(self.instance)
+            directories.settle(self.instance)
             raise
 
     def drop_copy(self) -> None:
         """Removes the copy, or the prepared directory, of an upgrade that was given up. Raises ServerError."""
-        if place.copy_identifier(self.instance.data_dir) or place.prepared_identifier(self.instance.data_dir):
-            place.settle(self.instance)
+        if directories.copy_identifier(self.instance.data_dir) or directories.prepared_identifier(self.instance.data_dir):
+            directories.settle(self.instance)
 
     # --- helpers ------------------------------------------------------------------------------------------------------
 

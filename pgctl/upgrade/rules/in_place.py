@@ -30,7 +30,7 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.wal import timelines
 from pgctl.primitives.units import show_bytes
-from pgctl.upgrade.rules import parts
+from pgctl.upgrade.rules import assignment
 from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeData
 from pgctl.verdict import availability
 
@@ -63,7 +63,7 @@ def general_blocker(view: ReadView, upgrade: UpgradePlan) -> str | None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.cluster.failover_request is not None:
         return "a switchover or failover is requested"
-    return parts.stops_writes(view.cluster, upgrade.copies, upgrade.new_primary)
+    return assignment.stops_writes(view.cluster, upgrade.copies, upgrade.new_primary)
 
 
 def reason_to_wait(view: ReadView) -> str | None:

@@ -4,14 +4,14 @@ import json
 
 import pytest
 
-from pgctl.upgrade.postgresql import build, definitions, place
+from pgctl.upgrade.postgresql import build, definitions, directories
 from tests import released_files
 from tests.released_files import LINE, OBJECT, OF_UPGRADE, RELEASED, instance
 
 DEFINITIONS = {"shop": {"table public.t": "0" * 32}, "": {"role postgres": "1" * 32}}
 READ = {
     "data/pgctl.upgrade.json": (
-        lambda at: (*build.read_start(instance(at)), place.former_identifier(at / "data")),
+        lambda at: (*build.read_start(instance(at)), directories.former_identifier(at / "data")),
         (50331648, ("postgres", "shop"), "7001"),
     ),
     "data/pgctl.definitions.json": (lambda at: build.read_schema(instance(at)).databases, DEFINITIONS),
@@ -19,8 +19,8 @@ READ = {
 LATER = {
     "data/pgctl.upgrade.json": (OBJECT, lambda at: build.read_start(instance(at))),
     "data/pgctl.definitions.json": (OBJECT, lambda at: build.read_schema(instance(at))),
-    "data.upgrade/like.json": (OBJECT, lambda at: place.settle(instance(at))),
-    "data.upgrade/begun": (LINE, lambda at: place.settle(instance(at))),
+    "data.upgrade/like.json": (OBJECT, lambda at: directories.settle(instance(at))),
+    "data.upgrade/begun": (LINE, lambda at: directories.settle(instance(at))),
 }
 
 

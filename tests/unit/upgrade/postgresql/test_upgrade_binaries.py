@@ -18,7 +18,7 @@ from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import NotBegun
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.host_report import HostReport
-from pgctl.upgrade.postgresql import place, trial
+from pgctl.upgrade.postgresql import directories, trial
 
 
 @pytest.fixture
@@ -203,16 +203,16 @@ def test_data_that_cannot_change_places_are_refused_before_anything_is_done(
     data, space = instance.data_dir, tmp_path / "space"
     for path in (data / "pg_wal", data / "pg_tblspc", space / "PG_17_202406281"):
         path.mkdir(parents=True)
-    place.check(data, 17)
+    directories.check(data, 17)
     with monkeypatch.context() as patched:
         patched.setattr(os.path, "ismount", lambda path: Path(path) == data / "pg_wal")
         with pytest.raises(NotBegun, match="a volume of its own"):
-            place.check(data, 17)
+            directories.check(data, 17)
     (data / "pg_tblspc" / "16384").symlink_to(space)
-    place.check(data, 18)
+    directories.check(data, 18)
     with pytest.raises(NotBegun, match="files of PostgreSQL 17 already"):
-        place.check(data, 17)
+        directories.check(data, 17)
     (data / "own").mkdir()
     (data / "pg_tblspc" / "16385").symlink_to(data / "own")
     with pytest.raises(NotBegun, match="lies in the data directory"):
-        place.check(data, 18)
+        directories.check(data, 18)
