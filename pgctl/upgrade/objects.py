@@ -11,23 +11,23 @@ from typing import NamedTuple
 
 from pgctl.model.features.upgrade import SLOT_PREFIX
 
-_NEW_ACLITEM = 16
+_NEW_ACLITEM_SINCE = 16
 """The first version with the new storage format of the type aclitem."""
-KEEPS_REPLICATION = 17
+KEEPS_REPLICATION_SINCE = 17
 """The first version from which pg_upgrade carries over subscriptions, and logical slots with consumers."""
-_SAFE_PATH = 17
+_SAFE_PATH_SINCE = 17
 """The first version that runs REFRESH, REINDEX and ANALYZE with an empty search_path."""
-KEPT_KEY = "has a primary key"
+PRIMARY_KEY_DETAIL = "has a primary key"
 """The detail that a query gives for a table whose replica identity can be its primary key."""
 _IDLE = "not in use"
 """The detail that a query gives for a slot without a consumer."""
-_SHOWN = 10
+_MAX_NAMES_SHOWN = 10
 """The most names that a finding lists."""
-_OF = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
-_QUALIFIED = re.compile(r'("(?:[^"]|"")*"|[^\s.,"]+)\.(?:"(?:[^"]|"")*"|[^\s.,"]+)')
+_PART_OF_TABLE = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
+_SCHEMA_OF_NAME = re.compile(r'("(?:[^"]|"")*"|[^\s.,"]+)\.(?:"(?:[^"]|"")*"|[^\s.,"]+)')
 
 
-class Way(StrEnum):
+class Method(StrEnum):
     """The upgrade method that an object prevents."""
 
     LIVE = "live"
@@ -35,13 +35,13 @@ class Way(StrEnum):
     BOTH = "both"
 
 
-def _unstable(running: int, to: int, detail: str) -> bool:
+def _is_misread_column(running: int, to: int, detail: str) -> bool:
     """Whether the new version would misread the values of such a column."""
-    return not detail.startswith("aclitem") or running < _NEW_ACLITEM <= to
+    return not detail.startswith("aclitem") or running < _NEW_ACLITEM_SINCE <= to
 
 
-def _idle(running: int, _to: int, detail: str) -> bool:
-    return running >= KEEPS_REPLICATION and _IDLE in detail
+def _is_idle_slot(running: int, _to: int, detail: str) -> bool:
+    return running >= KEEPS_REPLICATION_SINCE and _IDLE in detail
 
 
 class Fix(NamedTuple):
@@ -56,11 +56,11 @@ class Fix(NamedTuple):
         return f"; but {self.consequence}" if self.consequence else ""
 
 
-class Kind(NamedTuple):
+class ObjectKind(NamedTuple):
     id: str
-    what: str
+    description: str
     """As in "shop has large objects"."""
-    way: Way
+    method: Method
     risk: str
     sql: str
     """Returns a name and a detail for each such object in a database, and reads only catalogs.
@@ -76,64 +76,77 @@ class Kind(NamedTuple):
     consequence: str = ""
     undo: str = ""
     """As in `Fix`. A script lists the statements that have an undo."""
-    stops: bool = True
+    is_error: bool = True
     """Whether it is an error, not a warning."""
-    kept_from: int = 99
+    carried_over_since: int = 99
     """The first major version from which pg_upgrade carries them over."""
-    breaks_with: int = 99
+    broken_since: int = 99
     """The first major version on which they no longer work, however it is reached."""
-    check: str = ""
+    check_id: str = ""
     """The id of the finding, if that is not `id`."""
-    counts: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
+    is_obstacle: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
     """Whether an object with this detail prevents the upgrade between these major versions."""
-    new: bool = False
+    may_appear_meanwhile: bool = False
     """Whether clients may create one during a live upgrade, which then ends. Another check finds new tables and the like."""
 
     def query(self, seconds: int = 0) -> str:
         return self.sql.replace("{seconds}", str(seconds))
 
-    def prevents(self, running: int, to: int) -> Way:
+    def blocked_method(self, running: int, to: int) -> Method:
         """The method that they prevent between these major versions."""
-        return Way.BOTH if running < self.breaks_with <= to else Way.LIVE if running >= self.kept_from else self.way
+        return (
+            Method.BOTH
+            if running < self.broken_since <= to
+            else Method.LIVE
+            if running >= self.carried_over_since
+            else self.method
+        )
 
     def fix(self, name: str, detail: str = "") -> Fix:
         """The fix for one object."""
-        parts = _OF.fullmatch(name)
+        parts = _PART_OF_TABLE.fullmatch(name)
         part, whole = parts.groups() if parts else (name, "")
-        schemas = ", ".join(dict.fromkeys([*_QUALIFIED.findall(detail), "public"]))
-        words = {"name": name, "text": _literal(name), "part": part, "whole": whole, "detail": detail, "schemas": schemas}
+        schemas = ", ".join(dict.fromkeys([*_SCHEMA_OF_NAME.findall(detail), "public"]))
+        words = {
+            "name": name,
+            "text": _sql_literal(name),
+            "part": part,
+            "whole": whole,
+            "detail": detail,
+            "schemas": schemas,
+        }
         return Fix(self.statement.format(**words), self.consequence, self.undo.format(**words))
 
 
-def _literal(text: str) -> str:
+def _sql_literal(text: str) -> str:
     """The text as an SQL literal. Uses dollar quotes if possible, because a shell would consume single quotes."""
     return f"$${text}$$" if "$" not in text else "'" + text.replace("'", "''") + "'"
 
 
-def listed(names: Sequence[str]) -> str:
+def show_names(names: Sequence[str]) -> str:
     """The first names, and how many more there are."""
-    more = f" and {len(names) - _SHOWN} more" if len(names) > _SHOWN else ""
-    return ", ".join(names[:_SHOWN]) + more
+    more = f" and {len(names) - _MAX_NAMES_SHOWN} more" if len(names) > _MAX_NAMES_SHOWN else ""
+    return ", ".join(names[:_MAX_NAMES_SHOWN]) + more
 
 
 SUBSCRIPTION = "pgctl_upgrade"
 """The name of the subscription that a live upgrade creates."""
-OWN = "c.oid >= 16384 AND c.relnamespace <> 'information_schema'::regnamespace"
-NAME = "(c.relnamespace::regnamespace || '.' || quote_ident(c.relname))"
+IS_USER_RELATION = "c.oid >= 16384 AND c.relnamespace <> 'information_schema'::regnamespace"
+QUALIFIED_NAME = "(c.relnamespace::regnamespace || '.' || quote_ident(c.relname))"
 """By the query's snapshot. A cast to regclass gives a bare number for a table that a client has dropped meanwhile."""
-OWN_TABLES = f"FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = '{{}}' AND {OWN}"
+USER_TABLES = f"FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = '{{}}' AND {IS_USER_RELATION}"
 HAS_DATA = f"""SELECT 'yes', ''
-WHERE EXISTS (SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence = 'p' AND {OWN})"""
+WHERE EXISTS (SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence = 'p' AND {IS_USER_RELATION})"""
 """Returns a row if the database has data that a live upgrade must replicate."""
 
-KEY = "EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate AND i.{})"
-HAS_KEY = f"""CASE c.relreplident WHEN 'd' THEN {KEY.format("indisprimary")}
-  WHEN 'i' THEN {KEY.format("indisreplident")} ELSE false END"""
+HAS_INDEX = "EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate AND i.{})"
+HAS_KEY = f"""CASE c.relreplident WHEN 'd' THEN {HAS_INDEX.format("indisprimary")}
+  WHEN 'i' THEN {HAS_INDEX.format("indisreplident")} ELSE false END"""
 """Whether the subscriber can find the rows of the table `c` by a key. A deferrable or invalid one does not qualify."""
 
 # Follows dependencies, and calls in the text of functions, from the objects that {} selects. A function with a search_path
 # of its own passes that on to those it calls. A quoted name is mostly a string.
-_UNQUALIFIED = r"""
+_FUNCTIONS_WITH_UNQUALIFIED_NAMES = r"""
 WITH RECURSIVE pathless AS (
   SELECT p.oid, p.prosrc FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
   WHERE p.oid >= 16384 AND l.lanname IN ('sql', 'plpgsql')
@@ -158,10 +171,10 @@ SELECT p.oid::regprocedure::text, string_agg(DISTINCT schema::regnamespace || '.
 FROM called p JOIN named ON CASE WHEN strpos(lower(p.prosrc), lower(name)) > 0 THEN p.prosrc ~* concat(
   '(^|[^.[:alnum:]_$"])', before, regexp_replace(name, '([^[:alnum:]_])', '\\\1', 'g'), after) END
 GROUP BY p.oid ORDER BY 1"""
-_OF_WRITES = """SELECT tableoid, oid FROM pg_constraint WHERE contype = 'c'
+_EVALUATED_BY_WRITES = """SELECT tableoid, oid FROM pg_constraint WHERE contype = 'c'
   UNION ALL SELECT f.tableoid, f.oid FROM pg_attrdef f JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
   WHERE a.attgenerated <> ''"""
-_OF_MAINTENANCE = "SELECT tableoid, oid FROM pg_class WHERE relkind IN ('m', 'i', 'I')"
+_EVALUATED_BY_MAINTENANCE = "SELECT tableoid, oid FROM pg_class WHERE relkind IN ('m', 'i', 'I')"
 _SET_PATH = (
     "name the schemas in each, or set those that it uses: {}", "ALTER FUNCTION {name} SET search_path = {schemas}",
     "the function no longer finds what is in other schemas of its caller's search_path, and is not inlined",
@@ -175,71 +188,71 @@ WHERE slot_type = 'logical' AND NOT temporary AND database = current_database() 
 AND NOT starts_with(slot_name, '{SLOT_PREFIX}')
 ORDER BY 1"""
 
-KINDS = (
-    Kind(
-        "prepared-transaction", "prepared transactions", Way.BOTH, "pg_upgrade refuses them.",
+OBJECT_KINDS = (
+    ObjectKind(
+        "prepared-transaction", "prepared transactions", Method.BOTH, "pg_upgrade refuses them.",
         """SELECT gid, 'since ' || prepared::timestamp(0) || ', by ' || owner
 FROM pg_prepared_xacts
 WHERE database = current_database() AND prepared <= now() - make_interval(secs => {seconds}) ORDER BY 1""",
-        "end each, by COMMIT PREPARED or: {}", "ROLLBACK PREPARED {text}", new=True,
+        "end each, by COMMIT PREPARED or: {}", "ROLLBACK PREPARED {text}", may_appear_meanwhile=True,
     ),
-    Kind(
-        "reg-column", "columns that hold numbers of catalog entries, which change", Way.BOTH, "pg_upgrade refuses them.",
-        f"""SELECT quote_ident(a.attname) || ' of ' || {NAME}, format_type(a.atttypid, NULL)
+    ObjectKind(
+        "reg-column", "columns that hold numbers of catalog entries, which change", Method.BOTH, "pg_upgrade refuses them.",
+        f"""SELECT quote_ident(a.attname) || ' of ' || {QUALIFIED_NAME}, format_type(a.atttypid, NULL)
 FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
-WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'm') AND {OWN}
+WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'm') AND {IS_USER_RELATION}
   AND a.atttypid IN ('regcollation'::regtype, 'regconfig'::regtype, 'regdictionary'::regtype, 'regnamespace'::regtype,
                      'regoper'::regtype, 'regoperator'::regtype, 'regproc'::regtype, 'regprocedure'::regtype,
                      'aclitem'::regtype, 'aclitem[]'::regtype)
 ORDER BY 1""",
         "for each, and back afterwards: {}", "ALTER TABLE {whole} ALTER COLUMN {part} TYPE text",
         "the table is locked and rewritten, and queries get text", "ALTER TABLE {whole} ALTER COLUMN {part} TYPE {detail} "
-        "USING {part}::{detail}", counts=_unstable,
+        "USING {part}::{detail}", is_obstacle=_is_misread_column,
     ),
-    Kind(
-        "logical-slot", "logical slots", Way.BOTH, "Their consumers miss changes.",
+    ObjectKind(
+        "logical-slot", "logical slots", Method.BOTH, "Their consumers miss changes.",
         _SLOTS,
         "let their consumers catch up and stop them, then: {}; afterwards set them up again",
-        "SELECT pg_drop_replication_slot({text})", kept_from=KEEPS_REPLICATION, new=True,
+        "SELECT pg_drop_replication_slot({text})", carried_over_since=KEEPS_REPLICATION_SINCE, may_appear_meanwhile=True,
     ),
-    Kind(
-        "idle-slot", "logical slots without a consumer", Way.IN_PLACE, "pg_upgrade refuses them.", _SLOTS,
-        "start the consumer, or, if there is none any more: {}", "SELECT pg_drop_replication_slot({text})", counts=_idle,
+    ObjectKind(
+        "idle-slot", "logical slots without a consumer", Method.IN_PLACE, "pg_upgrade refuses them.", _SLOTS,
+        "start the consumer, or, if there is none any more: {}", "SELECT pg_drop_replication_slot({text})", is_obstacle=_is_idle_slot,
     ),
-    Kind(
-        "subscription", "subscriptions to other clusters", Way.BOTH, "They end, and the publisher keeps its log.",
+    ObjectKind(
+        "subscription", "subscriptions to other clusters", Method.BOTH, "They end, and the publisher keeps its log.",
         f"""SELECT quote_ident(subname), '' FROM pg_subscription
 WHERE subname <> '{SUBSCRIPTION}' AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
 ORDER BY 1""",
-        "drop each, and make it again afterwards: {}", "DROP SUBSCRIPTION {name}", kept_from=KEEPS_REPLICATION, new=True,
+        "drop each, and make it again afterwards: {}", "DROP SUBSCRIPTION {name}", carried_over_since=KEEPS_REPLICATION_SINCE, may_appear_meanwhile=True,
     ),
-    Kind(
-        "unqualified-name", "functions of tables that do not name schemas", Way.LIVE,
+    ObjectKind(
+        "unqualified-name", "functions of tables that do not name schemas", Method.LIVE,
         "Replication stops: it has an empty search_path.",
-        _UNQUALIFIED.format(_OF_WRITES), *_SET_PATH,
+        _FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_WRITES), *_SET_PATH,
     ),
-    Kind(
-        "unqualified-in-maintenance", "functions of materialized views or indexes that do not name schemas", Way.LIVE,
-        f"Replication has an empty search_path, and from {_SAFE_PATH} on so have REFRESH, REINDEX and ANALYZE.",
-        _UNQUALIFIED.format(_OF_MAINTENANCE), *_SET_PATH, breaks_with=_SAFE_PATH, check="unqualified-name",
+    ObjectKind(
+        "unqualified-in-maintenance", "functions of materialized views or indexes that do not name schemas", Method.LIVE,
+        f"Replication has an empty search_path, and from {_SAFE_PATH_SINCE} on so have REFRESH, REINDEX and ANALYZE.",
+        _FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_MAINTENANCE), *_SET_PATH, broken_since=_SAFE_PATH_SINCE, check_id="unqualified-name",
     ),
-    Kind(
-        "open-transaction", "transactions that have been open for more than a minute", Way.LIVE,
+    ObjectKind(
+        "open-transaction", "transactions that have been open for more than a minute", Method.LIVE,
         "The upgrade waits for their end, and gives up.",
         """SELECT pid::text, concat_ws(', ', 'process of ' || usename, state, 'since ' || xact_start::timestamp(0))
 FROM pg_stat_activity
 WHERE datname = current_database() AND backend_xid IS NOT NULL AND xact_start < now() - interval '1 min'
 ORDER BY xact_start""",
-        "end each in its session, or: {}", "SELECT pg_terminate_backend({name})", stops=False,
+        "end each in its session, or: {}", "SELECT pg_terminate_backend({name})", is_error=False,
     ),
-    Kind(
-        "large-object", "large objects", Way.LIVE, "Changes of them are not replicated.",
+    ObjectKind(
+        "large-object", "large objects", Method.LIVE, "Changes of them are not replicated.",
         "SELECT count(*) || ' in pg_largeobject_metadata', '' FROM pg_largeobject_metadata HAVING count(*) > 0",
         "move them into columns of type bytea, and remove them: {}; vacuumlo removes those that are not used",
-        "SELECT lo_unlink(oid) FROM pg_largeobject_metadata", new=True,
+        "SELECT lo_unlink(oid) FROM pg_largeobject_metadata", may_appear_meanwhile=True,
     ),
-    Kind(
-        "replica-trigger", "triggers for replicated changes", Way.LIVE,
+    ObjectKind(
+        "replica-trigger", "triggers for replicated changes", Method.LIVE,
         "What they do would be done twice on the new version.",
         """SELECT quote_ident(tgname) || ' on ' || tgrelid::regclass,
   CASE tgenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END FROM pg_trigger
@@ -248,8 +261,8 @@ WHERE tgenabled IN ('A', 'R') AND NOT tgisinternal ORDER BY 1""",
         "the trigger fires on every ordinary write, and on no replicated one",
         "ALTER TABLE {whole} ENABLE {detail} TRIGGER {part}",
     ),
-    Kind(
-        "event-trigger", "event triggers that pgctl's sessions would fire", Way.LIVE,
+    ObjectKind(
+        "event-trigger", "event triggers that pgctl's sessions would fire", Method.LIVE,
         "What they write would be on one version alone.",
         """SELECT quote_ident(evtname), CASE evtenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA'
   ELSE 'ENABLE' END
@@ -257,8 +270,8 @@ FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') OR (evtenabled = 'O' AND ev
         "meanwhile, for each: {}", "ALTER EVENT TRIGGER {name} DISABLE", "the trigger no longer fires",
         "ALTER EVENT TRIGGER {name} {detail}",
     ),
-    Kind(
-        "writable-setting", "settings that turn default_transaction_read_only off", Way.LIVE,
+    ObjectKind(
+        "writable-setting", "settings that turn default_transaction_read_only off", Method.LIVE,
         "Their clients would take the server of the other version for the primary.",
         """SELECT concat_ws(' IN ', 'ROLE ' || nullif(setrole, 0)::regrole, 'DATABASE ' || quote_ident(datname),
   CASE WHEN setrole = 0 AND setdatabase = 0 THEN 'ROLE ALL' END), ''
@@ -268,17 +281,17 @@ WHERE s ~* '^default_transaction_read_only=(of|f|n|0)'
         "meanwhile, for each: {}", "ALTER {name} RESET default_transaction_read_only",
         "its sessions are read-only if another setting says so", "ALTER {name} SET default_transaction_read_only = off",
     ),
-    Kind(
-        "forced-policy", "tables whose policies hold for the owner, too", Way.LIVE, "Their changes are not replicated.",
-        f"SELECT {NAME}, '' {OWN_TABLES.format('p')} AND relrowsecurity AND relforcerowsecurity ORDER BY 1",
+    ObjectKind(
+        "forced-policy", "tables whose policies hold for the owner, too", Method.LIVE, "Their changes are not replicated.",
+        f"SELECT {QUALIFIED_NAME}, '' {USER_TABLES.format('p')} AND relrowsecurity AND relforcerowsecurity ORDER BY 1",
         "meanwhile, for each: {}", "ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY",
         "the table's owner sees and changes all rows, such as those of other tenants",
         "ALTER TABLE {name} FORCE ROW LEVEL SECURITY",
     ),
-    Kind(
-        "unlogged", "unlogged tables", Way.LIVE, "They are empty afterwards, as after a failover.",
-        f"SELECT {NAME}, '' {OWN_TABLES.format('u')} ORDER BY 1",
-        "where the content is needed: {}", "ALTER TABLE {name} SET LOGGED", stops=False,
+    ObjectKind(
+        "unlogged", "unlogged tables", Method.LIVE, "They are empty afterwards, as after a failover.",
+        f"SELECT {QUALIFIED_NAME}, '' {USER_TABLES.format('u')} ORDER BY 1",
+        "where the content is needed: {}", "ALTER TABLE {name} SET LOGGED", is_error=False,
     ),
 )  # fmt: skip
 """In the order in which a script fixes them."""

@@ -7,7 +7,7 @@ import pgctl
 from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.primitives.units import show_list
 
-_RENEWALS = {
+_PROXY_RESTARTS = {
     "haproxy": ("reload", "Sessions continue, and new ones get the new program"),
     "keepalived": ("restart", "If that host has the virtual address, the sessions through it may end"),
     "pgbouncer": ("restart", "The sessions through that pooler end, and it takes no new ones for up to 10 s"),
@@ -25,27 +25,27 @@ class AgentRelease(NamedTuple):
     """Why pgctl cannot restart this agent."""
 
     @property
-    def before_1(self) -> bool:
+    def is_before_1_0(self) -> bool:
         return self.running.startswith("0.")
 
     @property
     def outdated(self) -> bool:
         """An agent from before 1.0 is older than this program, at least."""
-        return self.running != self.installed if self.installed else self.before_1
+        return self.running != self.installed if self.installed else self.is_before_1_0
 
     def __str__(self) -> str:
         newer = f"{self.installed} is installed" if self.installed else f"this is {pgctl.__version__}"
         return f"pgctl {self.running}, and {newer}"
 
 
-def agent(answer: PeerStatus) -> AgentRelease:
+def agent_release(answer: PeerStatus) -> AgentRelease:
     """It is empty for Patroni, and for an agent that did not answer."""
     return AgentRelease(answer.report.pgctl_version or "", answer.report.installed or "")
 
 
-def proxies(answers: Collection[PeerStatus]) -> Iterator[tuple[str, str]]:
+def proxy_problems(answers: Collection[PeerStatus]) -> Iterator[tuple[str, str]]:
     """Yields the problem and the fix for each kind of proxy that an update has replaced. The operator chooses the time."""
-    for program, (verb, cost) in _RENEWALS.items():
+    for program, (verb, cost) in _PROXY_RESTARTS.items():
         if names := sorted(each.name for each in answers if program in (each.report.replaced_proxies or ())):
             yield (
                 f"{program} on {show_list(names)} still runs a binary that an update has replaced",

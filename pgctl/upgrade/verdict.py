@@ -11,10 +11,10 @@ from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
 
-def _agents(reading: Reading) -> Iterator[Finding]:
+def _outdated_agents(reading: Reading) -> Iterator[Finding]:
     names_by_release: dict[outdated.AgentRelease, list[str]] = {}
     for answer in reading.answers:
-        if (release := outdated.agent(answer)).outdated:
+        if (release := outdated.agent_release(answer)).outdated:
             names_by_release.setdefault(release, []).append(answer.name)
     for release, names in names_by_release.items():
         restart = reading.how_to_update_agents()
@@ -26,7 +26,7 @@ def _agents(reading: Reading) -> Iterator[Finding]:
         )
 
 
-def _servers(reading: Reading) -> Iterator[Finding]:
+def _outdated_servers(reading: Reading) -> Iterator[Finding]:
     if names := sorted(answer.name for answer in reading.answers if answer.report.new_binaries):
         yield Finding(
             f"{_still_running('server', names)} binaries that an update has replaced",
@@ -35,8 +35,8 @@ def _servers(reading: Reading) -> Iterator[Finding]:
         )
 
 
-def _proxies(reading: Reading) -> Iterator[Finding]:
-    for problem, remedy in outdated.proxies(reading.answers):
+def _outdated_proxies(reading: Reading) -> Iterator[Finding]:
+    for problem, remedy in outdated.proxy_problems(reading.answers):
         yield Finding(problem, "its program was installed after it had started", remedy)
 
 
@@ -47,10 +47,10 @@ def _still_running(program: str, names: Sequence[str]) -> str:
     return f"the {program}s of {show_list(names)} still run"
 
 
-def _lines(reading: Reading) -> Iterator[tuple[str, str]]:
+def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
     if reading.cluster is not None and (note := upgrade_status.note(reading.cluster)) is not None:
         yield "Upgrade", note
-    for finding in (*_agents(reading), *_servers(reading), *_proxies(reading)):
+    for finding in (*_outdated_agents(reading), *_outdated_servers(reading), *_outdated_proxies(reading)):
         yield "Update", f"{finding.problem}: {finding.remedy}"
     if reading.cluster is not None and behaviours.pending(reading.cluster.settings):
         yield "Update", f"changes to the proxies wait for your consent: {reading.command('upgrade')}"
@@ -60,10 +60,20 @@ _CANNOT_LOAD = "It may fail to load the new libraries, and a standby then cannot
 EXTENSION = Extension(
     (
         Check(
-            "outdated-agent", Severity.WARNING, "It lacks the fixes of the later release.", _agents, after="agent-version"
+            "outdated-agent",
+            Severity.WARNING,
+            "It lacks the fixes of the later release.",
+            _outdated_agents,
+            after="agent-version",
         ),
-        Check("outdated-server", Severity.WARNING, _CANNOT_LOAD, _servers, after="server-version"),
-        Check("outdated-proxy", Severity.WARNING, "It lacks the fixes of the update.", _proxies, after="server-version"),
+        Check("outdated-server", Severity.WARNING, _CANNOT_LOAD, _outdated_servers, after="server-version"),
+        Check(
+            "outdated-proxy",
+            Severity.WARNING,
+            "It lacks the fixes of the update.",
+            _outdated_proxies,
+            after="server-version",
+        ),
     ),
-    _lines,
+    _status_lines,
 )

@@ -103,7 +103,7 @@ def confirmed(of: Connect) -> None:
 def move_sequences(one: Connect, other: Connect) -> None:
     for name in DATABASES:
         with one(name) as here, other(name) as there:
-            unreplicated.carry_sequences({name: here}, {name: there}, soon())
+            unreplicated.copy_sequences({name: here}, {name: there}, soon())
             assert unreplicated.sequence_values(here, soon()) == unreplicated.sequence_values(there, soon())
 
 
@@ -128,7 +128,7 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
         late = transaction(old, 2_000_000)
         instance = instance_of(first)
         for _ in range(2):  # as after an agent was killed
-            build.build(instance, standby, serving, to, soon(240))
+            build.upgrade_standby(instance, standby, serving, to, soon(240))
         begins = build.read_start(instance)
         assert begins.databases == DATABASES
         first.server.start(first.primary_conf(postgresql=LOGICAL), deadline=soon())
@@ -146,8 +146,8 @@ def test_a_new_version_has_every_row_once_and_so_has_the_old_one_afterwards(tmp_
             wait_for(lambda: clients.number > 100, what="the clients to write")
             number = clients.end()
             old.server.reload()
-            handover.complete(soon())
-            handover.release(soon())
+            handover.transfer_last_changes(soon())
+            handover.drop_subscriptions(soon())
         assert same(serving, following) == []
 
         old.sql("CREATE ROLE somebody")
@@ -206,7 +206,7 @@ MAINTENANCE = (
 def test_every_changed_definition_is_named_and_maintenance_changes_none(alone: Member) -> None:
     def both() -> dict[str, str]:
         with open_on(alone)("") as conn:
-            return {**definitions.of_database(conn, soon()), **definitions.of_cluster(conn, soon())}
+            return {**definitions.read_database(conn, soon()), **definitions.read_globals(conn, soon())}
 
     before = both()
     with closing(psycopg2.connect(dsn(alone, "postgres"))) as session, session.cursor() as cursor:
@@ -214,10 +214,10 @@ def test_every_changed_definition_is_named_and_maintenance_changes_none(alone: M
         cursor.execute("CREATE TEMP TABLE passing (id serial PRIMARY KEY, note text)")
         for statement in MAINTENANCE:
             alone.sql(statement)
-        assert definitions.changed(before, both()) == ()
+        assert definitions.changed_objects(before, both()) == ()
     for statement, name in CHANGES.items():
         alone.sql(statement)
-        found, before = definitions.changed(before, now := both()), now
+        found, before = definitions.changed_objects(before, now := both()), now
         assert any(each.startswith(name) for each in found), (statement, found)
 
 
@@ -226,7 +226,7 @@ def test_rows_that_differ_are_found_in_small_and_large_tables(alone: Member) -> 
     alone.sql("CREATE TABLE public.wide AS SELECT n, repeat('x', 40) FROM generate_series(1, 20000) n")
     with open_on(alone)("") as conn:
         found = {table.name: table for table in rows.tables(conn, soon())}
-        assert found["public.parts_1"].latest == "day DESC, id DESC" and "public.parts" not in found
+        assert found["public.parts_1"].latest_first == "day DESC, id DESC" and "public.parts" not in found
         for statement, name in {
             "UPDATE public.plain SET note = 'other' WHERE id = 19999": "public.plain",
             "INSERT INTO public.parts VALUES (1, 1)": "public.parts_1",
@@ -250,7 +250,7 @@ def test_large_tables_have_as_many_rows_but_for_those_that_are_written_meanwhile
                     for statement in written:
                         conn.rows(statement, None, soon())
 
-            return rows.same_row_count(one, other, wide, CLOCK, caught_up, soon())
+            return rows.row_counts_agree(one, other, wide, CLOCK, caught_up, soon())
 
         def wait_for_statistics(count: int) -> None:
             """Rows that are reported late would count as written meanwhile."""
@@ -259,7 +259,7 @@ def test_large_tables_have_as_many_rows_but_for_those_that_are_written_meanwhile
                 CLOCK.sleep(Seconds(0.1))
 
         wait_for_statistics(20000)
-        assert wide.large and same()
+        assert wide.is_large and same()
         assert same("INSERT INTO public.wide SELECT n FROM generate_series(1, 50) n", "DELETE FROM public.wide WHERE n = 7")
         wait_for_statistics(20052)
         other.rows("DELETE FROM public.wide WHERE n = 5", None, soon())

@@ -34,7 +34,7 @@ def test_digests_of_every_release_show_a_change_and_nothing_else(tmp_path, pg_bi
             texts = (json.dumps(first), json.dumps(second), definitions.dumps(second))
 
             def compare(text):
-                definitions.require_same(definitions.loads("file", text), lambda: [("postgres", conn)], soon())
+                definitions.require_unchanged(definitions.loads("file", text), lambda: [("postgres", conn)], soon())
 
             for text in texts:
                 compare(text)

@@ -76,7 +76,7 @@ def test_the_data_become_those_of_a_later_version_and_a_standby_is_cloned_from_t
 def test_a_failing_pg_upgrade_leaves_the_old_version_whole(old: Member, to: int) -> None:
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
-    shutil.rmtree(directories.new_data(Path(old.section.data_dir)) / "pg_xact")
+    shutil.rmtree(directories.new_data_dir(Path(old.section.data_dir)) / "pg_xact")
     with pytest.raises(ServerError, match="pg_upgrade failed"):
         on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert beside(old) == [] and serves(old) != to
@@ -111,7 +111,7 @@ def test_the_mark_on_columns_is_removed_from_a_copy(old: Member) -> None:
     for column, options in (("both_set", "{n_distinct=5,pg_attver=22117640}"), ("marked", "{pg_attver=1}")):
         old.sql(f"UPDATE pg_attribute SET attoptions = '{options}' WHERE attname = '{column}'")
     old.sql("ALTER TABLE public.marked ALTER set_only SET (n_distinct = 7)")
-    column_marks.remove(open_on(old), soon(30))
+    column_marks.remove_from_catalogs(open_on(old), soon(30))
     marked = "attrelid = 'public.marked'::regclass AND attoptions IS NOT NULL"
     left = f"SELECT attname, attoptions::text FROM pg_attribute WHERE {marked}"
     assert sorted(old.sql(left)) == [("both_set", "{n_distinct=5}"), ("set_only", "{n_distinct=7}")]
@@ -122,7 +122,7 @@ def test_no_mark_is_taken_from_a_server_that_serves(old: Member, to: int) -> Non
     old.sql("CREATE TYPE public.pair AS (a int, b int)")
     old.sql("UPDATE pg_attribute SET attoptions = '{pg_attver=1}' WHERE attrelid = 'public.pair'::regclass")
     upgrade = on_server.data_upgrade(old.server)
-    known = column_marks.known_to(programs.with_major(upgrade.instance, to))
+    known = column_marks.is_supported_by(programs.with_major(upgrade.instance, to))
     with nullcontext() if known else pytest.raises(NotBegun, match="does not know the mark of row types: in postgres"):
         upgrade.prepare(to, soon(120))
     assert old.sql("SELECT DISTINCT attoptions::text FROM pg_attribute WHERE attrelid = 'public.pair'::regclass") == [
@@ -149,7 +149,7 @@ def test_consumers_of_logical_slots_get_every_change_once(old: Member, to: int, 
         old.sql(f"INSERT INTO public.kept SELECT generate_series({first}, {first + 9})")
 
     upgrade = on_server.data_upgrade(old.server)
-    column_marks.remove(open_on(old), soon(30))  # as of minor versions that make none
+    column_marks.remove_from_catalogs(open_on(old), soon(30))  # as of minor versions that make none
     write(1001)
     upgrade.prepare(to, soon(120))
     stop_fast(old)
@@ -209,9 +209,9 @@ def test_after_a_crash_at_any_rename_the_data_are_all_of_one_version(
                 pass
             else:
                 break
-        said = directories.settle(on_server.data_upgrade(old.server).instance)
+        said = directories.clean_up(on_server.data_upgrade(old.server).instance)
         versions.append(serves(old))
-        assert said in ("", str(versions[-1])) and directories.settle(on_server.data_upgrade(old.server).instance) == ""
+        assert said in ("", str(versions[-1])) and directories.clean_up(on_server.data_upgrade(old.server).instance) == ""
         if versions[-1] == to:
             break
     assert len(set(versions)) == 2, versions
@@ -231,12 +231,12 @@ def test_a_pg_upgrade_whose_agent_was_killed_is_ended_and_undone(old: Member, to
         finally:
             os._exit(0)
     until = soon(60)
-    while not any(directories.new_data(Path(old.section.data_dir)).glob("postmaster.pid")) and soon(0) < until:
+    while not any(directories.new_data_dir(Path(old.section.data_dir)).glob("postmaster.pid")) and soon(0) < until:
         CLOCK.sleep(Seconds(0.01))
     os.kill(child, signal.SIGKILL)
     os.waitpid(child, 0)
     assert work.exists()
-    assert directories.settle(on_server.data_upgrade(old.server).instance) != str(to)
+    assert directories.clean_up(on_server.data_upgrade(old.server).instance) != str(to)
     assert beside(old) == [] and serves(old) != to
 
 
@@ -251,14 +251,14 @@ def test_a_full_disk_leaves_the_old_version_whole(bin_dir: Path, to: int, monkey
             one.sql("CREATE TABLE public.kept AS SELECT generate_series(1, 1000) AS id")
             on_server.data_upgrade(one.server).prepare(to, soon(120))
             stop_fast(one)
-            filler, mark = disk / "filler", directories.mark
+            filler, mark = disk / "filler", directories.write_mark
 
             def fill_once_begun(data_dir: Path, name: str, text: str = "") -> None:
                 mark(data_dir, name, text)
-                if name == directories.BEGUN:
+                if name == directories.BEGUN_MARK:
                     fill(filler)
 
-            monkeypatch.setattr(directories, "mark", fill_once_begun)
+            monkeypatch.setattr(directories, "write_mark", fill_once_begun)
             with pytest.raises(ServerError, match="No space left"):
                 on_server.data_upgrade(one.server).upgrade(0, soon(240))
             filler.unlink()
@@ -282,7 +282,7 @@ def test_a_tablespace_and_a_log_that_lie_elsewhere_are_upgraded_in_their_places(
     before = serves(old)
     on_server.data_upgrade(old.server).prepare(to, soon(120))
     stop_fast(old)
-    shutil.rmtree(directories.new_data(data) / "pg_xact")
+    shutil.rmtree(directories.new_data_dir(data) / "pg_xact")
     with pytest.raises(ServerError):
         on_server.data_upgrade(old.server).upgrade(0, soon(240))
     assert serves(old) == before and [path.name[:6] for path in space.iterdir()] == [f"PG_{before}_"]

@@ -102,7 +102,7 @@ def pair(tmp_path: Path, bin_dir: Path, to: int) -> Iterator[tuple[Member, Membe
         publisher.publish(serving, CLOCK, soon())
         run(old, "BEGIN; INSERT INTO public.item VALUES (1000); PREPARE TRANSACTION 'early'")
         instance = instance_of(first)
-        build.build(instance, standby, serving, to, soon(240))
+        build.upgrade_standby(instance, standby, serving, to, soon(240))
         run(old, "COMMIT PREPARED 'early'")
         first.server.start(first.primary_conf(postgresql=CONF), deadline=soon())
         subscriber.subscribe(open_on(first), partial(dsn, old), build.read_start(instance), soon())
@@ -124,7 +124,7 @@ def test_views_passwords_and_transaction_ids_are_carried_over_there_and_back(pai
             publisher.publish(open_on(new), CLOCK, soon())
             begins = publisher.choose_start(open_on(new), soon())
             instance = Instance(old.section, "test", old.name, CLOCK, {})
-            found = definitions.of_all(sessions.in_each_database(open_on(new), soon()), soon())
+            found = definitions.read_all(sessions.in_each_database(open_on(new), soon()), soon())
             build.record_schema(instance, found)
             subscriber.subscribe(open_on(old), partial(dsn, new), begins, soon())
         rows = [f"INSERT INTO public.item VALUES ({number * 100 + n})" for n in range(10)]
@@ -137,12 +137,12 @@ def test_views_passwords_and_transaction_ids_are_carried_over_there_and_back(pai
             assert first.sql(VIEWS) == [(number * 10 + 1, 11 if number > 1 else 0, number * 10 + 1)]
             run(serving, "REFRESH MATERIALIZED VIEW CONCURRENTLY public.listed", f"ALTER ROLE somebody PASSWORD '{number}'")
             serving.server.reload()
-            handover.complete(soon(120))
+            handover.transfer_last_changes(soon(120))
             assert first.sql(VIEWS) == serving.sql(VIEWS) == [(number * 10 + 1,) * 3]
             assert first.sql(PASSWORD) == serving.sql(PASSWORD)
             assert first.sql(PAIRS) == serving.sql(PAIRS) == [("(1,x)", number * 10 + 1)]
             assert first.sql(NEXT) > serving.sql(NEXT), "no transaction has a lower id than one before"
-            handover.release(soon())
+            handover.drop_subscriptions(soon())
 
 
 def test_a_subscription_goes_on_with_the_new_password_of_its_role(pair: tuple[Member, Member]) -> None:
@@ -154,7 +154,7 @@ def test_a_subscription_goes_on_with_the_new_password_of_its_role(pair: tuple[Me
         def source(database: str) -> str:
             return make_dsn(dsn(serving, database), user="follower", password=password)
 
-        subscriber.subscribe(open_on(first), source, publisher.Published(Lsn(1), ("postgres",)), soon())
+        subscriber.subscribe(open_on(first), source, publisher.SubscriptionStart(Lsn(1), ("postgres",)), soon())
 
     def arrives(wanted: int, seconds: float) -> bool:
         until = soon(seconds)
@@ -187,7 +187,7 @@ def test_changes_of_tables_without_a_usable_key_arrive_once_they_are_mended(pair
         handover = hand_over(stack, old, first)
         handover.compare(soon(120))
         old.server.reload()
-        handover.complete(soon(120))
+        handover.transfer_last_changes(soon(120))
     number = "SELECT count(*) FROM {}"
     for table in ("plain", '"Odd name"', "late", "ONLY public.doc", "sub_doc", "place", "shown", "shown_key", "own"):
         where = table if "public" in table else f"public.{table}"
@@ -258,9 +258,9 @@ def test_a_slot_and_a_prepared_transaction_that_came_meanwhile_are_named(pair: t
         handover.compare(soon(120))
         old.sql("SELECT pg_create_logical_replication_slot('feed', 'test_decoding')")
         with pytest.raises(ServerError, match=r"postgres has logical slots, which would be lost: feed"):
-            handover.check_objects(soon())
+            handover.require_same_objects(soon())
         old.sql("SELECT pg_drop_replication_slot('feed')")
         run(old, "BEGIN; INSERT INTO public.item VALUES (7); PREPARE TRANSACTION 'it''s mine'")
         old.server.reload()
         with pytest.raises(ServerError, match=r"postgres has prepared transactions, which would be lost: it's mine"):
-            handover.complete(soon(120))
+            handover.transfer_last_changes(soon(120))

@@ -53,7 +53,7 @@ class Handover:
         self.first = first
         self._starts = first.starts
 
-    approach = complete = staticmethod(nothing)
+    wait_for_low_lag = transfer_last_changes = staticmethod(nothing)
 
     def compare(self, until: float) -> None:
         self._local.work(0.2, 2.0)
@@ -62,7 +62,7 @@ class Handover:
             raise ServerError("the new version does not follow")
         self._starts = self.first.starts
 
-    def release(self, until: float) -> None:
+    def drop_subscriptions(self, until: float) -> None:
         server, first = self._local.model, self.first
         _require_link(self._local, first, server)
         if first.starts != self._starts or first.phase is not Phase.PRIMARY or server.control != "shut down":
@@ -100,18 +100,18 @@ class LiveUpgrade:
         self._local.model.published = False
         self._local.work(0.1, 2.0)
 
-    follow_back = follow
+    follow_for_rollback = follow
 
     def watch(self, until: float) -> None:
         while not self._local.cancelled() and self._local.is_running():
             sleep(0.2)
 
     @contextmanager
-    def handover(self, first: Upstream, until: float, *, returns: bool) -> Iterator[Handover]:
+    def handover(self, first: Upstream, until: float, *, is_rollback: bool) -> Iterator[Handover]:
         self._local.need_disk_space()
         yield Handover(self._local, self._servers[first.name])
 
-    def begin_rollback(self, handover: Handover, until: float) -> None:
+    def record_rollback_start(self, handover: Handover, until: float) -> None:
         server = self._local.model
         handover.first.published = True
         server.made_of = (server.identifier, handover.first.identifier or "")

@@ -33,7 +33,7 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
     """Writes the plan. The leader's cycles carry it out, or give it up, for example if a standby lags."""
     request = command.body
     cluster = executor.read_cluster()
-    if (why := _blocker(cluster, view, request.to)) is not None:
+    if (why := _upgrade_blocker(cluster, view, request.to)) is not None:
         return Reply(409, why)
     former = (view.server.version or 0) // 10000
     identifier = view.server.system_identifier or ""
@@ -46,7 +46,9 @@ def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) ->
         plan = plan._replace(
             new_primary=new_primary, copies=copies, rollback_member=view.me if request.way_back else "", format=FORMAT
         )
-    return _POSSIBLE if request.dry_run else _write(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
+    return (
+        _POSSIBLE if request.dry_run else _write_plan(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
+    )
 
 
 def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
@@ -60,7 +62,7 @@ def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> R
     if not plan.revocable or plan.stops_for_pg_upgrade(view.me) or (view.busy and not plan.fault):
         return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
     plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}") or plan
-    return _POSSIBLE if command.body.dry_run else _write(executor, view.cluster, plan, plan.fault)
+    return _POSSIBLE if command.body.dry_run else _write_plan(executor, view.cluster, plan, plan.fault)
 
 
 def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
@@ -72,12 +74,12 @@ def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -
     lost = view.cluster.upgrade
     why = f"{lost.new_primary} was lost with PostgreSQL {lost.to}, and {by} gave it up"
     plan = lost.fallen_back(FORCED, why)._replace(by=by)
-    return _POSSIBLE if command.body.dry_run else _write(executor, view.cluster, plan, plan.fault)
+    return _POSSIBLE if command.body.dry_run else _write_plan(executor, view.cluster, plan, plan.fault)
 
 
 def check_rollback(services: SharedServices, command: Command[DryRun]) -> str:
     """Asks the servers whether a rollback is possible."""
-    former = _former_version(services.store.read(budget=Seconds(10.0)), services.published_state.last_view)
+    former = _require_rollback_server(services.store.read(budget=Seconds(10.0)), services.published_state.last_view)
     on_server.live_upgrade(services.server).check_rollback(former, command.deadline)
     return "the cluster could roll back"
 
@@ -85,10 +87,10 @@ def check_rollback(services: SharedServices, command: Command[DryRun]) -> str:
 def roll_back(executor: CommandExecutor, command: Command[RollBack], view: View) -> Reply:
     """Requests the rollback to the former version, whose server has received all writes since the upgrade."""
     cluster = executor.read_cluster()
-    _former_version(cluster, view)
-    copies = assignment.able_to_clone(cluster, (view.me, cluster.upgrade.keeper), command.body.copies)
+    _require_rollback_server(cluster, view)
+    copies = assignment.standbys_able_to_clone(cluster, (view.me, cluster.upgrade.keeper), command.body.copies)
     plan = cluster.upgrade.reversed(Step.FOLLOWING)._replace(by=command.requested_by, copies=copies)
-    return _write(executor, cluster, plan, f"rollback to PostgreSQL {plan.to} requested")
+    return _write_plan(executor, cluster, plan, f"rollback to PostgreSQL {plan.to} requested")
 
 
 def require_ended(change: ChangeRequest[None]) -> None:
@@ -106,7 +108,7 @@ def end_rollback(executor: CommandExecutor, command: Command[None], view: View) 
     if view.cluster.leader_name != view.me or plan.step != Step.DONE or not has_rollback:
         return None
     ended = plan._replace(rollback_step=Step.GIVEN_UP, fault="", by=command.requested_by)
-    reply = _write(executor, view.cluster, ended, f"{plan.keeper} gets PostgreSQL {plan.to}")
+    reply = _write_plan(executor, view.cluster, ended, f"{plan.keeper} gets PostgreSQL {plan.to}")
     return reply if plan.keeper else None
 
 
@@ -115,14 +117,14 @@ def remove_former(services: SharedServices, _command: Command[None]) -> str:
     return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
 
 
-def _write(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, message: str) -> Reply:
+def _write_plan(executor: CommandExecutor, cluster: Cluster, plan: UpgradePlan, message: str) -> Reply:
     written = executor.store.write_upgrade(plan, expect=cluster.revision("upgrade"), budget=executor.budget())
     if isinstance(written, Rejected):
         return Reply(409, f"another upgrade was requested meanwhile: {written.reason}")
     return Reply(202, message)
 
 
-def _former_version(cluster: Cluster, view: View) -> Upstream:
+def _require_rollback_server(cluster: Cluster, view: View) -> Upstream:
     """Returns the server that the cluster can roll back to now. Raises Refused."""
     plan = cluster.upgrade
     if (why := _general_blocker(cluster, view)) is not None:
@@ -136,7 +138,7 @@ def _former_version(cluster: Cluster, view: View) -> Upstream:
     return server
 
 
-def _blocker(cluster: Cluster, view: View, to: int) -> str | None:
+def _upgrade_blocker(cluster: Cluster, view: View, to: int) -> str | None:
     running = (view.server.version or 0) // 10000
     if (why := _general_blocker(cluster, view)) is not None:
         return why

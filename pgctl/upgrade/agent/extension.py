@@ -13,7 +13,7 @@ from pgctl.upgrade.postgresql import directories
 from pgctl.upgrade.rules import jobs as kinds
 
 
-def _with_marks(state: ServerState, data_dir: Path) -> ServerState:
+def _add_upgrade_marks(state: ServerState, data_dir: Path) -> ServerState:
     """Adds what the marks of an upgrade say, so that the rules can continue it after a restart of the agent."""
     former = directories.former_identifier(data_dir)
     prepared, copy = (
@@ -43,7 +43,7 @@ EXTENSION = Extension(
     },
     handlers=(
         Handler(operations.CHECK_HOST, beside_loop=commands.check_host, turn=operations.UPGRADE.path),
-        Handler(operations.RESTART_AGENT, beside_loop=own_restart.answer),
+        Handler(operations.RESTART_AGENT, beside_loop=own_restart.restart_if_outdated),
         Handler(operations.CANCEL, in_loop=commands.cancel),
         Handler(operations.FALL_BACK, in_loop=commands.fall_back),
         Handler(operations.CHECK_ROLLBACK, beside_loop=commands.check_rollback),
@@ -51,6 +51,6 @@ EXTENSION = Extension(
         Handler(operations.UPGRADE, in_loop=commands.upgrade),
         Handler(operations.FINISH, commands.end_rollback, commands.remove_former, check=commands.require_ended),
     ),
-    probes=(_with_marks,),
-    cleanups=(partial(directories.settle, keep_copy=True),),
+    probes=(_add_upgrade_marks,),
+    cleanups=(partial(directories.clean_up, keep_copy=True),),
 )

@@ -27,20 +27,20 @@ from pgctl.upgrade.rules.jobs import (
 
 log = logging.getLogger(__name__)
 
-_PREPARE_WITHIN = 600.0
-_CLEAR_UP_WITHIN = 60.0
-_BUILD_WITHIN = 86400.0
+_STEP_TIMEOUT = 600.0
+_SHORT_STEP_TIMEOUT = 60.0
+_LONG_STEP_TIMEOUT = 86400.0
 """Seconds for one step that shows no progress, such as pg_upgrade, or counting the rows of one table."""
-_HAND_OVER_WITHIN = 5.0
+_HANDOVER_TIMEOUT = 5.0
 """Seconds for which clients wait at most for a new major version to receive all changes; then the old one continues."""
 
 
 def prepare(steps: Steps, job: PrepareUpgrade) -> str:
-    return f"identifier={data_upgrade(steps.server).prepare(job.to, steps.after(_PREPARE_WITHIN))}"
+    return f"identifier={data_upgrade(steps.server).prepare(job.to, steps.after(_STEP_TIMEOUT))}"
 
 
 def upgrade_data(steps: Steps, job: UpgradeData) -> str:
-    steps.server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
+    steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
     with steps.clients_waiting():
         steps.shut_down(job.timeout)
         kept = data_upgrade(steps.server).upgrade(job.timeline, None)
@@ -50,41 +50,43 @@ def upgrade_data(steps: Steps, job: UpgradeData) -> str:
 # --- live -------------------------------------------------------------------------------------------------------------
 
 
-def _report(steps: Steps, progress: UpgradeProgress) -> None:
+def _report_progress(steps: Steps, progress: UpgradeProgress) -> None:
     steps.change(lambda state: replace(state, upgrade=progress, message=str(progress)))
     steps.wake()
 
 
 def publish(steps: Steps, _job: PublishUpgrade) -> None:
-    live_upgrade(steps.server).publish(steps.after(_PREPARE_WITHIN))
+    live_upgrade(steps.server).publish(steps.after(_STEP_TIMEOUT))
 
 
 def unpublish(steps: Steps, _job: UnpublishUpgrade) -> None:
-    live_upgrade(steps.server).unpublish(steps.after(_CLEAR_UP_WITHIN))
+    live_upgrade(steps.server).unpublish(steps.after(_SHORT_STEP_TIMEOUT))
     live_upgrade(steps.server).drop_copy()
 
 
 def build(steps: Steps, job: BuildUpgrade) -> None:
-    steps.server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
-    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN), patient=True)
-    live_upgrade(steps.server, partial(_report, steps)).build(job.conf, job.source, job.to, steps.after(_BUILD_WITHIN))
+    steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
+    steps.server.stop(StopMode.FAST, deadline=steps.after(_STEP_TIMEOUT), patient=True)
+    live_upgrade(steps.server, partial(_report_progress, steps)).build(
+        job.conf, job.source, job.to, steps.after(_LONG_STEP_TIMEOUT)
+    )
 
 
 def follow(steps: Steps, job: FollowUpgrade) -> None:
     server = steps.server
     if not server.is_running():
         if job.timeline:
-            data_upgrade(server).begin_timeline(job.timeline, steps.after(_PREPARE_WITHIN))
-        steps.start(job.conf, steps.after(_PREPARE_WITHIN))
-    if job.former:
-        live_upgrade(server).follow_back(job.source, steps.after(_PREPARE_WITHIN))
+            data_upgrade(server).begin_timeline(job.timeline, steps.after(_STEP_TIMEOUT))
+        steps.start(job.conf, steps.after(_STEP_TIMEOUT))
+    if job.is_former_version:
+        live_upgrade(server).follow_for_rollback(job.source, steps.after(_STEP_TIMEOUT))
     else:
-        live_upgrade(server, partial(_report, steps)).follow(job.source, steps.after(_BUILD_WITHIN))
+        live_upgrade(server, partial(_report_progress, steps)).follow(job.source, steps.after(_LONG_STEP_TIMEOUT))
 
 
 def watch(steps: Steps, _job: WatchUpgrade) -> None:
     try:
-        live_upgrade(steps.server).watch(steps.after(_CLEAR_UP_WITHIN))
+        live_upgrade(steps.server).watch(steps.after(_SHORT_STEP_TIMEOUT))
     except ServerError:
         if not steps.cancelled() and steps.server.is_running():  # the rules start a server that has ended
             raise
@@ -93,36 +95,38 @@ def watch(steps: Steps, _job: WatchUpgrade) -> None:
 def fall_back(steps: Steps, job: FallBack) -> None:
     """Leaves the server stopped: it is promoted as a standby is, to a timeline that nobody has used."""
     if steps.server.is_running():
-        steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN), patient=True)
-    steps.start(job.conf, steps.after(_PREPARE_WITHIN))
-    live_upgrade(steps.server).detach(steps.after(_BUILD_WITHIN))
-    steps.server.stop(StopMode.FAST, deadline=steps.after(_PREPARE_WITHIN), patient=True)
+        steps.server.stop(StopMode.FAST, deadline=steps.after(_STEP_TIMEOUT), patient=True)
+    steps.start(job.conf, steps.after(_STEP_TIMEOUT))
+    live_upgrade(steps.server).detach(steps.after(_LONG_STEP_TIMEOUT))
+    steps.server.stop(StopMode.FAST, deadline=steps.after(_STEP_TIMEOUT), patient=True)
 
 
 def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
     """Does the slow steps before clients have to wait. After a failure clients can connect again."""
     server = steps.server
-    until = steps.after(_BUILD_WITHIN)
-    with live_upgrade(server, partial(_report, steps)).handover(job.first, until, returns=job.returns) as handover:
+    until = steps.after(_LONG_STEP_TIMEOUT)
+    with live_upgrade(server, partial(_report_progress, steps)).handover(
+        job.new_primary, until, is_rollback=job.is_rollback
+    ) as handover:
         handover.compare(until)
-        if job.keep_former:
-            live_upgrade(server).prepare_rollback(job.first, steps.after(_PREPARE_WITHIN))
-        if job.returns:
-            live_upgrade(server).empty_unlogged(job.first, steps.after(_PREPARE_WITHIN))
-        server.checkpoint(deadline=steps.after(_PREPARE_WITHIN))
-        handover.approach(steps.after(_BUILD_WITHIN))
+        if job.keep_rollback:
+            live_upgrade(server).prepare_rollback(job.new_primary, steps.after(_STEP_TIMEOUT))
+        if job.is_rollback:
+            live_upgrade(server).empty_unlogged(job.new_primary, steps.after(_STEP_TIMEOUT))
+        server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
+        handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))
         steps.take(Owns.SERVER)
-        log.info("clients are disconnected for the switchover to %s", job.first.name)
+        log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
         server.write_conf(replace(job.conf, closed=True), reload=False)
         try:
             with steps.clients_waiting():
                 steps.cut_off()
                 server.reload()
-                handover.complete(steps.after(_HAND_OVER_WITHIN))
+                handover.transfer_last_changes(steps.after(_HANDOVER_TIMEOUT))
                 server.stop(StopMode.FAST, deadline=steps.after(job.timeout), patient=True)
-                handover.release(steps.after(_HAND_OVER_WITHIN))
-                if job.keep_former:
-                    live_upgrade(server).begin_rollback(handover, steps.after(_HAND_OVER_WITHIN))
+                handover.drop_subscriptions(steps.after(_HANDOVER_TIMEOUT))
+                if job.keep_rollback:
+                    live_upgrade(server).record_rollback_start(handover, steps.after(_HANDOVER_TIMEOUT))
         except ServerError:
             if server.is_running():
                 server.write_conf(job.conf, reload=True)
@@ -130,8 +134,8 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
 
 
 def copy(steps: Steps, job: CopyUpgrade) -> str:
-    until = steps.after(_BUILD_WITHIN)
-    return f"identifier={live_upgrade(steps.server, partial(_report, steps)).copy(job.source, job.to, until)}"
+    until = steps.after(_LONG_STEP_TIMEOUT)
+    return f"identifier={live_upgrade(steps.server, partial(_report_progress, steps)).copy(job.source, job.to, until)}"
 
 
 def drop_copy(steps: Steps, _job: DropUpgradeCopy) -> None:

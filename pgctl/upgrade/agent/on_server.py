@@ -34,4 +34,4 @@ def report(server: Server, major: int | None, budget: Seconds, cancelled: Cancel
     if postmaster is None:
         raise ServerError("the server does not run")
     instance = replace(server.configured(), cancelled=cancelled)
-    return host.report(instance, postmaster.pid, major, instance.after(budget))
+    return host.inspect_host(instance, postmaster.pid, major, instance.after(budget))

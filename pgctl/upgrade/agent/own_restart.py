@@ -22,7 +22,7 @@ from pgctl.setup import host
 from pgctl.upgrade.outdated import AgentRelease
 
 
-def why_not(pid: int, processes: str = "/proc") -> str | None:
+def restart_blocker(pid: int, processes: str = "/proc") -> str | None:
     """Why no agent would follow if this process ended; None if one would."""
     name = units.service_of_process(pid, processes) or AGENT
     try:
@@ -34,11 +34,11 @@ def why_not(pid: int, processes: str = "/proc") -> str | None:
     return None if "Restart=always" in unit else "its unit lacks Restart=always"
 
 
-def answer(_services: SharedServices, command: Command[DryRun]) -> AgentRelease:
+def restart_if_outdated(_services: SharedServices, command: Command[DryRun]) -> AgentRelease:
     """Reports the releases. Unless it is a dry run, an outdated agent then ends, perhaps before its answer has left."""
     release = AgentRelease(pgctl.__version__, updates.installed_version())
     if release.outdated:
-        release = release._replace(problem=why_not(os.getpid()) or "")
+        release = release._replace(problem=restart_blocker(os.getpid()) or "")
         if not release.problem and not command.body.dry_run:
             os.kill(os.getpid(), signal.SIGTERM)
     return release
@@ -46,7 +46,7 @@ def answer(_services: SharedServices, command: Command[DryRun]) -> AgentRelease:
 
 def main(words: list[str]) -> int:
     pid = data_dir_lock.agent_pid(os.getcwd())
-    if (problem := why_not(pid)) is not None:
+    if (problem := restart_blocker(pid)) is not None:
         sys.stderr.write(f"pgctl: the agent of this server cannot be restarted: {problem}\n")
         return ExitCode.FAILED
     if not words:

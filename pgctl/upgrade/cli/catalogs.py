@@ -3,13 +3,22 @@
 Source: PostgreSQL 17, pg_upgrade (check.c says in its messages what it refuses) and 29.8 Logical Replication, Restrictions.
 """
 
-from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KEPT_KEY, KEY, KINDS, NAME, OWN, OWN_TABLES
+from pgctl.upgrade.objects import (
+    HAS_DATA,
+    HAS_INDEX,
+    HAS_KEY,
+    IS_USER_RELATION,
+    OBJECT_KINDS,
+    PRIMARY_KEY_DETAIL,
+    QUALIFIED_NAME,
+    USER_TABLES,
+)
 
-_OWN_COLUMNS = f"""FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
-WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND {OWN} AND a.attnum > 0 AND NOT a.attisdropped"""
+_USER_COLUMNS = f"""FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
+WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND {IS_USER_RELATION} AND a.attnum > 0 AND NOT a.attisdropped"""
 
 QUERIES = {
-    "replica-identity": f"""SELECT {NAME}, '' {OWN_TABLES.format("p")}
+    "replica-identity": f"""SELECT {QUALIFIED_NAME}, '' {USER_TABLES.format("p")}
   AND c.relreplident <> 'f' AND NOT {HAS_KEY} ORDER BY 1""",
     # Without a key the subscriber compares whole rows with equality operators. Types such as json have none, nor have
     # their domains and arrays.
@@ -24,16 +33,16 @@ incomparable AS (
     SELECT FROM pg_opclass o JOIN pg_am m ON m.oid = o.opcmethod
     WHERE m.amname IN ('btree', 'hash') AND o.opcdefault AND (o.opcintype = t.oid OR EXISTS (
       SELECT FROM pg_cast WHERE (castsource, casttarget, castmethod, castcontext) = (t.oid, o.opcintype, 'b', 'i')))))
-SELECT {NAME}, string_agg(quote_ident(attname) || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum)
-{_OWN_COLUMNS} AND a.attgenerated = '' AND a.atttypid IN (SELECT type FROM incomparable)
-  AND NOT {HAS_KEY} AND NOT (c.relreplident = 'f' AND {KEY.format("indisprimary")})
+SELECT {QUALIFIED_NAME}, string_agg(quote_ident(attname) || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum)
+{_USER_COLUMNS} AND a.attgenerated = '' AND a.atttypid IN (SELECT type FROM incomparable)
+  AND NOT {HAS_KEY} AND NOT (c.relreplident = 'f' AND {HAS_INDEX.format("indisprimary")})
 GROUP BY 1 ORDER BY 1""",
-    "generated": f"""SELECT DISTINCT {NAME},
-  CASE WHEN {KEY.format("indisprimary")} THEN '{KEPT_KEY}' END
-{_OWN_COLUMNS} AND a.attgenerated <> '' AND NOT {HAS_KEY} ORDER BY 1""",
+    "generated": f"""SELECT DISTINCT {QUALIFIED_NAME},
+  CASE WHEN {HAS_INDEX.format("indisprimary")} THEN '{PRIMARY_KEY_DETAIL}' END
+{_USER_COLUMNS} AND a.attgenerated <> '' AND NOT {HAS_KEY} ORDER BY 1""",
     # Generated values are not sent, so a key that includes one identifies no row on the subscriber.
-    "generated-keys": f"""SELECT {NAME}, string_agg(quote_ident(attname), ', ' ORDER BY attnum)
-{_OWN_COLUMNS} AND a.attgenerated <> '' AND EXISTS (
+    "generated-keys": f"""SELECT {QUALIFIED_NAME}, string_agg(quote_ident(attname), ', ' ORDER BY attnum)
+{_USER_COLUMNS} AND a.attgenerated <> '' AND EXISTS (
   SELECT FROM pg_index i WHERE i.indrelid = c.oid AND a.attnum = ANY (i.indkey)
   AND CASE c.relreplident WHEN 'i' THEN i.indisreplident ELSE i.indisprimary END)
 GROUP BY 1 ORDER BY 1""",
@@ -50,7 +59,7 @@ WHERE top NOT IN (SELECT inhrelid FROM pg_inherits) GROUP BY 1 ORDER BY 1""",
 FROM pg_collation WHERE collversion <> pg_collation_actual_version(oid) ORDER BY 1""",
     "database-collation": """SELECT datname, datcollversion || ' became ' || pg_database_collation_actual_version(oid)
 FROM pg_database WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)""",
-    **{kind.id: kind.query() for kind in KINDS},
+    **{kind.id: kind.query() for kind in OBJECT_KINDS},
 }
 """These run in every database."""
 SINCE = {"database-collation": 15}

@@ -23,13 +23,13 @@ from pgctl.upgrade.cli import checks, databases, etcd, major, major_run, minor, 
 from pgctl.upgrade.cli import hosts as host_checks
 from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
-from pgctl.upgrade.objects import Way
+from pgctl.upgrade.objects import Method
 from pgctl.upgrade.operations import RollBack, Upgrade
 from pgctl.verdict.finding import PUBLISHED_FIELDS
 
-_OTHER_WAY = " With --in-place there is no blocker; writes then wait for some seconds."
+_IN_PLACE_HINT = " With --in-place there is no blocker; writes then wait for some seconds."
 
-_FEW_STATEMENTS = 3
+_MIN_FIXES_FOR_SCRIPT = 3
 """--check suggests the script of --sql only if it has so many fixes."""
 
 
@@ -107,7 +107,7 @@ def upgrade(
     if back:
         return _roll_back(context, found, read_only, force)
     if to is None and not finish:
-        return _minor(context, found, login, read_only, force)
+        return _upgrade_minor(context, found, login, read_only, force)
     if to is None:
         return _finish(context, found, login, dry_run=read_only, force=force)
     if not check and found.upgrade.open and found.upgrade.to == to:
@@ -117,15 +117,15 @@ def upgrade(
             f"{found.upgrade.keeper} keeps PostgreSQL {found.upgrade.former}, for a rollback of {found.scope}",
             hint=f"`pgctl upgrade {found.scope} --finish` ends that.",
         )
-    reading = read.read(context, found, to, login)
+    reading = read.read_for_checks(context, found, to, login)
     if sql:
-        script = tuple(databases.script(reading))
+        script = tuple(databases.fix_script(reading))
         return context.print_output(CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script)))
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
-    way = Way.IN_PLACE if in_place else Way.LIVE
+    way = Method.IN_PLACE if in_place else Method.LIVE
     present = member_operations.read_picture(context, found).cluster
-    return _major(context, present, reading, login, way, keep_rollback, dry_run=dry_run, force=force)
+    return _upgrade_major(context, present, reading, login, way, keep_rollback, dry_run=dry_run, force=force)
 
 
 def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
@@ -135,33 +135,35 @@ def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bo
     return major_run.follow(context, cluster, login)
 
 
-def _major(
+def _upgrade_major(
     context: CommandContext,
     cluster: Cluster,
     reading: Reading,
     login: Login,
-    way: Way,
+    way: Method,
     keep: bool | None,
     *,
     dry_run: bool,
     force: bool,
 ) -> ExitCode:
     found = checks.obstacles(reading)
-    live = way is Way.LIVE
-    kept = live and rollback.wanted(cluster, keep)
-    plan = major.forecast_live(cluster, reading, found, kept) if live else major.forecast(cluster, reading, found)
+    live = way is Method.LIVE
+    kept = live and rollback.should_keep(cluster, keep)
+    plan = major.forecast_live(cluster, reading, found, kept) if live else major.forecast_in_place(cluster, reading, found)
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     hint = f"`{reading.command('upgrade', '--check', '--to', str(reading.to))}` says more."
-    hint += _OTHER_WAY if live and not checks.blockers(found, Way.IN_PLACE) else ""
-    _agree(context, plan, major.title(reading), "nothing was upgraded", hint, force=force)
+    hint += _IN_PLACE_HINT if live and not checks.blockers(found, Method.IN_PLACE) else ""
+    _announce_and_confirm(context, plan, major.confirmation_question(reading), "nothing was upgraded", hint, force=force)
     parts = major.assign(cluster, reading)
     request = Upgrade(reading.to, way, parts.new_primary, parts.copies, kept) if live else Upgrade(reading.to, way)
-    major_run.request(context, cluster, operations.UPGRADE, request)
+    major_run.request_change(context, cluster, operations.UPGRADE, request)
     return major_run.follow(context, context.read_cluster(cluster.scope), login)
 
 
-def _agree(context: CommandContext, plan: Forecast, question: str, refused: str, hint: str, *, force: bool) -> None:
+def _announce_and_confirm(
+    context: CommandContext, plan: Forecast, question: str, refused: str, hint: str, *, force: bool
+) -> None:
     """Says what will be done, and asks. Raises RequestRefused if there is a blocker."""
     if plan.problems:
         raise RequestRefused(refused, detail="; ".join(plan.problems), hint=hint)
@@ -176,15 +178,15 @@ def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
         return _fall_back(context, cluster, dry_run, force)
     if cluster.upgrade.open and cluster.upgrade.is_rollback:
         return _follow(context, cluster, session.login(context, None, None, None), dry_run)
-    have_space = rollback.with_space(read.read_hosts(context, cluster))
+    have_space = rollback.members_with_space(read.read_hosts(context, cluster))
     plan = rollback.forecast(cluster, have_space)
-    plan = plan._replace(problems=plan.problems or major_run.blockers(context, cluster, operations.CHECK_ROLLBACK))
+    plan = plan._replace(problems=plan.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     question = f"Roll {cluster.scope} back to its former major version?"
     hint = "`pgctl list` shows the members."
-    _agree(context, plan, question, "nothing was changed", hint, force=force)
-    major_run.request(context, cluster, operations.ROLL_BACK, RollBack(have_space))
+    _announce_and_confirm(context, plan, question, "nothing was changed", hint, force=force)
+    major_run.request_change(context, cluster, operations.ROLL_BACK, RollBack(have_space))
     return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
 
 
@@ -192,13 +194,15 @@ def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     """Has the former leader take the cluster back from a primary that is lost."""
     former = cluster.upgrade.leader
     plan = rollback.forecast_fallback(cluster)._replace(
-        problems=major_run.blockers(context, cluster, operations.FALL_BACK, former)
+        problems=major_run.read_blockers(context, cluster, operations.FALL_BACK, former)
     )
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     question = f"Give up what only {cluster.upgrade.new_primary} has, and fall back to PostgreSQL {cluster.upgrade.former}?"
-    _agree(context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force)
-    major_run.request(context, cluster, operations.FALL_BACK, DryRun(False), former)
+    _announce_and_confirm(
+        context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force
+    )
+    major_run.request_change(context, cluster, operations.FALL_BACK, DryRun(False), former)
     return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
 
 
@@ -207,13 +211,13 @@ def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: boo
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
         return ExitCode.DONE
-    plan = major.forecast_cancel(cluster)._replace(problems=major_run.blockers(context, cluster, operations.CANCEL))
+    plan = major.forecast_cancel(cluster)._replace(problems=major_run.read_blockers(context, cluster, operations.CANCEL))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     hint = "`pgctl list` shows how it stands."
     unasked = force or not prompt.is_interactive()
-    _agree(context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=unasked)
-    major_run.request(context, cluster, operations.CANCEL, DryRun(False))
+    _announce_and_confirm(context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=unasked)
+    major_run.request_change(context, cluster, operations.CANCEL, DryRun(False))
     return major_run.follow_cancellation(context, cluster)
 
 
@@ -229,10 +233,10 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
     return outcome.conclude(context, member_operations.render(results), cluster)
 
 
-def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool, force: bool) -> ExitCode:
+def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, check: bool, force: bool) -> ExitCode:
     installed = minor.read_installed(context, cluster, login)
     plan = minor.make_plan(member_operations.read_picture(context, cluster), installed)
-    for finding in host_checks.plugins(cluster.scope, installed.hosts):
+    for finding in host_checks.rejected_plugins(cluster.scope, installed.hosts):
         plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
     etcd_hosts = etcd.read(context, cluster)
     done = minor.is_done(installed)
@@ -242,16 +246,16 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
     context.print_message(*proxies.describe_pooler_users(context, cluster))
     old_proxies = proxies.describe_outdated(context, cluster)
     context.warn(*old_proxies)
-    has_restarts = not done or bool(etcd.waiting(etcd_hosts))
+    has_restarts = not done or bool(etcd.hosts_to_restart(etcd_hosts))
     changes = behaviours.pending(cluster.settings)
     if not has_restarts and not changes:
         left = "Only the proxies are left" if old_proxies else "Nothing to do"
         context.print_message(f"{left}: every server runs what is installed.")
         return context.print_output(member_operations.render((), already_printed=True))
-    expected = minor.of_plan(cluster, plan, installed)
-    expected = expected._replace(steps=(*expected.steps, *etcd.steps(etcd_hosts)))
+    expected = minor.forecast_upgrade(cluster, plan, installed)
+    expected = expected._replace(steps=(*expected.steps, *etcd.describe_steps(etcd_hosts)))
     if check:
-        expected = expected._replace(steps=(*expected.steps, *proxies.steps(changes)))
+        expected = expected._replace(steps=(*expected.steps, *proxies.describe_changes(changes)))
         return context.print_output(forecast.render(cluster.scope, expected))
     if plan.blockers:
         raise RequestRefused(
@@ -263,7 +267,7 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
     changes_proxies = bool(changes) and proxies.ask_consent(context, changes, force=force)
     results = minor_run.run(context, cluster, installed, login)
     if member_operations.exit_code(results) is ExitCode.DONE:
-        results += etcd.run(context, cluster)
+        results += etcd.restart_all(context, cluster)
     if changes_proxies and member_operations.exit_code(results) is ExitCode.DONE:
         proxies.turn_on(context, cluster.scope, changes)
     return outcome.conclude(context, member_operations.render(results, already_printed=True), cluster)
@@ -271,22 +275,22 @@ def _minor(context: CommandContext, cluster: Cluster, login: Login, check: bool,
 
 def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
     """Returns five lines for each obstacle and the totals, or for programs a list of obstacles."""
-    lines = [line for each in found for line in _lines(each)]
-    sums = [f"{way}: {show_count(len(checks.blockers(found, way)), 'blocker')}" for way in (Way.LIVE, Way.IN_PLACE)]
+    lines = [line for each in found for line in _obstacle_lines(each)]
+    sums = [f"{way}: {show_count(len(checks.blockers(found, way)), 'blocker')}" for way in (Method.LIVE, Method.IN_PLACE)]
     lines.append(f"{reading.scope} to PostgreSQL {reading.to}, {', '.join(sums)}")
-    if sum(len(databases.fixes(reading, each)) for each in reading.databases) >= _FEW_STATEMENTS:
+    if sum(len(databases.fixes(reading, each)) for each in reading.databases) >= _MIN_FIXES_FOR_SCRIPT:
         command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
         lines.append(f"A script for psql that fixes what it can, to read before you run it: {command}")
     columns = [name for name in PUBLISHED_FIELDS if name != "cause"]  # no server has said anything about these
-    rows = tuple((*(str(getattr(each.finding, name)) for name in columns), str(each.way)) for each in found)
+    rows = tuple((*(str(getattr(each.finding, name)) for name in columns), str(each.method)) for each in found)
     return CommandOutput(
         tuple(lines),
         Table((*columns, "way"), rows),
         [each.as_mapping() for each in found],
-        code=ExitCode.FAILED if any(each.stops for each in found) else ExitCode.DONE,
+        code=ExitCode.FAILED if any(each.is_error for each in found) else ExitCode.DONE,
     )
 
 
-def _lines(found: Obstacle) -> tuple[str, ...]:
+def _obstacle_lines(found: Obstacle) -> tuple[str, ...]:
     first, *rest = doctor.describe_finding(found.finding)
-    return (first, f"  way:  {found.way}", *rest)
+    return (first, f"  way:  {found.method}", *rest)

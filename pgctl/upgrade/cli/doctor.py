@@ -11,7 +11,7 @@ from pgctl.verdict.finding import Finding, Severity
 from pgctl.verdict.reading import Reading
 
 
-def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def broken_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports a rollback path that was requested with a live upgrade, and does not work."""
     plan = cluster.upgrade
     if plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
@@ -20,7 +20,7 @@ def no_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         )
 
 
-def under_way(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
+def unfinished_upgrade(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     """Reports an upgrade that has not ended, or whose new primary is lost."""
     plan = cluster.upgrade
     note = upgrade_status.note(cluster)
@@ -36,12 +36,18 @@ def under_way(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 
 CHECKS = (
-    Check("upgrade", Severity.WARNING, "Fewer members can take over meanwhile.", needing_dcs(under_way), after="open-api"),
+    Check(
+        "upgrade",
+        Severity.WARNING,
+        "Fewer members can take over meanwhile.",
+        needing_dcs(unfinished_upgrade),
+        after="open-api",
+    ),
     Check(
         "way-back",
         Severity.WARNING,
         "The cluster cannot roll back to its former major version.",
-        needing_dcs(no_rollback),
+        needing_dcs(broken_rollback),
         after="open-api",
     ),
 )

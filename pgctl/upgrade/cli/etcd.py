@@ -20,18 +20,18 @@ Hosts = Mapping[str, EtcdHost]
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
     """Asks each member about the etcd on its host. The result is empty with an external DCS, and with older agents."""
     results = member_operations.send(context, cluster.members, RESTART_ETCD, DryRun(True), _PROBE_TIMEOUT)
-    found = {result.member: _read_host(result) for result in results}
+    found = {result.member: _parse_host(result) for result in results}
     return {name: each for name, each in sorted(found.items()) if each.installed or each.problem}
 
 
-def waiting(hosts: Hosts) -> tuple[str, ...]:
+def hosts_to_restart(hosts: Hosts) -> tuple[str, ...]:
     """Returns the hosts whose etcd needs a restart, in the order of the restarts."""
     changes = [name for name, host in hosts.items() if host.outdated or not host.installed]
     return tuple(sorted(changes, key=lambda name: (hosts[name].leads, name)))
 
 
 def blockers(hosts: Hosts) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(filter(None, (hosts[name].problem for name in waiting(hosts)))))
+    return tuple(dict.fromkeys(filter(None, (hosts[name].problem for name in hosts_to_restart(hosts)))))
 
 
 def describe(hosts: Hosts) -> tuple[str, ...]:
@@ -47,34 +47,34 @@ def describe(hosts: Hosts) -> tuple[str, ...]:
     return (*lines, *(f"  {name}: an older etcd, and no agent: {todo}" for name in without))
 
 
-def steps(hosts: Hosts) -> tuple[str, ...]:
-    known = (name for name in waiting(hosts) if hosts[name].installed)
+def describe_steps(hosts: Hosts) -> tuple[str, ...]:
+    known = (name for name in hosts_to_restart(hosts) if hosts[name].installed)
     return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in known)
 
 
-def run(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
+def restart_all(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
     """Restarts etcd on each host in turn and prints the result. Stops at the first failure."""
     results: list[MemberResult] = []
-    while names := waiting(read(context, cluster)):
+    while names := hosts_to_restart(read(context, cluster)):
         member = cluster.member(names[0])
         assert member is not None, "only members were asked"
         context.sent_requests[:] = [f"restart of etcd on {member.name}"]
         context.print_status(f"restarting etcd on {', then '.join(names)}")
         answer = member_operations.call(context, member, RESTART_ETCD, DryRun(False))
-        results.append(_result(answer))
+        results.append(_restart_result(answer))
         context.print_message(member_operations.describe(results[-1]))
         if results[-1].outcome not in SUCCESSFUL:
             break
     return results
 
 
-def _read_host(result: MemberResult) -> EtcdHost:
+def _parse_host(result: MemberResult) -> EtcdHost:
     """Parses an agent's answer. The result is empty if the agent does not know the request."""
     return result.read(RESTART_ETCD) or EtcdHost(problem="" if result.is_unsupported else f"{result.member}: {result.text}")
 
 
-def _result(result: MemberResult) -> MemberResult:
-    host = _read_host(result)
+def _restart_result(result: MemberResult) -> MemberResult:
+    host = _parse_host(result)
     if result.outcome is not RequestOutcome.DONE:
         return result
     if host.problem or host.outdated:

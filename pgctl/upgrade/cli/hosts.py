@@ -10,14 +10,14 @@ from pgctl.model.values.pg_syntax import quoted
 from pgctl.primitives.units import show_bytes, show_count, show_version
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
-from pgctl.upgrade.objects import listed
+from pgctl.upgrade.objects import show_names
 from pgctl.verdict.finding import Finding
 
 IN_PLACE_SPACE = 512 * 1024**2
 """Bytes for the new catalogs. The data itself is not copied."""
-_CATALOGS = "the new version's catalogs take up to"
-_ON_HOSTS = "install them on its host; if they are elsewhere, a link in one of these places will do"
-_IN_PODS = "Pods have no major upgrade: move the data to a new cluster, as docs/reference/kubernetes.md says"
+_CATALOGS_TAKE = "the new version's catalogs take up to"
+_REMEDY_ON_HOSTS = "install them on its host; if they are elsewhere, a link in one of these places will do"
+_REMEDY_IN_PODS = "Pods have no major upgrade: move the data to a new cluster, as docs/reference/kubernetes.md says"
 
 
 def unreachable(reading: Reading) -> Iterator[Finding]:
@@ -27,25 +27,25 @@ def unreachable(reading: Reading) -> Iterator[Finding]:
 
 
 def earlier_agents(reading: Reading) -> Iterator[Finding]:
-    for name, host in reading.equipped.items():
+    for name, host in reading.hosts_with_binaries.items():
         if host.format < FORMAT:
             remedy = f"install this release on its host, then {reading.command('upgrade')}"
             yield Finding(f"{name} runs an earlier release of pgctl", "it does a live upgrade in another way", remedy, name)
 
 
-def binaries(reading: Reading) -> Iterator[Finding]:
+def missing_binaries(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.hosts.items():
         if not isinstance(host, str) and not host.bin_dir:
             yield Finding(
                 f"{name} has no binaries of PostgreSQL {reading.to}",
                 f"looked in {', '.join(host.looked_in)}",
-                _IN_PODS if reading.in_pods else _ON_HOSTS,
+                _REMEDY_IN_PODS if reading.in_pods else _REMEDY_ON_HOSTS,
                 name,
             )
 
 
-def pgbackrest(reading: Reading) -> Iterator[Finding]:
-    for name, host in reading.equipped.items():
+def outdated_pgbackrest(reading: Reading) -> Iterator[Finding]:
+    for name, host in reading.hosts_with_binaries.items():
         if host.pgbackrest and (needed := backups.pgbackrest_needed(host.pgbackrest, reading.to)):
             yield Finding(
                 f"the pgBackRest of {name} does not know PostgreSQL {reading.to}",
@@ -57,7 +57,7 @@ def pgbackrest(reading: Reading) -> Iterator[Finding]:
 
 def differing_minor_versions(reading: Reading) -> Iterator[Finding]:
     members_by_version: dict[int, list[str]] = {}
-    for name, host in reading.equipped.items():
+    for name, host in reading.hosts_with_binaries.items():
         members_by_version.setdefault(host.version, []).append(name)
     if len(members_by_version) > 1:
         evidence = "; ".join(
@@ -77,35 +77,37 @@ def _used_extensions(reading: Reading) -> dict[str, dict[str, list[str]]]:
     return used
 
 
-def extensions(reading: Reading) -> Iterator[Finding]:
+def missing_extensions(reading: Reading) -> Iterator[Finding]:
     for extension, by_version in _used_extensions(reading).items():
-        lacking = [name for name, host in reading.equipped.items() if extension not in host.extensions]
+        lacking = [name for name, host in reading.hosts_with_binaries.items() if extension not in host.extensions]
         if lacking:
             where = sorted({database for names in by_version.values() for database in names})
             yield Finding(
                 f"the extension {extension} is not there for PostgreSQL {reading.to}",
-                f"it is missing on {', '.join(lacking)}, and used in {listed(where)}",
+                f"it is missing on {', '.join(lacking)}, and used in {show_names(where)}",
                 f"install it there for PostgreSQL {reading.to}, or drop it: "
-                + reading.query(where[0], f"DROP EXTENSION {quoted(extension)}"),
+                + reading.query_command(where[0], f"DROP EXTENSION {quoted(extension)}"),
             )
 
 
-def extension_versions(reading: Reading) -> Iterator[Finding]:
+def changing_extension_versions(reading: Reading) -> Iterator[Finding]:
     changed = []
     for extension, by_version in _used_extensions(reading).items():
-        new = sorted({host.extensions[extension] for host in reading.equipped.values() if extension in host.extensions})
+        new = sorted(
+            {host.extensions[extension] for host in reading.hosts_with_binaries.values() if extension in host.extensions}
+        )
         changed += [f"{extension} {old} -> {', '.join(new)}" for old in by_version if new and new != [old]]
     if changed:
         yield Finding(
             f"{show_count(len(changed), 'extension')} will have another version",
-            listed(changed),
+            show_names(changed),
             "afterwards, in each database that uses it: ALTER EXTENSION ... UPDATE",
         )
 
 
-def parameters(reading: Reading) -> Iterator[Finding]:
+def rejected_parameters(reading: Reading) -> Iterator[Finding]:
     members_by_rejection: dict[tuple[str, str], list[str]] = {}
-    for name, host in reading.equipped.items():
+    for name, host in reading.hosts_with_binaries.items():
         for each in host.rejected:
             if each.name == PLUGINS:
                 continue
@@ -130,48 +132,48 @@ def halved_locks(reading: Reading) -> Iterator[Finding]:
         )
 
 
-def plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Finding]:
+def rejected_plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Finding]:
     """Reports output plugins of logical slots that the new binaries load only if a parameter names them."""
-    refused = {
+    plugins_by_member = {
         name: each.reason
         for name, host in hosts.items()
         if isinstance(host, HostReport)
         for each in host.rejected
         if each.name == PLUGINS
     }
-    if refused:
-        wanted = ",".join(dict.fromkeys([*TRUSTED_PLUGINS, *", ".join(refused.values()).split(", ")]))
+    if plugins_by_member:
+        new_value = ",".join(dict.fromkeys([*TRUSTED_PLUGINS, *", ".join(plugins_by_member.values()).split(", ")]))
         yield Finding(
-            f"the installed binaries do not load the plugin {', '.join(sorted(set(refused.values())))}",
-            f"logical slots on {', '.join(refused)} use it, and {PLUGINS} does not name it",
-            shlex.join(("pgctl", "edit-config", scope, "-p", f"{PLUGINS}={wanted}")),
+            f"the installed binaries do not load the plugin {', '.join(sorted(set(plugins_by_member.values())))}",
+            f"logical slots on {', '.join(plugins_by_member)} use it, and {PLUGINS} does not name it",
+            shlex.join(("pgctl", "edit-config", scope, "-p", f"{PLUGINS}={new_value}")),
         )
 
 
-def space_live(reading: Reading) -> Iterator[Finding]:
+def space_for_live_upgrade(reading: Reading) -> Iterator[Finding]:
     """Checks free space for a live upgrade. The leader needs space for a copy, while a standby can link its own data."""
-    yield from _lacks_space(reading, [reading.leader], reading.size, "a copy of the databases takes")
+    yield from _report_lack_of_space(reading, [reading.leader], reading.size, "a copy of the databases takes")
     others = [name for name in reading.hosts if name != reading.leader]
-    yield from _lacks_space(reading, others, min(reading.size, IN_PLACE_SPACE), _CATALOGS)
+    yield from _report_lack_of_space(reading, others, min(reading.size, IN_PLACE_SPACE), _CATALOGS_TAKE)
 
 
 def space_for_copies(reading: Reading) -> Iterator[Finding]:
     """Reports standbys without disk space for a copy. One such standby is fine, because it gets the new version first."""
     others = [name for name in reading.hosts if name != reading.leader]
-    found = tuple(_lacks_space(reading, others, reading.size, "a copy of the databases takes"))
+    found = tuple(_report_lack_of_space(reading, others, reading.size, "a copy of the databases takes"))
     return iter(found if len(found) > 1 else ())
 
 
 def space_for_catalogs(reading: Reading) -> Iterator[Finding]:
-    return _lacks_space(reading, reading.hosts, IN_PLACE_SPACE, _CATALOGS)
+    return _report_lack_of_space(reading, reading.hosts, IN_PLACE_SPACE, _CATALOGS_TAKE)
 
 
-def with_space(reading: Reading) -> tuple[str, ...]:
+def members_with_space(reading: Reading) -> tuple[str, ...]:
     """Returns the members that have disk space for a copy of the databases, and can switch to it."""
-    return tuple(name for name, host in reading.equipped.items() if host.can_copy(reading.size))
+    return tuple(name for name, host in reading.hosts_with_binaries.items() if host.can_copy(reading.size))
 
 
-def _lacks_space(reading: Reading, names: Iterable[str], needed: int, what: str) -> Iterator[Finding]:
+def _report_lack_of_space(reading: Reading, names: Iterable[str], needed: int, what: str) -> Iterator[Finding]:
     for name in names:
         host = reading.hosts[name]
         if not isinstance(host, str) and host.free < needed:
@@ -181,25 +183,25 @@ def _lacks_space(reading: Reading, names: Iterable[str], needed: int, what: str)
             )
 
 
-def with_replaceable_data(reading: Reading) -> tuple[str, ...]:
+def members_with_replaceable_data(reading: Reading) -> tuple[str, ...]:
     """Returns the members whose data directory can be replaced by another version's. An older agent does not report this."""
-    return tuple(name for name, host in reading.equipped.items() if not host.fixed)
+    return tuple(name for name, host in reading.hosts_with_binaries.items() if not host.fixed)
 
 
-def fixed_leader(reading: Reading) -> Iterator[Finding]:
+def unreplaceable_leader_data(reading: Reading) -> Iterator[Finding]:
     """Reports a leader whose data directory cannot be replaced by the new version's."""
     return _report_unreplaceable(reading, [reading.leader])
 
 
-def fixed_standbys(reading: Reading) -> Iterator[Finding]:
+def unreplaceable_standby_data(reading: Reading) -> Iterator[Finding]:
     """Reports standbys whose data directory cannot be replaced, unless at least one standby's can."""
-    others = [name for name in reading.equipped if name != reading.leader]
-    return iter(()) if set(others) & set(with_replaceable_data(reading)) else _report_unreplaceable(reading, others)
+    others = [name for name in reading.hosts_with_binaries if name != reading.leader]
+    return iter(()) if set(others) & set(members_with_replaceable_data(reading)) else _report_unreplaceable(reading, others)
 
 
 def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Finding]:
     for name in names:
-        if name in reading.equipped and (why := reading.equipped[name].fixed):
+        if name in reading.hosts_with_binaries and (why := reading.hosts_with_binaries[name].fixed):
             problem = f"the data directory of {name} cannot be replaced by that of PostgreSQL {reading.to}"
             yield Finding(
                 problem, why, "change that while its server is down; a volume may begin one directory higher", name
@@ -207,7 +209,7 @@ def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Fi
 
 
 def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
-    for name, host in reading.equipped.items():
+    for name, host in reading.hosts_with_binaries.items():
         if host.pg_upgrade:
             what, *rest = host.pg_upgrade.split("\n")
             login = "add the line `local all all scram-sha-256` to postgresql.pg_hba, and reload"
@@ -215,9 +217,9 @@ def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
             yield Finding(f"pg_upgrade objects: {what}", " ".join(rest) or what, f"{remedy}; then check again", name)
 
 
-def refused(reading: Reading) -> Iterator[Finding]:
+def rejected_ddl(reading: Reading) -> Iterator[Finding]:
     """Reports the DDL that the new version has rejected in the trial."""
-    for name, host in reading.equipped.items():
+    for name, host in reading.hosts_with_binaries.items():
         if host.refused:
             yield Finding(
                 f"PostgreSQL {reading.to} does not accept {show_count(len(host.refused), 'DDL statement')}",
@@ -227,20 +229,20 @@ def refused(reading: Reading) -> Iterator[Finding]:
             )
 
 
-def marks(reading: Reading) -> Iterator[Finding]:
+def unknown_column_marks(reading: Reading) -> Iterator[Finding]:
     """Reports columns with the option pg_attver, if the new binaries do not know it."""
-    for name, host in reading.equipped.items():
+    for name, host in reading.hosts_with_binaries.items():
         if host.marked:
             yield Finding(
                 f"PostgreSQL {show_version(host.version)} does not know the mark of row types",
-                f"the option pg_attver of columns in {listed(host.marked)}",
+                f"the option pg_attver of columns in {show_names(host.marked)}",
                 f"upgrade live, without --in-place; or install a later minor version of PostgreSQL {reading.to} everywhere",
                 name,
             )
 
 
-def not_tried(reading: Reading) -> Iterator[Finding]:
-    for name, host in reading.equipped.items():
+def incomplete_trial(reading: Reading) -> Iterator[Finding]:
+    for name, host in reading.hosts_with_binaries.items():
         if host.not_run:
             fix = host.not_run.hint or reading.command("explain", name)
             yield Finding(f"the trial of pg_upgrade on {name} was incomplete", str(host.not_run), fix, name)

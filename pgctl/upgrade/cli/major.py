@@ -15,18 +15,18 @@ from pgctl.upgrade.cli.checks import Obstacle
 from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.cli.rollback import LOSS_UNTIL_COPIED, WAIT_AS_SWITCHOVER
 from pgctl.upgrade.host_report import HostReport
-from pgctl.upgrade.objects import Way
+from pgctl.upgrade.objects import Method
 from pgctl.upgrade.rules import assignment as live_upgrade
 
 _BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
-_WAIT = WritesWait(
+_WAIT_IN_PLACE = WritesWait(
     "Writes will pause for as long as pg_upgrade takes. That is about 5 to 30 s, or more with many thousands of tables, "
     "whatever their size."
 )
 
 
-def forecast(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Forecast:
+def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Forecast:
     """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
     standbys = sorted(member.name for member in cluster.members if member.name != leader)
@@ -44,14 +44,20 @@ def forecast(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) 
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
-    return Forecast("upgrade", tuple(steps), _WAIT, LOSS_UNTIL_COPIED, _problems(cluster, obstacles, Way.IN_PLACE))
+    return Forecast(
+        "upgrade", tuple(steps), _WAIT_IN_PLACE, LOSS_UNTIL_COPIED, _problems(cluster, obstacles, Method.IN_PLACE)
+    )
 
 
 def _problems(
-    cluster: Cluster, obstacles: Iterable[Obstacle], way: Way, copies: Collection[str] = (), new_primary: str | None = None
+    cluster: Cluster,
+    obstacles: Iterable[Obstacle],
+    way: Method,
+    copies: Collection[str] = (),
+    new_primary: str | None = None,
 ) -> tuple[str, ...]:
     errors = (f"{each.problem}: {each.remedy}" for each, _ in checks.blockers(obstacles, way))
-    return tuple(filter(None, (live_upgrade.stops_writes(cluster, copies, new_primary), *errors)))
+    return tuple(filter(None, (live_upgrade.strict_mode_blocker(cluster, copies, new_primary), *errors)))
 
 
 def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
@@ -93,7 +99,7 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
     else:
         yield lines[Step(plan.step)]
     if plan.step == Step.DONE:
-        yield from rollback.phases(plan)
+        yield from rollback.describe_state(plan)
         yield from _describe_standbys(cluster)
 
 
@@ -101,9 +107,11 @@ def _describe_standbys(cluster: Cluster) -> list[str]:
     return [f"{name} streams from {cluster.leader_name}." for name in sorted(streaming_standbys(cluster))]
 
 
-def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Parts:
+def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Assignment:
     """Chooses the member that gets the new version first, and the members that clone it before it is promoted."""
-    return live_upgrade.assign(cluster, reading.leader, hosts.with_space(reading), hosts.with_replaceable_data(reading))
+    return live_upgrade.assign(
+        cluster, reading.leader, hosts.members_with_space(reading), hosts.members_with_replaceable_data(reading)
+    )
 
 
 def forecast_live(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle], keep: bool = False) -> Forecast:
@@ -126,7 +134,7 @@ def forecast_live(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstac
         "Rows and the schema are compared. Changed tables, functions or roles would stop the upgrade.",
         f"{leader} is shut down, and the new version becomes the leader.",
         "Clients must find the primary by target_session_attrs=read-write, or by a load balancer.",
-        rollback.promise(cluster, reading.running // 10000, keep),
+        rollback.describe_possibility(cluster, reading.running // 10000, keep),
         *pooler_steps(cluster),
     ]
     if _any_eligible(member for member in others if member.name in parts.copies):
@@ -143,7 +151,7 @@ def forecast_live(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstac
         loss = LOSS_UNTIL_COPIED
     strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
     wait = WAIT_AS_SWITCHOVER + (" Commits will also wait until that standby confirms them." if strict else "")
-    problems = _problems(cluster, obstacles, Way.LIVE, parts.copies, parts.new_primary)
+    problems = _problems(cluster, obstacles, Method.LIVE, parts.copies, parts.new_primary)
     return Forecast("upgrade", tuple(steps), WritesWait(wait), loss, problems)
 
 
@@ -239,5 +247,5 @@ def standbys(cluster: Cluster) -> tuple[Member, ...]:
     return tuple(member for member in cluster.members if member.name != cluster.leader_name)
 
 
-def title(reading: Reading) -> str:
+def confirmation_question(reading: Reading) -> str:
     return f"Upgrade {reading.scope} from PostgreSQL {show_version(reading.running)} to {reading.to}?"

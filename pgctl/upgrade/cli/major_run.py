@@ -24,7 +24,7 @@ _STREAMS_WITHIN = 15.0
 """Seconds in which a standby streams again after its primary was restarted."""
 
 
-def request(context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "") -> None:
+def request_change(context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "") -> None:
     """Sends the request to the agent of `to`, by default the leader's. Raises PgctlError if it refuses."""
     if isinstance(body, Upgrade) and (
         new_primary := body.first
@@ -33,21 +33,23 @@ def request(context: CommandContext, cluster: Cluster, operation: Operation[Q, s
         context.read_until(
             cluster.scope, deadline, lambda now: membership.is_streaming(now.member(new_primary)), _POLL_INTERVAL
         )
-    result = _ask(context, cluster, operation, body, to)
+    result = _send_request(context, cluster, operation, body, to)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
         verb = "cancel" if operation is operations.CANCEL else "begin"
         raise PgctlError(f"{to or cluster.leader_name} did not {verb} the upgrade", detail=result.text)
 
 
-def blockers(context: CommandContext, cluster: Cluster, operation: Operation[DryRun, str], to: str = "") -> tuple[str, ...]:
+def read_blockers(
+    context: CommandContext, cluster: Cluster, operation: Operation[DryRun, str], to: str = ""
+) -> tuple[str, ...]:
     """Asks that agent what blocks a rollback or a cancellation."""
     if cluster.member(to or cluster.leader_name or "") is None:
         return (f"{to}, which has the former version, is unreachable" if to else "there is no leader",)
-    result = _ask(context, cluster, operation, DryRun(True), to, 125.0)
+    result = _send_request(context, cluster, operation, DryRun(True), to, 125.0)
     return () if result.outcome in SUCCESSFUL else (result.text,)
 
 
-def _ask(
+def _send_request(
     context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "", within: float = 30.0
 ) -> MemberResult:
     """Sends a request to the agent of `to`, by default the leader's. Raises PgctlError when there is none."""
@@ -158,7 +160,7 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
 def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     """Gives up the rollback, and waits until its member is a standby of the new version. Raises PgctlError."""
     plan = cluster.upgrade
-    result = _ask(context, cluster, operations.FINISH, None)
+    result = _send_request(context, cluster, operations.FINISH, None)
     if result.outcome not in SUCCESSFUL:
         raise PgctlError(f"{cluster.leader_name} did not give up the rollback", detail=result.text)
     context.sent_requests.append(f"giving up the rollback: {plan.keeper} gets PostgreSQL {plan.to} all the same")

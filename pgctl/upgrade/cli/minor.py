@@ -18,30 +18,30 @@ from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import show_list, show_version
 from pgctl.upgrade.cli import agents, read
-from pgctl.upgrade.cli.agents import Agents
+from pgctl.upgrade.cli.agents import OutdatedAgents
 from pgctl.upgrade.host_report import HostReport
 from pgctl.verdict import availability
 
 Hosts = Mapping[str, HostReport | str]
 
 
-class Installed(NamedTuple):
+class InstalledSoftware(NamedTuple):
     """What the hosts have. `hosts` lacks those with an agent from before 1.0 that will restart, and its server with it."""
 
     hosts: Hosts
-    agents: Agents
+    agents: OutdatedAgents
 
     @property
-    def servers(self) -> tuple[str, ...]:
+    def outdated_servers(self) -> tuple[str, ...]:
         """The members whose server is known to run other binaries."""
         return tuple(name for name, host in self.hosts.items() if isinstance(host, HostReport) and host.restart_changes)
 
 
-def read_installed(context: CommandContext, cluster: Cluster, login: Login) -> Installed:
+def read_installed(context: CommandContext, cluster: Cluster, login: Login) -> InstalledSoftware:
     """An agent from before 1.0 would import the code for its report from the later release, and fail."""
-    found = agents.read(context, cluster, login)
-    unasked = [name for name in agents.restartable(found) if found[name].before_1]
-    return Installed(read.read_hosts(context, cluster, but=unasked), found)
+    found = agents.read_outdated(context, cluster, login)
+    unasked = [name for name in agents.restartable(found) if found[name].is_before_1_0]
+    return InstalledSoftware(read.read_hosts(context, cluster, excluded=unasked), found)
 
 
 class Plan(NamedTuple):
@@ -55,28 +55,32 @@ class Plan(NamedTuple):
         return tuple(member.name for member in self.members)
 
 
-def make_plan(picture: Picture, installed: Installed) -> Plan:
+def make_plan(picture: Picture, installed: InstalledSoftware) -> Plan:
     cluster = picture.cluster
-    changes = {*installed.servers, *agents.restartable(installed.agents)}
+    changes = {*installed.outdated_servers, *agents.restartable(installed.agents)}
     waiting = [member for member in cluster.members if member.name in changes]
     ordered = tuple(sorted(waiting, key=lambda member: (member.name == cluster.leader_name, member.name)))
     return Plan(
         ordered,
-        (*_blockers(picture, installed), *_without_candidate(cluster, ordered), *_only_synchronous(cluster, ordered)),
+        (
+            *_blockers(picture, installed),
+            *_no_candidate_blocker(cluster, ordered),
+            *_only_synchronous_standby_blocker(cluster, ordered),
+        ),
     )
 
 
-def problems(picture: Picture) -> tuple[str, ...]:
+def health_problems(picture: Picture) -> tuple[str, ...]:
     """Returns what keeps members out of service. A standby that follows the archive is behind by design."""
     followers = (each for each in picture.standbys if each.expected is Expected.FOLLOWS_ARCHIVE)
     sound = [each.name for each in followers if each.member.state == State.RUNNING and not each.member.problems]
     return availability.problems(picture, excused=sound)
 
 
-def _blockers(picture: Picture, installed: Installed) -> tuple[str, ...]:
+def _blockers(picture: Picture, installed: InstalledSoftware) -> tuple[str, ...]:
     """Returns what prevents the upgrade. All members must be healthy, so that none is missing while another restarts."""
     cluster = picture.cluster
-    found = list(problems(picture))
+    found = list(health_problems(picture))
     if cluster.upgrade.keeper:
         found.append(
             f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
@@ -91,7 +95,7 @@ def _blockers(picture: Picture, installed: Installed) -> tuple[str, ...]:
         )
         found.append(f"there is no standby that could take over: `{restart}` stops the server for some seconds")
     for name, host in installed.hosts.items():
-        if isinstance(host, str) and name in installed.agents and installed.agents[name].before_1:
+        if isinstance(host, str) and name in installed.agents and installed.agents[name].is_before_1_0:
             found.append(
                 f"the agent of {name} runs an earlier release, and fails to name its binaries: restart it on its host"
             )
@@ -104,7 +108,7 @@ def _blockers(picture: Picture, installed: Installed) -> tuple[str, ...]:
     return tuple(found)
 
 
-def _without_candidate(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
+def _no_candidate_blocker(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
     """Blocks an upgrade whose last step, the switchover, would be refused."""
     standbys = [each for each in cluster.members if each.name != cluster.leader_name]
     if cluster.leader_member not in waiting or not standbys or not all(each.tags.nofailover for each in standbys):
@@ -112,7 +116,7 @@ def _without_candidate(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str
     return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
 
 
-def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
+def _only_synchronous_standby_blocker(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str, ...]:
     """Blocks a restart of the only possible synchronous standby: with synchronous_mode_strict writes would wait."""
     standbys = (each for each in cluster.members if each.name != cluster.leader_name)
     able = [each for each in standbys if sync_eligibility.may_confirm(cluster, each)]
@@ -125,13 +129,13 @@ def _only_synchronous(cluster: Cluster, waiting: Sequence[Member]) -> tuple[str,
     )
 
 
-def is_done(installed: Installed) -> bool:
+def is_done(installed: InstalledSoftware) -> bool:
     """Whether every server is known to run what is installed, and no agent is left that pgctl could restart."""
     known = all(isinstance(host, HostReport) and host.bin_dir for host in installed.hosts.values())
-    return known and not installed.servers and not agents.restartable(installed.agents)
+    return known and not installed.outdated_servers and not agents.restartable(installed.agents)
 
 
-def describe(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
+def describe(cluster: Cluster, installed: InstalledSoftware) -> tuple[str, ...]:
     """A line for each member: what its host has, and whether its server runs that. Then one for each outdated agent."""
     lines = []
     for member in sorted(cluster.members, key=lambda member: member.name):
@@ -142,7 +146,7 @@ def describe(cluster: Cluster, installed: Installed) -> tuple[str, ...]:
     return (*lines, *agents.describe(installed.agents))
 
 
-def of_plan(cluster: Cluster, wanted: Plan, installed: Installed) -> Forecast:
+def forecast_upgrade(cluster: Cluster, wanted: Plan, installed: InstalledSoftware) -> Forecast:
     """Returns the forecast for --check."""
     found = forecast.of_restart(cluster, wanted.members, {}, moves=True)
     names = [name for name in wanted.names if name in agents.restartable(installed.agents)]

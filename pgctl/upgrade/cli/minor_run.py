@@ -16,14 +16,14 @@ from pgctl.model.overview import agent_advice, pictures
 from pgctl.model.stored.cluster import Cluster
 from pgctl.upgrade import outdated
 from pgctl.upgrade.cli import agents, minor
-from pgctl.upgrade.cli.minor import Installed
+from pgctl.upgrade.cli.minor import InstalledSoftware
 from pgctl.upgrade.outdated import AgentRelease
 
 _STREAMS_WITHIN = 120.0
 """Seconds for a standby that has started to stream again, and to catch up."""
 
 
-def run(context: CommandContext, cluster: Cluster, installed: Installed, login: Login) -> list[MemberResult]:
+def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware, login: Login) -> list[MemberResult]:
     """Restarts each member in turn and prints the result. Stops at the first failure."""
     runner = Runner(context, cluster)
 
@@ -36,10 +36,10 @@ def run(context: CommandContext, cluster: Cluster, installed: Installed, login: 
     turns = runner.run(lambda seen, turns: next_step(installed, login, seen, turns), report)
     if turns:
         context.print_message(*agents.describe(installed.agents))
-    return _one_for_each_member([each.result for each in turns])
+    return _merge_results_by_member([each.result for each in turns])
 
 
-def next_step(installed: Installed, login: Login, seen: Observation, turns: Sequence[Turn]) -> Step[Turn] | None:
+def next_step(installed: InstalledSoftware, login: Login, seen: Observation, turns: Sequence[Turn]) -> Step[Turn] | None:
     """Returns the next restart. New binaries get one of their own before the agent's, for that checks whether they start."""
     plan = minor.make_plan(seen.picture, installed)
     if not plan.members or any(each.result.outcome not in SUCCESSFUL for each in turns):
@@ -48,7 +48,7 @@ def next_step(installed: Installed, login: Login, seen: Observation, turns: Sequ
     common = (member, RestartOptions(switchover=True), turns, plan.names[1:], plan.blockers)
     if member.name == seen.keys.leader_name:
         return UpgradeLeader(*common)
-    if member.name in installed.servers:
+    if member.name in installed.outdated_servers:
         return UpgradeStandby(*common)
     return UpgradeAgent(*common, agent=installed.agents[member.name], login=login)
 
@@ -58,18 +58,18 @@ class _UpgradeStep(RestartServer):
     """No member restarts while the plan has `blockers`, and none is restarted twice for the same reason."""
 
     blockers: Sequence[str] = ()
-    most_turns_before: ClassVar[int] = 0
+    max_earlier_turns: ClassVar[int] = 0
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         name = self.member.name
         if seen.store_error is not None:
             raise seen.store_error
-        problems = minor.problems(seen.picture)
-        if self.earlier and problems and (wait := _wait(seen, "; ".join(problems))):
+        problems = minor.health_problems(seen.picture)
+        if self.earlier and problems and (wait := _wait_for_health(seen, "; ".join(problems))):
             return wait
         if self.blockers:
             return Turn.skipped(name, "; ".join(self.blockers))
-        if sum(each.result.member == name for each in self.earlier) > self.most_turns_before:
+        if sum(each.result.member == name for each in self.earlier) > self.max_earlier_turns:
             return Turn(MemberResult(name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries"))
         return super().precondition(seen)
 
@@ -88,8 +88,10 @@ class UpgradeStandby(_UpgradeStep):
         turn = super().end(seen, request)
         if not isinstance(turn, Turn) or turn.result.outcome is not RequestOutcome.DONE:
             return turn
-        if (missing := _missing(seen, name)) is not None:
-            return _wait(seen, missing) or Turn(MemberResult(name, RequestOutcome.FAILED, f"restarted, but {missing}"))
+        if (missing := _why_not_healthy(seen, name)) is not None:
+            return _wait_for_health(seen, missing) or Turn(
+                MemberResult(name, RequestOutcome.FAILED, f"restarted, but {missing}")
+            )
         text = "restarted, and streams again" if seen.picture.members[name].streams else "restarted"
         return Turn(MemberResult(name, RequestOutcome.DONE, text, sentence=f"The server on {name} was {text}."))
 
@@ -100,7 +102,7 @@ class UpgradeAgent(_UpgradeStep):
 
     agent: AgentRelease = field(kw_only=True)
     login: Login = field(kw_only=True)
-    most_turns_before: ClassVar[int] = 1
+    max_earlier_turns: ClassVar[int] = 1
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         refusal = agents.request_restart(context, seen.keys, self.member, self.agent, self.login)
@@ -115,33 +117,33 @@ class UpgradeAgent(_UpgradeStep):
         if answer.outcome not in SUCCESSFUL:
             return Turn(answer)
         status = seen.answer(name)
-        missing = _missing(seen, name)
-        if outdated.agent(status).running in (self.agent.running, ""):
+        missing = _why_not_healthy(seen, name)
+        if outdated.agent_release(status).running in (self.agent.running, ""):
             missing = (
                 f"its agent still runs pgctl {self.agent.running}" if status.answered else "its agent has not come back"
             )
         if missing is not None:
             text = f"{missing}. On its host: journalctl -u {agent_advice.unit(seen.keys, name)}"
-            return _wait(seen, missing) or Turn(MemberResult(name, RequestOutcome.FAILED, text))
+            return _wait_for_health(seen, missing) or Turn(MemberResult(name, RequestOutcome.FAILED, text))
         sentence = f"The agent on {name} runs the installed release now."
         return Turn(MemberResult(name, RequestOutcome.DONE, "its agent runs the installed release", sentence=sentence))
 
 
-def _missing(seen: Observation, name: str) -> str | None:
+def _why_not_healthy(seen: Observation, name: str) -> str | None:
     """Returns why the next member may not restart yet: some member has a problem, or this one does not stream."""
     by_keys = pictures.draw(seen.keys)  # the leader's agent goes by these
-    if problems := minor.problems(seen.picture) or minor.problems(by_keys):
+    if problems := minor.health_problems(seen.picture) or minor.health_problems(by_keys):
         return "; ".join(problems)
     shown = seen.picture.members.get(name)
     is_back = seen.answer(name).answered and shown is not None and (shown.streams or not shown.expected.is_to_stream)
     return None if is_back else f"{name} does not stream"
 
 
-def _wait(seen: Observation, missing: str) -> Wait | None:
+def _wait_for_health(seen: Observation, missing: str) -> Wait | None:
     return seen.wait("health", missing, _STREAMS_WITHIN, distances=outcome.replay_lags(seen))
 
 
-def _one_for_each_member(results: Sequence[MemberResult]) -> list[MemberResult]:
+def _merge_results_by_member(results: Sequence[MemberResult]) -> list[MemberResult]:
     """Joins the restart of a member's agent to that of its server."""
     joined: list[MemberResult] = []
     for result in results:

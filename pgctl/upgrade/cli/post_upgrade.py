@@ -14,13 +14,13 @@ _DATABASES = "SELECT datname FROM pg_catalog.pg_database WHERE datallowconn AND 
 _VERSION = "SELECT current_setting('server_version_num')::int / 10000"
 _OLD_EXTENSIONS = """SELECT name FROM pg_catalog.pg_available_extensions
 WHERE installed_version IS NOT NULL AND installed_version <> default_version ORDER BY 1"""
-_STAGES = (
+_ANALYZE_STAGES = (
     ("rough", "SET default_statistics_target = 1; SET vacuum_cost_delay = 0"),
     ("better", "SET default_statistics_target = 10; SET vacuum_cost_delay = 0"),
     ("full", "RESET default_statistics_target; RESET vacuum_cost_delay"),
 )
 """Rough statistics for all tables come first, because queries can take very long without any."""
-_BRINGS_STATISTICS = 18
+_KEEPS_STATISTICS_SINCE = 18
 
 
 def run(
@@ -30,14 +30,14 @@ def run(
 
     `extensions=False` keeps their versions, because a former major version that follows does not have the new ones.
     """
-    connect = read.on_leader(cluster, login)
+    connect = read.leader_connector(cluster, login)
     try:
         with connect("postgres") as session:
             names = [str(row[0]) for row in session.run(_DATABASES).rows]
             ((major,),) = session.run(_VERSION).rows
         for name in names if extensions else ():
             yield from _update_extensions(connect, name)
-        stages = _STAGES[-1:] if int(str(major)) >= _BRINGS_STATISTICS else _STAGES
+        stages = _ANALYZE_STAGES[-1:] if int(str(major)) >= _KEEPS_STATISTICS_SINCE else _ANALYZE_STAGES
         for quality, settings in stages if statistics else ():
             for name in names:
                 with connect(name) as session:

@@ -48,7 +48,7 @@ def describe_pooler_users(context: CommandContext, cluster: Cluster) -> tuple[st
 def describe_outdated(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
     """Asks the members which proxies an update has replaced, and returns how to restart each, and at what cost."""
     answers = member_operations.ask_cluster(context, cluster, schema.DETAILED) if cluster.settings.proxy else {}
-    return tuple(f"{problem}: {remedy}" for problem, remedy in outdated.proxies(answers.values()))
+    return tuple(f"{problem}: {remedy}" for problem, remedy in outdated.proxy_problems(answers.values()))
 
 
 def read_pooler_users(host: str, port: int, login: Login) -> set[tuple[str, str]]:
@@ -65,14 +65,14 @@ def read_pooler_users(host: str, port: int, login: Login) -> set[tuple[str, str]
     return users
 
 
-def steps(changes: Sequence[Behaviour]) -> tuple[str, ...]:
+def describe_changes(changes: Sequence[Behaviour]) -> tuple[str, ...]:
     return tuple(f"{each.setting}: {each.effect}" for each in changes)
 
 
 def ask_consent(context: CommandContext, changes: Sequence[Behaviour], *, force: bool) -> bool:
     """Names the changes, and returns whether to make them. Without a yes the rest of the upgrade continues."""
     context.print_message("This release has changes to the proxies that clients can notice:")
-    context.warn(*steps(changes))  # which --quiet does not hide
+    context.warn(*describe_changes(changes))  # which --quiet does not hide
     try:
         if not force:
             prompt.confirm("Change the proxies?")

@@ -18,39 +18,39 @@ from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.operations import CheckHost
 
 _QUERY_TIMEOUT = 60.0
-_FIRST = ("postgres", "template1")
+_DEFAULT_DATABASES = ("postgres", "template1")
 """The databases to try for the first session. An administrator may have dropped `postgres`."""
 
 
-def read(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Reading:
+def read_for_checks(context: CommandContext, cluster: Cluster, to: int, login: Login) -> Reading:
     """Reads the databases and the hosts. Raises PgctlError if there is no leader, or no session on its server."""
-    connect = on_leader(cluster, login)
+    connect = leader_connector(cluster, login)
     leader = str(cluster.leader_name)
-    with _first(connect, leader) as session:
+    with _connect_to_default_database(connect, leader) as session:
         running, wal_level, size, names, closed = session.run(catalogs.SERVER, _QUERY_TIMEOUT).rows[0]
         rows = session.run(catalogs.LIMITS, _QUERY_TIMEOUT).rows
     major = int(str(running)) // 10000
     if to <= major:
         raise UsageError(f"{cluster.scope} runs PostgreSQL {major}", hint=f"Give a later version, such as --to {major + 1}.")
-    databases = tuple(_read_database(connect, name, major) for name in _texts(names))
-    slots = _physical_slots(cluster, databases)
+    databases = tuple(_read_database(connect, name, major) for name in _as_strings(names))
+    slots = _external_physical_slots(cluster, databases)
     limits = {str(name): (int(str(value)), int(str(taken))) for name, value, taken in rows}
     return Reading(
-        cluster.scope, to, leader, int(str(running)), str(wal_level), int(str(size)), databases, _texts(closed), slots,
+        cluster.scope, to, leader, int(str(running)), str(wal_level), int(str(size)), databases, _as_strings(closed), slots,
         read_hosts(context, cluster, to), _kept_slots(cluster, databases), limits, bool(cluster.pod_namespace),
         json_values.fields(cluster.settings.postgresql.get("parameters")),
         cluster.settings.pair.partner if cluster.settings.pair else "",
     )  # fmt: skip
 
 
-def on_leader(cluster: Cluster, login: Login) -> Callable[[str], Session]:
+def leader_connector(cluster: Cluster, login: Login) -> Callable[[str], Session]:
     """Returns a function that connects to a database on the leader. Raises PgctlError when there is no leader."""
     ((_, host, port),) = server_addresses(cluster, None, "leader")
 
     return lambda database: Session.open_internal(host, port, login, database)
 
 
-def _physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:
+def _external_physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:
     """Returns the leader's physical slots that belong to no current or former member."""
     logical = {row.name for database in databases for row in database.rows("logical-slot")}
     known = {*logical, *cluster.status.retain_slots, *(slot_name(member.name) for member in cluster.members)}
@@ -69,14 +69,14 @@ def _kept_slots(cluster: Cluster, databases: Sequence[Database]) -> frozenset[st
     return frozenset(found)
 
 
-def _texts(value: object) -> tuple[str, ...]:
+def _as_strings(value: object) -> tuple[str, ...]:
     return tuple(map(str, value)) if isinstance(value, list) else ()
 
 
-def _first(connect: Callable[[str], Session], leader: str) -> Session:
+def _connect_to_default_database(connect: Callable[[str], Session], leader: str) -> Session:
     """Connects to the first database that accepts a session. Raises PgctlError."""
     problem = ""
-    for name in _FIRST:
+    for name in _DEFAULT_DATABASES:
         try:
             return connect(name)
         except SqlError as error:
@@ -100,17 +100,17 @@ def _read_database(connect: Callable[[str], Session], name: str, major: int) -> 
 
 
 def read_hosts(
-    context: CommandContext, cluster: Cluster, to: int | None = None, but: Collection[str] = ()
+    context: CommandContext, cluster: Cluster, to: int | None = None, excluded: Collection[str] = ()
 ) -> Mapping[str, HostReport | str]:
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
     members = sorted(
-        (each for each in membership.with_silent(cluster) if each.name not in but), key=lambda member: member.name
+        (each for each in membership.with_silent(cluster) if each.name not in excluded), key=lambda member: member.name
     )
     results = member_operations.send(context, members, operations.CHECK_HOST, CheckHost(to))
-    return {result.member: _report(result) for result in results}
+    return {result.member: _report_or_reason(result) for result in results}
 
 
-def _report(result: member_operations.MemberResult) -> HostReport | str:
+def _report_or_reason(result: member_operations.MemberResult) -> HostReport | str:
     if result.status == 501:
         return "it runs Patroni, or an older pgctl"
     if result.status == 500:  # agents of earlier releases import this code late, from the package that has replaced theirs

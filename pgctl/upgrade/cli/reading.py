@@ -20,11 +20,11 @@ class Database:
     """`found` holds the rows of each query by its name. `problem` says why the database could not be read."""
 
     name: str
-    found: Mapping[str, tuple[Row, ...]]
+    rows_by_query: Mapping[str, tuple[Row, ...]]
     problem: str = ""
 
     def rows(self, query: str) -> tuple[Row, ...]:
-        return self.found.get(query, ())
+        return self.rows_by_query.get(query, ())
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,9 +40,9 @@ class Reading:
     size: int
     """Bytes of all databases."""
     databases: tuple[Database, ...]
-    closed: tuple[str, ...]
+    closed_databases: tuple[str, ...]
     """Databases that accept no connections, besides template0."""
-    slots: tuple[str, ...]
+    external_slots: tuple[str, ...]
     """Physical slots that belong to no member."""
     hosts: Mapping[str, HostReport | str]
     kept_slots: Collection[str] = ()
@@ -56,7 +56,7 @@ class Reading:
     """The server's parameters in the cluster's settings."""
 
     @property
-    def equipped(self) -> Mapping[str, HostReport]:
+    def hosts_with_binaries(self) -> Mapping[str, HostReport]:
         """The members that have the new version's binaries."""
         return {name: host for name, host in self.hosts.items() if isinstance(host, HostReport) and host.bin_dir}
 
@@ -64,6 +64,6 @@ class Reading:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
         return shlex.join(("pgctl", name, self.scope, *words))
 
-    def query(self, database: str, sql: str) -> str:
+    def query_command(self, database: str, sql: str) -> str:
         """The command that runs this on the leader."""
         return self.command("query", "-d", database, "-c", sql)

@@ -13,13 +13,13 @@ WAIT_AS_SWITCHOVER = "Writes will pause for about as long as in a switchover."
 LOSS_UNTIL_COPIED = "No data will be lost, unless the new leader's host is lost before a standby has copied its data."
 
 
-def wanted(cluster: Cluster, asked: bool | None) -> bool:
+def should_keep(cluster: Cluster, asked: bool | None) -> bool:
     """Whether to keep a rollback possible. The default is yes if the new leader would still have an eligible standby."""
     able = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
     return len(able) > 1 if asked is None else asked
 
 
-def promise(cluster: Cluster, former: int, keep: bool) -> str:
+def describe_possibility(cluster: Cluster, former: int, keep: bool) -> str:
     """Returns the sentence about the rollback in an upgrade's forecast."""
     leader = cluster.leader_name
     again = f"pgctl upgrade {cluster.scope}"
@@ -33,7 +33,7 @@ def promise(cluster: Cluster, former: int, keep: bool) -> str:
     )
 
 
-def phases(plan: UpgradePlan) -> Iterator[str]:
+def describe_state(plan: UpgradePlan) -> Iterator[str]:
     """Yields the state of the rollback, once the new version serves."""
     if plan.keeper and plan.rollback_step == Step.FOLLOWING:
         yield f"{plan.keeper} keeps PostgreSQL {plan.former}, and receives all changes for a rollback."
@@ -41,7 +41,7 @@ def phases(plan: UpgradePlan) -> Iterator[str]:
         yield f"{plan.keeper} keeps PostgreSQL {plan.former}, but does not receive the changes: {plan.fault}"
 
 
-def with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
+def members_with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ...]:
     """Returns the members that have disk space for another copy of the databases, and can switch to it."""
     return tuple(name for name, host in reports.items() if isinstance(host, HostReport) and host.can_copy(host.size))
 
@@ -50,7 +50,7 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
     """Returns the forecast of a rollback. `have_space` are the members that have disk space for another copy."""
     plan = cluster.upgrade
     leader = cluster.leader_name or ""
-    copies = assignment.able_to_clone(cluster, (leader, plan.keeper), have_space)
+    copies = assignment.standbys_able_to_clone(cluster, (leader, plan.keeper), have_space)
     others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
     late = f"Its data are copied to {', '.join(others)}"
     steps = (
@@ -64,8 +64,12 @@ def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
         "Unlogged tables are empty afterwards.",
         f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
     )
-    missing = None if plan.keeper and plan.rollback_step == Step.FOLLOWING else cluster_view.rollback_state(cluster) or _NONE
-    problems = tuple(filter(None, (missing, assignment.stops_writes(cluster, copies, plan.keeper))))
+    missing = (
+        None
+        if plan.keeper and plan.rollback_step == Step.FOLLOWING
+        else cluster_view.rollback_state(cluster) or _NO_ROLLBACK_MEMBER
+    )
+    problems = tuple(filter(None, (missing, assignment.strict_mode_blocker(cluster, copies, plan.keeper))))
     return Forecast("return", steps if plan.keeper else (), WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, problems)
 
 
@@ -83,4 +87,4 @@ def forecast_fallback(cluster: Cluster) -> Forecast:
     )
 
 
-_NONE = "no member keeps a former major version that follows"
+_NO_ROLLBACK_MEMBER = "no member keeps a former major version that follows"

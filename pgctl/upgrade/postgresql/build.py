@@ -19,21 +19,21 @@ from pgctl.postgresql.process import controldata, postmasters, start
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.postgresql import column_marks, definitions, directories, publisher, sessions, subscriber, trial
-from pgctl.upgrade.postgresql.definitions import Definitions, Recorded
+from pgctl.upgrade.postgresql.definitions import Definitions, RecordedSchema
 from pgctl.upgrade.postgresql.in_place import DataUpgrade
-from pgctl.upgrade.postgresql.publisher import Published
+from pgctl.upgrade.postgresql.publisher import SubscriptionStart
 from pgctl.upgrade.postgresql.sessions import Connect
 
-DEFINITIONS = "pgctl.definitions.json"
+SCHEMA_FILE = "pgctl.definitions.json"
 
 
-def build(instance: Instance, conf: ServerConfig, serving: Connect, major: int, until: Instant) -> None:
+def upgrade_standby(instance: Instance, conf: ServerConfig, serving: Connect, major: int, until: Instant) -> None:
     """Upgrades the data of a stopped standby whose configuration is `conf`. Leaves the server stopped.
 
     May be repeated, also after a crash of the agent. Raises ServerError; then the data are still the old version's.
     """
     upgrade = DataUpgrade(replace(instance, options=replace(instance.options, use_unix_socket=True)))
-    directories.settle(instance)
+    directories.clean_up(instance)
     if files.known_major(instance.data_dir) == major:
         return
     if (instance.data_dir / "standby.signal").exists():
@@ -42,35 +42,35 @@ def build(instance: Instance, conf: ServerConfig, serving: Connect, major: int, 
     with _promoted_in_private(instance, conf, published.position, until) as connect:
         publisher.drop_unpublished(connect, published, until)
         subscriber.drop_inherited(connect, until)
-        record_schema(instance, definitions.of_all(sessions.in_each_database(connect, until), until))
-        if not column_marks.known_to(programs.with_major(instance, major)):
-            column_marks.remove(connect, until)
+        record_schema(instance, definitions.read_all(sessions.in_each_database(connect, until), until))
+        if not column_marks.is_supported_by(programs.with_major(instance, major)):
+            column_marks.remove_from_catalogs(connect, until)
         upgrade.prepare(major, until)
-    directories.remove(upgrade.upgrade(0, until))  # the leader still has the old data
+    directories.remove_former_data(upgrade.upgrade(0, until))  # the leader still has the old data
 
 
-def record_start(instance: Instance, published: Published, source_identifier: str) -> None:
+def record_start(instance: Instance, published: SubscriptionStart, source_identifier: str) -> None:
     """Records where the local data end, and the system identifier of the server to follow. Raises ServerError."""
-    files.write(instance.data_dir / directories.BEGINNING, json.dumps((*published, source_identifier)), 0o600)
+    files.write(instance.data_dir / directories.SUBSCRIPTION_START_FILE, json.dumps((*published, source_identifier)), 0o600)
 
 
 def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
     """Records the schema of the followed server, to find later changes. Raises ServerError."""
-    files.write(instance.data_dir / DEFINITIONS, definitions.dumps(schema), 0o600)
+    files.write(instance.data_dir / SCHEMA_FILE, definitions.dumps(schema), 0o600)
 
 
-def read_start(instance: Instance) -> Published:
+def read_start(instance: Instance) -> SubscriptionStart:
     """Returns where the local data end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
-    text = files.read_versioned(instance.data_dir / directories.BEGINNING)
+    text = files.read_versioned(instance.data_dir / directories.SUBSCRIPTION_START_FILE)
     if text is None:
         raise ServerError("it is not known where the data here end")
     position, databases, _ = json.loads(text)
-    return Published(Lsn(position), tuple(databases))
+    return SubscriptionStart(Lsn(position), tuple(databases))
 
 
-def read_schema(instance: Instance) -> Recorded:
+def read_schema(instance: Instance) -> RecordedSchema:
     """Returns the recorded schema, from which the new version's data were made. Raises ServerError."""
-    path = instance.data_dir / DEFINITIONS
+    path = instance.data_dir / SCHEMA_FILE
     return definitions.loads(path, files.read_text(path) or "{}")
 
 

@@ -19,31 +19,31 @@ HINT = "Upgrade live, without --in-place; or install a later minor version that 
 
 _MARK = "pg_attver"
 _MARKED = f"attrelid >= 16384 AND EXISTS (SELECT FROM unnest(attoptions) o WHERE starts_with(o, '{_MARK}='))"
-_HAS = f"SELECT EXISTS (SELECT FROM pg_attribute WHERE {_MARKED})"
-_REMOVE = f"""UPDATE pg_attribute
+_HAS_MARKS = f"SELECT EXISTS (SELECT FROM pg_attribute WHERE {_MARKED})"
+_REMOVE_MARKS = f"""UPDATE pg_attribute
 SET attoptions = nullif(ARRAY(SELECT o FROM unnest(attoptions) o WHERE NOT starts_with(o, '{_MARK}=')), '{{}}')
 WHERE {_MARKED}"""
-_SET = re.compile(rf"SET \([^()]*{_MARK}=[^()]*\)".encode())
+_SET_MARK_CLAUSE = re.compile(rf"SET \([^()]*{_MARK}=[^()]*\)".encode())
 
 
-def known_to(new: Instance) -> bool:
+def is_supported_by(new: Instance) -> bool:
     """Whether these binaries know the option, judged by its name in the postgres binary. Raises ServerError."""
     path = Path(programs.directory(new), new.program("postgres"))
     with explained(f'could not read "{path}"'):
         return _MARK.encode() in path.read_bytes()
 
 
-def unknown_to(new: Instance, connect: Connect, until: Instant) -> tuple[str, ...]:
+def databases_with_unknown_marks(new: Instance, connect: Connect, until: Instant) -> tuple[str, ...]:
     """Returns the databases with marks that the binaries of `new` do not know. Raises ServerError."""
-    if known_to(new):
+    if is_supported_by(new):
         return ()
-    return tuple(name for name, conn in sessions.in_each_database(connect, until) if conn.row(_HAS, None, until)[0])
+    return tuple(name for name, conn in sessions.in_each_database(connect, until) if conn.row(_HAS_MARKS, None, until)[0])
 
 
-def remove(connect: Connect, until: Instant) -> None:
+def remove_from_catalogs(connect: Connect, until: Instant) -> None:
     """Removes the mark from every column of a copy. Raises ServerError."""
     for _, conn in sessions.in_each_database(connect, until):
-        conn.rows(_REMOVE, None, until)
+        conn.rows(_REMOVE_MARKS, None, until)
 
 
 def remove_from_dump(path: Path) -> None:
@@ -52,4 +52,4 @@ def remove_from_dump(path: Path) -> None:
     A schema in the custom format is not compressed, and stays readable if each statement keeps its length.
     """
     with explained(f'could not change "{path}"', kind=ServerError):
-        path.write_bytes(_SET.sub(lambda found: b"RESET (x)".ljust(len(found[0])), path.read_bytes()))
+        path.write_bytes(_SET_MARK_CLAUSE.sub(lambda found: b"RESET (x)".ljust(len(found[0])), path.read_bytes()))

@@ -30,11 +30,11 @@ Definitions = Mapping[str, str]
 """Object, such as `table public.t`, → a digest of its whole definition."""
 
 VERSION = 2
-_COVERED_BY = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
+_EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
 """Version → the columns that its digests cover, although `without` names them."""
 
 
-class Recorded(NamedTuple):
+class RecordedSchema(NamedTuple):
     """The schema in a file, and the versions that their digests may have."""
 
     databases: dict[str, Definitions]
@@ -45,12 +45,12 @@ class _Catalog(NamedTuple):
     """A catalog `x`. `owner` and `key` give the class and OID of a row's object; `without` lists ignored columns."""
 
     catalog: str
-    owner: str = ""
-    key: str = "oid"
-    without: str = ""
-    where: str = ""
+    owner_class: str = ""
+    owner_oid: str = "oid"
+    ignored_columns: str = ""
+    builtin_condition: str = ""
     """The condition under which a row of a built-in object counts too."""
-    only: str = "true"
+    condition: str = "true"
 
 
 _CONSTRAINT_OWNER = "CASE WHEN x.conrelid <> 0 THEN 'pg_class'::regclass ELSE 'pg_type'::regclass END"
@@ -61,20 +61,20 @@ _STANDALONE_CATALOGS = (
 )  # fmt: skip
 _ALTERABLE_CATALOGS = ("pg_extension", "pg_language", "pg_namespace")
 """Catalogs in which the rows that come with PostgreSQL can be altered too, such as that of the schema public."""
-_OF_DATABASE = (
+_DATABASE_CATALOGS = (
     _Catalog(
         "pg_class",
-        without="relpages reltuples relallvisible relallfrozen relfilenode reltoastrelid relfrozenxid relminmxid "
+        ignored_columns="relpages reltuples relallvisible relallfrozen relfilenode reltoastrelid relfrozenxid relminmxid "
         "relhasindex relhasrules relhastriggers relhassubclass relispopulated",
-        where="x.relacl IS NOT NULL",
+        builtin_condition="x.relacl IS NOT NULL",
     ),
     _Catalog(
         "pg_attribute",
         "pg_class",
         "attrelid",
         "atthasmissing attmissingval",
-        where="x.attacl IS NOT NULL",
-        only="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # a rebuilt index has others than a new one
+        builtin_condition="x.attacl IS NOT NULL",
+        condition="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # a rebuilt index has others than a new one
     ),
     _Catalog("pg_attrdef", "pg_class", "adrelid"),
     _Catalog("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", "conindid"),
@@ -87,35 +87,35 @@ _OF_DATABASE = (
     _Catalog("pg_sequence", "pg_class", "seqrelid"),
     _Catalog("pg_statistic_ext", "pg_class", "stxrelid"),
     _Catalog("pg_trigger", "pg_class", "tgrelid", "tgconstrindid"),
-    _Catalog("pg_type", where="x.typacl IS NOT NULL"),
+    _Catalog("pg_type", builtin_condition="x.typacl IS NOT NULL"),
     _Catalog("pg_enum", "pg_type", "enumtypid"),
     _Catalog("pg_range", "pg_type", "rngtypid"),
-    _Catalog("pg_proc", where="x.proacl IS NOT NULL"),
+    _Catalog("pg_proc", builtin_condition="x.proacl IS NOT NULL"),
     _Catalog("pg_aggregate", "pg_proc", "aggfnoid"),
     _Catalog("pg_amop", "pg_opfamily", "amopfamily"),
     _Catalog("pg_amproc", "pg_opfamily", "amprocfamily"),
     *map(_Catalog, _STANDALONE_CATALOGS),
-    *(_Catalog(each, where="true") for each in _ALTERABLE_CATALOGS),
+    *(_Catalog(each, builtin_condition="true") for each in _ALTERABLE_CATALOGS),
     _Catalog("pg_ts_config_map", "pg_ts_config", "mapcfg"),
-    _Catalog("pg_publication", only=f"x.pubname <> '{PUBLICATION}'"),
+    _Catalog("pg_publication", condition=f"x.pubname <> '{PUBLICATION}'"),
     _Catalog(
         "pg_publication_rel",
         "pg_publication",
         "prpubid",
-        only=f"x.prpubid NOT IN (SELECT oid FROM pg_publication WHERE pubname = '{PUBLICATION}')",
+        condition=f"x.prpubid NOT IN (SELECT oid FROM pg_publication WHERE pubname = '{PUBLICATION}')",
     ),
     _Catalog("pg_description", "x.classoid", "objoid"),
 )
-_OF_CLUSTER = (
-    _Catalog("pg_authid", without="rolpassword", where="true"),
-    _Catalog("pg_auth_members", "pg_authid", "member", where="true"),
-    _Catalog("pg_database", without="datfrozenxid datminmxid", where="true"),
-    _Catalog("pg_tablespace", where="true"),
+_SHARED_CATALOGS = (
+    _Catalog("pg_authid", ignored_columns="rolpassword", builtin_condition="true"),
+    _Catalog("pg_auth_members", "pg_authid", "member", builtin_condition="true"),
+    _Catalog("pg_database", ignored_columns="datfrozenxid datminmxid", builtin_condition="true"),
+    _Catalog("pg_tablespace", builtin_condition="true"),
     _Catalog(
         "pg_db_role_setting",
         "CASE WHEN x.setrole <> 0 THEN 'pg_authid'::regclass ELSE 'pg_database'::regclass END",
         "CASE WHEN x.setrole <> 0 THEN x.setrole ELSE x.setdatabase END",
-        where="true",
+        builtin_condition="true",
     ),
 )
 """Not pg_publication_namespace and the like, which only some versions have: an upgrade needs no publications but its own."""
@@ -128,45 +128,45 @@ WHERE o.identity IS NOT NULL AND concat(o.schema, o.identity) !~ '^"?pg_(toast|t
 """An object that is dropped meanwhile has no identity."""
 
 
-def _select(part: _Catalog, version: int) -> str:
+def _row_digests_query(part: _Catalog, version: int) -> str:
     """Returns the query for the digest of each row of one catalog, with the object that owns the row."""
-    owner = part.owner if "x." in part.owner else f"'{part.owner or part.catalog}'::regclass"
-    key = part.key if "x." in part.key else f"x.{part.key}"
-    where = f"{key}::bigint >= {_FIRST_USER_OID}" + (f" OR {part.where}" if part.where else "")
-    left_out = "{" + ",".join(("oid", *sorted(set(part.without.split()) - _COVERED_BY[version]))) + "}"
+    owner = part.owner_class if "x." in part.owner_class else f"'{part.owner_class or part.catalog}'::regclass"
+    key = part.owner_oid if "x." in part.owner_oid else f"x.{part.owner_oid}"
+    where = f"{key}::bigint >= {_FIRST_USER_OID}" + (f" OR {part.builtin_condition}" if part.builtin_condition else "")
+    left_out = "{" + ",".join(("oid", *sorted(set(part.ignored_columns.split()) - _EXTRA_COLUMNS_BY_VERSION[version]))) + "}"
     return (
         f"SELECT '{part.catalog}' AS catalog, ({owner})::oid AS class, ({key})::bigint::oid AS object, "
-        f"md5((to_jsonb(x) - '{left_out}'::text[])::text) AS row FROM {part.catalog} x WHERE ({where}) AND {part.only}"
+        f"md5((to_jsonb(x) - '{left_out}'::text[])::text) AS row FROM {part.catalog} x WHERE ({where}) AND {part.condition}"
     )
 
 
-def _query(parts: Iterable[_Catalog], version: int) -> str:
-    return _DIGESTS.format(parts=" UNION ALL ".join(_select(part, version) for part in parts))
+def _object_digests_query(parts: Iterable[_Catalog], version: int) -> str:
+    return _DIGESTS.format(parts=" UNION ALL ".join(_row_digests_query(part, version) for part in parts))
 
 
 _STAMP = "SELECT " + ", ".join(
     f"(SELECT (count(*), sum(xmin::text::bigint))::text FROM {catalog})"
-    for catalog in sorted({part.catalog for part in (*_OF_DATABASE, *_OF_CLUSTER)})
+    for catalog in sorted({part.catalog for part in (*_DATABASE_CATALOGS, *_SHARED_CATALOGS)})
 )
 
 
-def of_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
+def read_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
     """The schema of a database. Raises ServerError."""
-    return dict(conn.rows(_query(_OF_DATABASE, version), None, until))
+    return dict(conn.rows(_object_digests_query(_DATABASE_CATALOGS, version), None, until))
 
 
-def of_cluster(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
+def read_globals(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
     """The schema of roles, databases and tablespaces. Raises ServerError."""
-    return dict(conn.rows(_query(_OF_CLUSTER, version), None, until))
+    return dict(conn.rows(_object_digests_query(_SHARED_CATALOGS, version), None, until))
 
 
-def of_all(sessions: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
+def read_all(sessions: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
     """The schema of each database, and under "" that of the whole cluster. Raises ServerError."""
     schemas: dict[str, Definitions] = {}
     for name, conn in sessions:
-        schemas[name] = of_database(conn, until, version)
+        schemas[name] = read_database(conn, until, version)
         if "" not in schemas:
-            schemas[""] = of_cluster(conn, until, version)
+            schemas[""] = read_globals(conn, until, version)
     return schemas
 
 
@@ -175,15 +175,17 @@ def dumps(databases: Mapping[str, Definitions]) -> str:
     return file_versions.dumps(databases, VERSION)
 
 
-def loads(path: object, text: str) -> Recorded:
+def loads(path: object, text: str) -> RecordedSchema:
     """The schema in the text of a file. Raises ServerError if a later release wrote it."""
     file_versions.check_text(path, text, VERSION)
     databases: dict[str, Definitions] = json.loads(text)
-    named = tuple(version for version in _COVERED_BY if databases.pop(file_versions.key(version), None) is not None)
-    return Recorded(databases, named or (2, 1))  # both were written before the file named its version
+    named = tuple(
+        version for version in _EXTRA_COLUMNS_BY_VERSION if databases.pop(file_versions.key(version), None) is not None
+    )
+    return RecordedSchema(databases, named or (2, 1))  # both were written before the file named its version
 
 
-def stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
+def read_stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
     """Returns a value that changes with every change of the schema, and with some others. It is quick to read.
 
     A new or changed row has a new xmin, and a deleted one is no longer counted. Raises ServerError.
@@ -191,18 +193,21 @@ def stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
     return conn.row(_STAMP, None, until)
 
 
-def changed(before: Definitions, now: Definitions) -> tuple[str, ...]:
+def changed_objects(before: Definitions, now: Definitions) -> tuple[str, ...]:
     """The objects that were created, altered or dropped in between."""
     return tuple(sorted(name for name in before.keys() | now.keys() if before.get(name) != now.get(name)))
 
 
-def require_same(
-    recorded: Recorded, sessions: Callable[[], Iterable[tuple[str, Connection]]], until: Instant, hint: str = REQUEST_AGAIN
+def require_unchanged(
+    recorded: RecordedSchema,
+    sessions: Callable[[], Iterable[tuple[str, Connection]]],
+    until: Instant,
+    hint: str = REQUEST_AGAIN,
 ) -> None:
     """Raises ServerError with the objects whose definitions in the databases of `sessions` differ from the recorded ones."""
     differences = []
     for version in recorded.versions:
-        differences.append(_differing(recorded.databases, of_all(sessions(), until, version)))
+        differences.append(_changes_in_all_databases(recorded.databases, read_all(sessions(), until, version)))
         if not differences[-1]:
             return
     fewest = min(differences, key=len)  # by the wrong version every table and role differs
@@ -214,9 +219,9 @@ def require_same(
     )
 
 
-def _differing(known: dict[str, Definitions], now: dict[str, Definitions]) -> list[str]:
+def _changes_in_all_databases(known: dict[str, Definitions], now: dict[str, Definitions]) -> list[str]:
     return [
         f"{each} in {database}" if database else each
         for database in sorted(known | now)
-        for each in changed(known.get(database, {}), now.get(database, {}))
+        for each in changed_objects(known.get(database, {}), now.get(database, {}))
     ]

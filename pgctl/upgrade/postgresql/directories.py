@@ -1,13 +1,13 @@
 """The directories of an upgrade, and their repair after a crash.
 
-Invariant: at every instant the data directory, or what `settle` makes of it, holds all of the old version or all of the new
+Invariant: at every instant the data directory, or what `clean_up` makes of it, holds all of the old version or all of the new
 one.
 
 Proof. The new data are made in `<data_dir>.upgrade`, on the same file system. pg_upgrade renames the old pg_control and
 links the old files. No server writes to those files before the new version accepts connections, which happens only after it
 is in place. Until then, renaming pg_control back restores the old version. Two renames put the new version in place: first
 the old directory is renamed, which is the point of no return, and then the new one. Between them there is no data directory.
-A mark, written once all new data are on disk, tells `settle` to do the second rename.
+A mark, written once all new data are on disk, tells `clean_up` to do the second rename.
 """
 
 import json
@@ -27,19 +27,19 @@ from pgctl.primitives.units import Wall
 
 log = logging.getLogger(__name__)
 
-IDENTIFIER = "identifier"
+PREPARED_MARK = "identifier"
 """The mark that an empty cluster of the new version is ready. It holds that cluster's system identifier."""
-BEGUN = "begun"
-"""The mark that pg_upgrade may have changed something, which `settle` has to repair."""
-_COMPLETE = "complete"
+BEGUN_MARK = "begun"
+"""The mark that pg_upgrade may have changed something, which `clean_up` has to repair."""
+_COMPLETE_MARK = "complete"
 """The mark that all new data are on disk."""
-COPY = "copy"
+COPY_MARK = "copy"
 """The mark of a copy of the new version's server, which this member has not switched to yet."""
 _UNFINISHED = "unfinished"
 """The text of that mark until the copy is complete. Then it is the system identifier."""
-OLD_SERVER = "like.json"
+OLD_SERVER_FILE = "like.json"
 """A file in the upgrade's directory with what pg_upgrade needs to know about the stopped server."""
-BEGINNING = "pgctl.upgrade.json"
+SUBSCRIPTION_START_FILE = "pgctl.upgrade.json"
 """A file in data made by a live upgrade: where their subscriptions begin, and the previous system identifier."""
 
 
@@ -48,11 +48,11 @@ def work_dir(data_dir: Path) -> Path:
     return files.sibling_path(data_dir, "upgrade")
 
 
-def new_data(data_dir: Path) -> Path:
+def new_data_dir(data_dir: Path) -> Path:
     return work_dir(data_dir) / "data"
 
 
-def mark(data_dir: Path, name: str, text: str = "") -> None:
+def write_mark(data_dir: Path, name: str, text: str = "") -> None:
     """Writes a mark into the upgrade's directory. Raises ServerError."""
     files.write(work_dir(data_dir) / name, text)
 
@@ -68,7 +68,7 @@ def _read_mark(data_dir: Path, name: str) -> str:
 # --- before -----------------------------------------------------------------------------------------------------------
 
 
-def check(data_dir: Path, major: int) -> None:
+def require_replaceable(data_dir: Path, major: int) -> None:
     """Raises NotBegun if the new version's data could not replace the present ones."""
     if (why := why_not_replaceable(data_dir, major)) is not None:
         hint = "Use the other way, a live upgrade; or change this while the server is down."
@@ -107,7 +107,7 @@ def new_wal_dir(data_dir: Path, major: int) -> Path | None:
 
 def prepared_identifier(data_dir: Path) -> str:
     """The system identifier of prepared data of the new version; empty if there are none."""
-    return "" if (work_dir(data_dir) / BEGUN).exists() else _read_mark(data_dir, IDENTIFIER)
+    return "" if (work_dir(data_dir) / BEGUN_MARK).exists() else _read_mark(data_dir, PREPARED_MARK)
 
 
 def begin_copy(data_dir: Path) -> None:
@@ -115,23 +115,23 @@ def begin_copy(data_dir: Path) -> None:
     work = work_dir(data_dir)
     wal = remove_data.linked_wal(data_dir)
     work.mkdir(mode=0o700)
-    mark(data_dir, COPY, _UNFINISHED)
-    new_data(data_dir).mkdir(mode=0o700)
+    write_mark(data_dir, COPY_MARK, _UNFINISHED)
+    new_data_dir(data_dir).mkdir(mode=0o700)
     if wal is not None:
         beside = wal.with_name(f"{wal.name}.upgrade")
         beside.mkdir(mode=0o700, exist_ok=True)
-        remove_data.remember_wal(new_data(data_dir), beside)
+        remove_data.remember_wal(new_data_dir(data_dir), beside)
 
 
 def copy_identifier(data_dir: Path) -> str:
     """The system identifier of the copy, or "unfinished"; empty if there is no copy."""
-    return _read_mark(data_dir, COPY)
+    return _read_mark(data_dir, COPY_MARK)
 
 
 def former_identifier(data_dir: Path) -> str:
     """The system identifier before a live upgrade; empty if no live upgrade made these data, or if it is unknown."""
     try:
-        return str(json.loads((data_dir / BEGINNING).read_text("utf-8"))[-1])
+        return str(json.loads((data_dir / SUBSCRIPTION_START_FILE).read_text("utf-8"))[-1])
     except (OSError, ValueError, LookupError, TypeError):
         return ""
 
@@ -139,15 +139,15 @@ def former_identifier(data_dir: Path) -> str:
 # --- the exchange -----------------------------------------------------------------------------------------------------
 
 
-def sync(instance: Instance) -> None:
+def sync_new_data(instance: Instance) -> None:
     """Makes all of the new version's data durable, and waits for no other file system. Raises ServerError."""
-    new = new_data(instance.data_dir)
+    new = new_data_dir(instance.data_dir)
     places = {new, (new / "pg_wal").resolve(), *tablespaces(instance.data_dir.resolve())}
     done = instance.run_script(["sync", "--file-system", *map(str, places)], None)
     done.require("the new version's data could not be written to disk")
 
 
-def exchange(data_dir: Path, now: Wall) -> Path:
+def swap_in_new_data(data_dir: Path, now: Wall) -> Path:
     """Replaces the present data by the new version's, which are durable; returns where the old ones are kept. Raises
     ServerError.
     """
@@ -155,7 +155,7 @@ def exchange(data_dir: Path, now: Wall) -> Path:
     work = work_dir(data_dir)
     kept_at = files.sibling_path(resolved_dir, files.dated_suffix(f"pg{files.known_major(resolved_dir)}", now))
     with files.writing(resolved_dir.parent):
-        mark(data_dir, _COMPLETE)
+        write_mark(data_dir, _COMPLETE_MARK)
         resolved_dir.rename(kept_at)
         files.sync_directory(resolved_dir.parent)
         _move_new_data_in(resolved_dir, work)
@@ -171,26 +171,26 @@ def _move_new_data_in(resolved_dir: Path, work: Path) -> None:
 # --- after a crash, or a failure ----------------------------------------------------------------------------------------
 
 
-def settle(instance: Instance, *, keep_copy: bool = False) -> str:
+def clean_up(instance: Instance, *, keep_copy: bool = False) -> str:
     """Cleans up after an interrupted upgrade. Returns the data's major version if pg_upgrade had begun, else an empty text.
 
     Call it only while no upgrade is under way. With `keep_copy` a live upgrade may be. Raises ServerError.
     """
     resolved_dir = instance.data_dir.resolve()
     work = work_dir(instance.data_dir)
-    if not work.is_dir() or (keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE).exists()):
+    if not work.is_dir() or (keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE_MARK).exists()):
         return ""
-    for name in (IDENTIFIER, BEGUN, _COMPLETE, COPY, OLD_SERVER):
+    for name in (PREPARED_MARK, BEGUN_MARK, _COMPLETE_MARK, COPY_MARK, OLD_SERVER_FILE):
         files.read_versioned(work / name)  # what a later release has begun is not for this one to repair
-    begun = (work / BEGUN).exists()
+    begun = (work / BEGUN_MARK).exists()
     with files.writing(resolved_dir.parent):
         if begun:
-            _end_programs(instance, work)
-        if (work / _COMPLETE).exists() and (work / "data").is_dir() and not (resolved_dir / "PG_VERSION").exists():
+            _kill_pg_upgrade(instance, work)
+        if (work / _COMPLETE_MARK).exists() and (work / "data").is_dir() and not (resolved_dir / "PG_VERSION").exists():
             _move_new_data_in(resolved_dir, work)
         else:
-            _restore_control(resolved_dir)
-            discard(instance.data_dir)
+            _restore_pg_control(resolved_dir)
+            discard_new_data(instance.data_dir)
     if not begun:
         return ""
     major = str(files.known_major(resolved_dir))
@@ -198,7 +198,7 @@ def settle(instance: Instance, *, keep_copy: bool = False) -> str:
     return major
 
 
-def _end_programs(instance: Instance, work: Path) -> None:
+def _kill_pg_upgrade(instance: Instance, work: Path) -> None:
     """Ends pg_upgrade, which outlives a killed agent, and the servers that it started."""
     leftovers.end_all_in(instance, work)
     postmaster = postmasters.find(instance)
@@ -206,7 +206,7 @@ def _end_programs(instance: Instance, work: Path) -> None:
         postmasters.kill_tree(instance, postmaster)
 
 
-def _restore_control(resolved_dir: Path) -> None:
+def _restore_pg_control(resolved_dir: Path) -> None:
     """Renames pg_control back, which pg_upgrade has renamed to keep the old version from starting."""
     control = resolved_dir / files.PG_CONTROL
     renamed = control.with_name("pg_control.old")
@@ -215,10 +215,10 @@ def _restore_control(resolved_dir: Path) -> None:
         files.sync_directory(control.parent)
 
 
-def discard(data_dir: Path) -> None:
+def discard_new_data(data_dir: Path) -> None:
     """Removes prepared data of the new version. Raises OSError."""
     work = work_dir(data_dir)
-    new = new_data(data_dir)
+    new = new_data_dir(data_dir)
     staging.discard(new, tablespaces(data_dir.resolve()))
     if (new / "PG_VERSION").exists():
         major = files.known_major(new)
@@ -238,7 +238,7 @@ def former_data_dirs(data_dir: Path) -> list[Path]:
     return [path for path in files.sibling_directories(data_dir, "pg[0-9][0-9]-*") if (path / "PG_VERSION").is_file()]
 
 
-def remove(path: Path) -> None:
+def remove_former_data(path: Path) -> None:
     """Removes a former version's data, with their files elsewhere. Raises ServerError."""
     try:
         remove_data.remove_linked_files(path)
@@ -252,15 +252,15 @@ def remove(path: Path) -> None:
 
 # --- what else is in a data directory -----------------------------------------------------------------------------------
 
-_NOT_CARRIED_OVER = re.compile(
+_NOT_COPIED = re.compile(
     r"\..*|(pg_)?log|.*\.(pid|signal|unfinished|old)|backup_label.*|tablespace_map.*|current_logfiles|core.*"
 )
 """Files that describe only the old server."""
 
 
-def carry_over(old: Path, new: Path) -> None:
+def copy_extra_files(old: Path, new: Path) -> None:
     """Copies the operator's files and pgctl's own: configuration, certificates, the copy of the settings. Raises OSError."""
-    for entry in _files_to_carry_over(old, new):
+    for entry in _extra_files(old, new):
         target = new / entry.name
         if entry.is_dir(follow_symlinks=False):
             shutil.copytree(entry, target, symlinks=True, copy_function=remove_data.link_or_copy)
@@ -269,12 +269,12 @@ def carry_over(old: Path, new: Path) -> None:
         shutil.copy2(entry, target, follow_symlinks=False)
 
 
-def _files_to_carry_over(old: Path, new: Path) -> Iterator["os.DirEntry[str]"]:
+def _extra_files(old: Path, new: Path) -> Iterator["os.DirEntry[str]"]:
     """Yields the files that initdb does not make, and the configuration files."""
     made_by_initdb = set(os.listdir(new))
     with os.scandir(old) as entries:
         for entry in entries:
-            if not _NOT_CARRIED_OVER.fullmatch(entry.name) and (
+            if not _NOT_COPIED.fullmatch(entry.name) and (
                 entry.name not in made_by_initdb or entry.name.endswith((".conf", ".opts"))
             ):
                 yield entry

@@ -18,21 +18,23 @@ from pgctl.primitives.units import Instant
 from pgctl.upgrade.host_report import PLUGINS, TRUSTED_PLUGINS, HostReport
 from pgctl.upgrade.postgresql import column_marks, directories, sessions, trial
 
-_STATE = """SELECT current_setting('server_version_num')::int, pg_is_in_recovery(),
+_VERSION_ROLE_AND_SIZE = """SELECT current_setting('server_version_num')::int, pg_is_in_recovery(),
   (SELECT sum(pg_database_size(oid))::bigint FROM pg_database)"""
-_SETTINGS = "SELECT name, current_setting(name) FROM pg_settings WHERE source = 'configuration file'"
-_PLUGINS = "SELECT DISTINCT plugin FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary ORDER BY 1"
+_CONFIGURED_SETTINGS = "SELECT name, current_setting(name) FROM pg_settings WHERE source = 'configuration file'"
+_PLUGINS_OF_SLOTS = (
+    "SELECT DISTINCT plugin FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary ORDER BY 1"
+)
 _DEFAULT_VERSION = re.compile(r"^\s*default_version\s*=\s*'([^']*)'", re.MULTILINE)
 
 
-def report(instance: Instance, pid: int, major: int | None, until: Instant) -> HostReport:
+def inspect_host(instance: Instance, pid: int, major: int | None, until: Instant) -> HostReport:
     """Returns the report of this host for an upgrade to `major`. Raises ServerError.
 
     `major` defaults to the version of the running server, whose postmaster is `pid`.
     """
     old = instance.with_programs(programs.directory(instance))
     with connection.local(instance, "upgrade", until) as conn:
-        ((running, is_standby, size),) = conn.rows(_STATE, None, until)
+        ((running, is_standby, size),) = conn.rows(_VERSION_ROLE_AND_SIZE, None, until)
         wanted = major or running // 10000
         room = files.disk_space(instance.data_dir)
         data_dir = instance.data_dir
@@ -47,10 +49,14 @@ def report(instance: Instance, pid: int, major: int | None, until: Instant) -> H
         if binaries is None:
             return replace(base_report, looked_in=looked_in)
         new, version = binaries
-        settings: dict[str, str] = dict(conn.rows(_SETTINGS, None, until))
+        settings: dict[str, str] = dict(conn.rows(_CONFIGURED_SETTINGS, None, until))
         rejected = (*_rejected_parameters(new, settings, until), *_rejected_plugins(new, conn, until))
         preload = _usable_preload_libraries(settings, rejected)
-        marked = () if is_standby else column_marks.unknown_to(new, sessions.connect_local(instance, until), until)
+        marked = (
+            ()
+            if is_standby
+            else column_marks.databases_with_unknown_marks(new, sessions.connect_local(instance, until), until)
+        )
         full_report = replace(
             base_report, bin_dir=new.section.bin_dir, version=version, looked_in=looked_in, restart_changes=True,
             extensions=_default_extension_versions(new, until), rejected=rejected, marked=marked,
@@ -86,7 +92,7 @@ def _rejected_parameters(new: Instance, settings: Mapping[str, str], until: Inst
 
 def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
     """Rejects the plugin setting if these binaries would not load a local slot's plugin. The reason lists those plugins."""
-    used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS, None, until)]
+    used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS_OF_SLOTS, None, until)]
     trusted = parameter_check.effective_value(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
     missing = [plugin for plugin in used if trusted is not None and plugin not in re.split(r'[\s,"]+', trusted)]
     return (RejectedParameter(PLUGINS, trusted or "", ", ".join(missing)),) if missing else ()

@@ -35,7 +35,7 @@ _LOCKS = "max_locks_per_transaction"
 """Both versions need the present values of these two parameters. pg_dump locks every table at once."""
 _OLD_SERVER_SETTINGS = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
 """For the old server while pg_upgrade reads it: nothing may delay it."""
-_RENEWED_WITHIN = 60.0
+_RECREATE_SLOTS_WITHIN = 60.0
 _SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replication_slots WHERE slot_type = 'logical'"
 _DROP_SLOT = "SELECT pg_drop_replication_slot(%s)"
 _CREATE_SLOT = "SELECT pg_create_logical_replication_slot(%s, %s, false, %s, %s)"
@@ -56,24 +56,24 @@ class DataUpgrade:
         The server keeps running. Raises NotBegun if the upgrade is impossible; then nothing has changed.
         """
         instance = self.instance
-        directories.check(instance.data_dir, major)
-        new = programs.with_major(instance, major).at(directories.new_data(instance.data_dir))
+        directories.require_replaceable(instance.data_dir, major)
+        new = programs.with_major(instance, major).at(directories.new_data_dir(instance.data_dir))
         if programs.version_of(new, until) // 10000 != major:
             raise NotBegun(f"the binaries of PostgreSQL {major} are not on this host", hint="Install them.")
         try:
             with files.writing(instance.data_dir):
-                directories.settle(instance)
+                directories.clean_up(instance)
                 directories.work_dir(instance.data_dir).mkdir(mode=0o700)
                 return self._prepare(new, major, until)
         except ServerError as error:
-            directories.discard(instance.data_dir)
+            directories.discard_new_data(instance.data_dir)
             raise NotBegun(error.message, detail=error.detail, hint=error.hint) from error
 
     def _prepare(self, new: Instance, major: int, until: Instant) -> str:
         instance = self.instance
         old = instance.with_programs(programs.directory(instance))
         wal = directories.new_wal_dir(instance.data_dir, major)
-        if marked := column_marks.unknown_to(new, sessions.connect_local(instance, until), until):
+        if marked := column_marks.databases_with_unknown_marks(new, sessions.connect_local(instance, until), until):
             detail = f"in {', '.join(marked)}"
             raise ServerError(
                 f"PostgreSQL {major} does not know the mark of row types", detail=detail, hint=column_marks.HINT
@@ -90,13 +90,13 @@ class DataUpgrade:
         except ServerError as error:
             log.warning("pg_upgrade could not check the running server: %s", error)
         else:
-            if errors := trial.check(old, new, owner, until):
+            if errors := trial.run_check(old, new, owner, until):
                 raise NotBegun("pg_upgrade objects", detail=errors.replace("\n", "; "))
         control = controldata.read(new)
         assert control is not None
         old_server = {"owner": owner, "locks": settings[_LOCKS]}
-        directories.mark(instance.data_dir, directories.OLD_SERVER, file_versions.dumps(old_server))
-        directories.mark(instance.data_dir, directories.IDENTIFIER, control.system_identifier)
+        directories.write_mark(instance.data_dir, directories.OLD_SERVER_FILE, file_versions.dumps(old_server))
+        directories.write_mark(instance.data_dir, directories.PREPARED_MARK, control.system_identifier)
         return control.system_identifier
 
     def upgrade(self, timeline: int, until: Instant | None) -> Path:
@@ -113,23 +113,23 @@ class DataUpgrade:
         try:
             with files.writing(instance.data_dir):
                 begun = instance.clock.now()
-                directories.mark(instance.data_dir, directories.BEGUN)
+                directories.write_mark(instance.data_dir, directories.BEGUN_MARK)
                 new = self._run_pg_upgrade(until)
                 log.info("pg_upgrade done  took=%s", show_duration(instance.clock.now() - begun, compact=True))
                 self._continue_timeline(new, control, max(timeline, control.last_timeline + 1), until)
-                _renew_slots(new)
-                directories.carry_over(instance.data_dir.resolve(), new.data_dir)
-                directories.sync(instance)
-                return directories.exchange(instance.data_dir, instance.clock.wall())
+                _recreate_logical_slots(new)
+                directories.copy_extra_files(instance.data_dir.resolve(), new.data_dir)
+                directories.sync_new_data(instance)
+                return directories.swap_in_new_data(instance.data_dir, instance.clock.wall())
         except ServerError:
-            directories.settle(instance)
+            directories.clean_up(instance)
             raise
 
     def _run_pg_upgrade(self, until: Instant | None) -> Instance:
         """Runs pg_upgrade. Returns the instance with the new data in its final place."""
         instance = self.instance
         work = directories.work_dir(self.instance.data_dir)
-        old_server = json.loads(files.read_versioned(work / directories.OLD_SERVER) or "{}")
+        old_server = json.loads(files.read_versioned(work / directories.OLD_SERVER_FILE) or "{}")
         major = files.known_major(work / "data")
         old = instance.with_programs(programs.directory(instance))
         new = programs.with_major(instance, major).at(work / "data")
@@ -141,11 +141,13 @@ class DataUpgrade:
             "--link",
             f"--old-options={' '.join(f'-c {name}={shlex.quote(value)}' for name, value in settings.items())}",
             f"--jobs={min(_MAX_JOBS, os.cpu_count() or 1)}",
-            *(("--no-sync",) if major >= _NO_SYNC_SINCE else ()),  # `directories.sync` does it, in one go
+            *(("--no-sync",) if major >= _NO_SYNC_SINCE else ()),  # `directories.sync_new_data` does it, in one go
         ]
-        done = trial.pg_upgrade(old, new, old_server["owner"], options, until, {})
+        done = trial.run_pg_upgrade(old, new, old_server["owner"], options, until, {})
         if not done.ok:
-            raise ServerError("pg_upgrade failed", detail=trial.explain(done.lines, work).replace("\n", "; ") or done.quote)
+            raise ServerError(
+                "pg_upgrade failed", detail=trial.explain_failure(done.lines, work).replace("\n", "; ") or done.quote
+            )
         return new
 
     def begin_timeline(self, timeline: int, until: Instant) -> None:
@@ -176,14 +178,14 @@ class DataUpgrade:
 
         The cluster cannot return to them once the new version has accepted writes.
         """
-        directories.settle(self.instance)
+        directories.clean_up(self.instance)
         former_dirs = directories.former_data_dirs(self.instance.data_dir)
         for path in former_dirs:
-            directories.remove(path)
+            directories.remove_former_data(path)
         return former_dirs
 
 
-def _renew_slots(instance: Instance) -> None:
+def _recreate_logical_slots(instance: Instance) -> None:
     """Recreates the logical slots of the stopped new version at the end of its WAL. Raises ServerError.
 
     From version 17 on pg_upgrade carries them over, if their consumers have confirmed all changes. But the new timeline
@@ -192,7 +194,7 @@ def _renew_slots(instance: Instance) -> None:
     """
     if not os.listdir(instance.data_dir / "pg_replslot"):
         return
-    until = instance.after(_RENEWED_WITHIN)
+    until = instance.after(_RECREATE_SLOTS_WITHIN)
     with (
         trial.socket_directory() as directory,
         trial.private_server(instance, directory, listening.read(instance).port, until),

@@ -17,7 +17,7 @@ from pgctl.postgresql.process import controldata, leftovers
 from pgctl.postgresql.sql import connection
 from pgctl.primitives.errors import NotBegun, ServerError
 from pgctl.primitives.units import Instant, Seconds, show_bytes
-from pgctl.upgrade.objects import OWN
+from pgctl.upgrade.objects import IS_USER_RELATION
 from pgctl.upgrade.postgresql import build, definitions, directories, publisher, sessions, subscriber, unreplicated, watch
 from pgctl.upgrade.postgresql.handover import Handover
 from pgctl.upgrade.postgresql.meter import Meter, Report
@@ -25,7 +25,7 @@ from pgctl.upgrade.postgresql.sessions import Connect
 from pgctl.upgrade.postgresql.watch import Watch
 
 _TOTAL_SIZE = "SELECT sum(pg_database_size(oid))::bigint FROM pg_database"
-_TO_ANALYZE = f"SELECT oid::regclass::text FROM pg_class c WHERE relkind IN ('r', 'm', 'p') AND {OWN}"
+_TO_ANALYZE = f"SELECT oid::regclass::text FROM pg_class c WHERE relkind IN ('r', 'm', 'p') AND {IS_USER_RELATION}"
 _WORKERS_WITHIN = 20.0
 _POLL_INTERVAL = Seconds(0.1)
 _WORKERS_STEADY_FOR = 1.0
@@ -49,7 +49,7 @@ class LiveUpgrade:
     def build(self, conf: ServerConfig, source: Upstream, major: int, until: Instant) -> None:
         """Makes the new version's data from those of the stopped standby. Raises ServerError."""
         self._meter().begin("running pg_upgrade")
-        build.build(self.instance, conf, self._connect_remote(source, until), major, until)
+        build.upgrade_standby(self.instance, conf, self._connect_remote(source, until), major, until)
 
     def follow(self, source: Upstream, until: Instant) -> None:
         """Subscribes the running new version to the serving server, and runs ANALYZE. Raises ServerError."""
@@ -57,7 +57,7 @@ class LiveUpgrade:
         connect_local = self._connect_local(until)
         serving = partial(sessions.in_each_database, self._connect_remote(source, until), until)
         recorded_schema = build.read_schema(self.instance)
-        sessions.retry(self.instance.clock, partial(definitions.require_same, recorded_schema, serving, until))
+        sessions.retry(self.instance.clock, partial(definitions.require_unchanged, recorded_schema, serving, until))
         subscriber.subscribe(connect_local, partial(self._conninfo, source, until), published, until)
         self._wait_for_workers(len(published.databases), until)
         self._analyze(until)
@@ -81,16 +81,16 @@ class LiveUpgrade:
         """Publishes the new version's changes, and records its schema locally. Raises ServerError."""
         connect_remote = self._connect_remote(new_primary, until)
         publisher.publish(connect_remote, self.instance.clock, until)
-        build.record_schema(self.instance, definitions.of_all(sessions.in_each_database(connect_remote, until), until))
+        build.record_schema(self.instance, definitions.read_all(sessions.in_each_database(connect_remote, until), until))
 
-    def begin_rollback(self, handover: Handover, until: Instant) -> None:
+    def record_rollback_start(self, handover: Handover, until: Instant) -> None:
         """Records where the rollback begins. Raises ServerError.
 
         Call it once the new version has all changes, and before it accepts writes.
         """
-        build.record_start(self.instance, *handover.end(until))
+        build.record_start(self.instance, *handover.read_rollback_start(until))
 
-    def follow_back(self, source: Upstream, until: Instant) -> None:
+    def follow_for_rollback(self, source: Upstream, until: Instant) -> None:
         """Subscribes the running former version to the new one, and drops its own slots. Raises ServerError."""
         published = build.read_start(self.instance)
         connect_local = self._connect_local(until)
@@ -120,11 +120,11 @@ class LiveUpgrade:
 
     def check_rollback(self, former: Upstream, until: Instant) -> None:
         """Checks that the former version follows, and has the same schema. Changes nothing. Raises ServerError."""
-        with self.handover(former, until, returns=True) as handover:
-            handover.check(until)
+        with self.handover(former, until, is_rollback=True) as handover:
+            handover.require_ready(until)
 
     @contextmanager
-    def handover(self, new_primary: Upstream, until: Instant, *, returns: bool = False) -> Iterator[Handover]:
+    def handover(self, new_primary: Upstream, until: Instant, *, is_rollback: bool = False) -> Iterator[Handover]:
         """Yields a `Handover` with sessions on both servers. Raises ServerError."""
         connect_local = self._connect_local(until)
         connect_remote = self._connect_remote(new_primary, until)
@@ -134,7 +134,7 @@ class LiveUpgrade:
             if not published:
                 raise ServerError("the slots for the other version are gone", hint="Request the upgrade again.")
             following = {name: stack.enter_context(connect_remote(name)) for name in published}
-            yield Handover(self.instance.clock, serving, following, returns, self.instance.cancelled, self.report)
+            yield Handover(self.instance.clock, serving, following, is_rollback, self.instance.cancelled, self.report)
 
     # --- on the other standbys ----------------------------------------------------------------------------------------
 
@@ -147,8 +147,8 @@ class LiveUpgrade:
         """
         instance = self.instance
         data_dir = self.instance.data_dir
-        directories.check(data_dir, major)
-        directories.settle(instance)
+        directories.require_replaceable(data_dir, major)
+        directories.clean_up(instance)
         with self._connect_remote(source, until)("") as conn:
             needed = int(conn.row(_TOTAL_SIZE, None, until)[0])
             room = files.disk_space(data_dir)
@@ -157,17 +157,19 @@ class LiveUpgrade:
             raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
         meter = self._meter()
         meter.begin("cloning", size=needed)
-        new = replace(programs.with_major(instance, major).at(directories.new_data(data_dir)), progress=meter.read_clone)
+        new = replace(
+            programs.with_major(instance, major).at(directories.new_data_dir(data_dir)), progress=meter.read_basebackup_line
+        )
         try:
             with files.writing(data_dir):
                 directories.begin_copy(data_dir)
                 clone.clone(new, source, ("basebackup",), in_haste=True)
                 identifier = controldata.identifier(new)
-                directories.sync(instance)
-                directories.mark(data_dir, directories.COPY, identifier)
+                directories.sync_new_data(instance)
+                directories.write_mark(data_dir, directories.COPY_MARK, identifier)
         except ServerError:
             if not instance.cancelled():
-                directories.discard(data_dir)
+                directories.discard_new_data(data_dir)
             raise
         return identifier
 
@@ -177,15 +179,15 @@ class LiveUpgrade:
         """
         try:
             leftovers.end_orphans(self.instance)
-            return str(directories.exchange(self.instance.data_dir, self.instance.clock.wall()))
+            return str(directories.swap_in_new_data(self.instance.data_dir, self.instance.clock.wall()))
         except ServerError:
-            directories.settle(self.instance)
+            directories.clean_up(self.instance)
             raise
 
     def drop_copy(self) -> None:
         """Removes the copy, or the prepared directory, of an upgrade that was given up. Raises ServerError."""
         if directories.copy_identifier(self.instance.data_dir) or directories.prepared_identifier(self.instance.data_dir):
-            directories.settle(self.instance)
+            directories.clean_up(self.instance)
 
     # --- helpers ------------------------------------------------------------------------------------------------------
 
@@ -222,7 +224,7 @@ class LiveUpgrade:
                     for (table,) in names:
                         conn.rows(f"ANALYZE {table}", None, deadline(), meanwhile=watcher.poll)
                         watcher.poll()
-                        meter.table_done(0)
+                        meter.count_table(0)
 
     def _meter(self) -> Meter:
         return Meter(self.instance.clock, self.report)

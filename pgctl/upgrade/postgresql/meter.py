@@ -12,7 +12,7 @@ Report = Callable[[UpgradeProgress], None]
 
 _REPORT_INTERVAL = 2.0
 """Seconds between two reports: each is a write to the DCS."""
-_CLONED = re.compile(r"(\d+)/(\d+) ")
+_BASEBACKUP_PROGRESS = re.compile(r"(\d+)/(\d+) ")
 """The beginning of pg_basebackup's progress in every language, in kB."""
 
 
@@ -33,17 +33,17 @@ class Meter:
         self._reported_at = self._begun_at
         self.report(self._progress)
 
-    def table_done(self, size: int) -> None:
+    def count_table(self, size: int) -> None:
         self._progress = self._progress._replace(tables=self._progress.tables + 1)
-        self.reach(self._progress.bytes + size)
+        self.set_bytes_done(self._progress.bytes + size)
 
-    def read_clone(self, line: str) -> None:
+    def read_basebackup_line(self, line: str) -> None:
         """Notes the progress that a line of pg_basebackup's output shows."""
-        if found := _CLONED.match(line):
+        if found := _BASEBACKUP_PROGRESS.match(line):
             self._progress = self._progress._replace(bytes_total=int(found[2]) * 1024)
-            self.reach(int(found[1]) * 1024)
+            self.set_bytes_done(int(found[1]) * 1024)
 
-    def reach(self, size: int) -> None:
+    def set_bytes_done(self, size: int) -> None:
         """Notes that so many bytes are done."""
         now = self.clock.now()
         progress = self._progress._replace(bytes=size)

@@ -21,7 +21,7 @@ from pgctl.postgresql.sql.connection import Connection, QueryFailed, ignoring_sq
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, KINDS, NAME, OWN_TABLES, listed
+from pgctl.upgrade.objects import HAS_DATA, HAS_KEY, OBJECT_KINDS, QUALIFIED_NAME, USER_TABLES, show_names
 from pgctl.upgrade.postgresql import sessions
 from pgctl.upgrade.postgresql.sessions import Connect
 
@@ -31,25 +31,25 @@ _CREATE_SLOT = "SELECT lsn FROM pg_create_logical_replication_slot(%s, 'pgoutput
 _END_CONSUMER = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = %s AND active"
 _DROP_SLOT = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s"
 _WRITE_WAL_RECORD = "SELECT pg_logical_emit_message(true, 'pgctl', '')"
-_CONFIRMED = "SELECT min(confirmed_flush_lsn) FROM pg_replication_slots WHERE starts_with(slot_name, %s)"
+_CONFIRMED_LSN = "SELECT min(confirmed_flush_lsn) FROM pg_replication_slots WHERE starts_with(slot_name, %s)"
 _END_CLIENTS = """SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND NOT starts_with(application_name, 'pgctl ')"""
 _PHYSICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
-_TABLES = f"SELECT {NAME}, c.relreplident = 'f' OR {HAS_KEY} {OWN_TABLES.format('p')}"
-_UNPUBLISHED = f"""SELECT {NAME} {OWN_TABLES.format("p")} AND NOT EXISTS (
+_TABLES_AND_IDENTITY = f"SELECT {QUALIFIED_NAME}, c.relreplident = 'f' OR {HAS_KEY} {USER_TABLES.format('p')}"
+_UNPUBLISHED_TABLES = f"""SELECT {QUALIFIED_NAME} {USER_TABLES.format("p")} AND NOT EXISTS (
   SELECT FROM pg_publication p LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
   WHERE p.pubname = '{PUBLICATION}' AND (p.puballtables OR r.prrelid IS NOT NULL))"""
 _PUBLICATION_EXISTS = f"SELECT 1 FROM pg_publication WHERE pubname = '{PUBLICATION}'"
-_ALIVE = "SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s)"
-_IN_USE = "55006"
-_CANCELED = "57014"
-_NO_TABLE = "42P01"
+_LIVE_SESSIONS = "SELECT pid FROM pg_stat_activity WHERE pid = ANY (%s)"
+_OBJECT_IN_USE = "55006"
+_QUERY_CANCELED = "57014"
+_UNDEFINED_TABLE = "42P01"
 _STATEMENT_TIMEOUT = 60
 """Seconds for which a publication waits for a lock, and a slot for the transactions that were open before it."""
-_OPEN_TRANSACTIONS = tuple(kind for kind in KINDS if kind.id in ("open-transaction", "prepared-transaction"))
+_OPEN_TRANSACTIONS = tuple(kind for kind in OBJECT_KINDS if kind.id in ("open-transaction", "prepared-transaction"))
 
 
-class Published(NamedTuple):
+class SubscriptionStart(NamedTuple):
     """The position where the other server has to begin, and the databases that it has to subscribe to."""
 
     position: Lsn
@@ -80,13 +80,13 @@ def publish(connect: Connect, clock: Clock, until: Instant) -> None:
                 published = True
 
 
-def choose_start(connect: Connect, until: Instant) -> Published:
+def choose_start(connect: Connect, until: Instant) -> SubscriptionStart:
     """Chooses the position at which the standby's recovery ends and its subscriptions begin. Raises ServerError."""
     databases = tuple(name for name, conn in sessions.in_each_database(connect, until) if is_published(conn, name, until))
     with connect("") as conn:
         position = lsns.parse(conn.row("SELECT pg_current_wal_insert_lsn()", None, until)[0])
         flush_wal(conn, until)  # recovery ends before the first record from there on, so there has to be one
-    return Published(position, databases)
+    return SubscriptionStart(position, databases)
 
 
 def is_published(conn: Connection, database: str, until: Instant) -> bool:
@@ -113,36 +113,36 @@ def drop_physical_slots(conn: Connection, until: Instant) -> None:
         _drop_slot(conn, str(slot), until)
 
 
-def drop_unpublished(connect: Connect, published: Published, until: Instant) -> None:
+def drop_unpublished(connect: Connect, published: SubscriptionStart, until: Instant) -> None:
     """Drops a copy's tables that were made after the publication, as no change would reach them. Raises ServerError."""
     for name, conn in sessions.in_each_database(connect, until):
         is_done_already = name in published.databases and not conn.rows(_PUBLICATION_EXISTS, None, until)
         if is_done_already:  # an earlier attempt has dropped the publication, after the tables
             continue
-        for (table,) in conn.rows(_UNPUBLISHED, None, until):
+        for (table,) in conn.rows(_UNPUBLISHED_TABLES, None, until):
             conn.rows(f"DROP TABLE IF EXISTS {table} CASCADE", None, until)
 
 
 def terminate_clients(conn: Connection, until: Instant) -> None:
     """Ends every session except those of agents, and waits for that: one may still commit. Raises ServerError."""
     pids = [pid for pid, _ in conn.rows(_END_CLIENTS, None, until)]
-    while pids and conn.rows(_ALIVE, [pids], until):
+    while pids and conn.rows(_LIVE_SESSIONS, [pids], until):
         conn.rows("SELECT pg_sleep(0.002)", None, until)
 
 
 def confirmed_lsn(conn: Connection, until: Instant) -> Lsn | None:
     """Returns the position up to which the subscriber has flushed all commits; None without a slot. Raises ServerError."""
-    ((found,),) = conn.rows(_CONFIRMED, [SLOT_PREFIX], until)
+    ((found,),) = conn.rows(_CONFIRMED_LSN, [SLOT_PREFIX], until)
     return lsns.parse(found) if found else None
 
 
 def _create_publication(conn: Connection, clock: Clock, until: Instant) -> None:
     """Adds one table in each transaction, so that it cannot deadlock with a client."""
     conn.rows(f"CREATE PUBLICATION {PUBLICATION}", None, until)
-    tables: dict[str, bool] = dict(conn.rows(_TABLES, None, until))
+    tables: dict[str, bool] = dict(conn.rows(_TABLES_AND_IDENTITY, None, until))
     for table in filter(tables.get, tables):
         try:
-            with ignoring_sqlstates(_NO_TABLE):
+            with ignoring_sqlstates(_UNDEFINED_TABLE):
                 conn.rows(f"ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}", None, until)
         except QueryFailed as error:
             hint = "If DDL or VACUUM holds a lock on it, try again after that."
@@ -153,8 +153,8 @@ def _create_publication(conn: Connection, clock: Clock, until: Instant) -> None:
 
 def _require_dropped(conn: Connection, keyless: set[str], until: Instant) -> None:
     """Raises ServerError if one of these tables without a replica identity still exists, and is not published."""
-    if left := sorted(keyless & {str(table) for (table,) in conn.rows(_UNPUBLISHED, None, until)}):
-        raise ServerError("tables have no replica identity", detail=listed(left), hint="Run `pgctl upgrade --check`.")
+    if left := sorted(keyless & {str(table) for (table,) in conn.rows(_UNPUBLISHED_TABLES, None, until)}):
+        raise ServerError("tables have no replica identity", detail=show_names(left), hint="Run `pgctl upgrade --check`.")
 
 
 def _create_slot(conn: Connection, database: str, connect: Connect, until: Instant) -> None:
@@ -164,10 +164,10 @@ def _create_slot(conn: Connection, database: str, connect: Connect, until: Insta
             conn.rows(_CREATE_SLOT, [slot_name(database)], until)
             return
         except QueryFailed as error:
-            if error.sqlstate != _CANCELED:
+            if error.sqlstate != _QUERY_CANCELED:
                 raise ServerError(f"no logical slot for {database}", detail=physical_slots.describe(error)) from error
         why = "and changes cannot be kept before their end"
-        sessions.require_none(
+        sessions.require_no_objects(
             _OPEN_TRANSACTIONS, sessions.in_each_database(connect, until), until, why, seconds=_STATEMENT_TIMEOUT
         )
 
@@ -175,7 +175,7 @@ def _create_slot(conn: Connection, database: str, connect: Connect, until: Insta
 def _drop_slot(conn: Connection, slot: str, until: Instant) -> None:
     """Tries until `until`, as the slot's consumer may reconnect at once."""
     while True:
-        with ignoring_sqlstates(_IN_USE):
+        with ignoring_sqlstates(_OBJECT_IN_USE):
             conn.rows(_END_CONSUMER, [slot], until)
             conn.rows(_DROP_SLOT, [slot], until)
             return

@@ -31,7 +31,7 @@ FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = 'p' AND c.oid >= 16
 ORDER BY c.oid"""
 
 
-_WRITTEN = """
+_ROWS_WRITTEN = """
 SELECT CASE WHEN current_setting('track_counts')::bool
             THEN pg_stat_get_tuples_inserted(c) + pg_stat_get_tuples_deleted(c) END FROM (SELECT %s::regclass AS c) x"""
 
@@ -41,10 +41,10 @@ class Table(NamedTuple):
 
     name: str
     bytes: int
-    latest: str
+    latest_first: str
 
     @property
-    def large(self) -> bool:
+    def is_large(self) -> bool:
         """Whether reading the whole table would take long."""
         return self.bytes > _SMALL_TABLE_BYTES
 
@@ -60,14 +60,14 @@ def digest(conn: Connection, table: Table, until: Instant) -> tuple[object, ...]
     Of a large table it covers only the latest rows, and none if the table has no primary key.
     """
     rows = f"ONLY {table.name}"
-    if table.large:
-        if not table.latest:
+    if table.is_large:
+        if not table.latest_first:
             return ()
-        rows = f"(SELECT * FROM {rows} ORDER BY {table.latest} LIMIT {_SAMPLE_ROWS})"
+        rows = f"(SELECT * FROM {rows} ORDER BY {table.latest_first} LIMIT {_SAMPLE_ROWS})"
     return conn.row(DIGEST.format(rows), None, until)
 
 
-def same_row_count(
+def row_counts_agree(
     serving: Connection,
     following: Connection,
     table: Table,
@@ -99,7 +99,7 @@ def _count_rows(conn: Connection, table: Table, until: Instant) -> int:
 
 def _rows_written(conn: Connection, table: Table, until: Instant) -> int | None:
     """Returns how many rows clients have inserted and deleted so far; None if track_counts is off."""
-    found = conn.row(_WRITTEN, [table.name], until)[0]
+    found = conn.row(_ROWS_WRITTEN, [table.name], until)[0]
     return None if found is None else int(found)
 
 

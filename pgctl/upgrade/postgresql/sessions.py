@@ -11,7 +11,7 @@ from pgctl.postgresql.sql.connection import Connection, NoAnswer
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant, Seconds
-from pgctl.upgrade.objects import Kind, listed
+from pgctl.upgrade.objects import ObjectKind, show_names
 
 Connect = Callable[[str], Connection]
 """Opens a session in the named database; an empty name means the default one."""
@@ -52,8 +52,8 @@ def in_each_database(connect: Connect, until: Instant) -> Iterator[tuple[str, Co
             yield name, conn
 
 
-def require_none(
-    kinds: Iterable[Kind], sessions: Iterable[tuple[str, Connection]], until: Instant, why: str, *, seconds: int = 0
+def require_no_objects(
+    kinds: Iterable[ObjectKind], sessions: Iterable[tuple[str, Connection]], until: Instant, why: str, *, seconds: int = 0
 ) -> None:
     """Raises ServerError if a database has an object of one of these kinds. Short-lived objects may last `seconds`."""
     for database, session in sessions:
@@ -61,7 +61,7 @@ def require_none(
             if found := [str(name) for name, _ in session.rows(kind.query(seconds), None, until)]:
                 remedy = kind.remedy.format(kind.fix(found[0]).statement)
                 hint = f"{remedy[0].upper()}{remedy[1:]}. Then try again."
-                raise ServerError(f"{database} has {kind.what}, {why}", detail=listed(found), hint=hint)
+                raise ServerError(f"{database} has {kind.description}, {why}", detail=show_names(found), hint=hint)
 
 
 def retry(clock: Clock, check: Callable[[], object]) -> None:

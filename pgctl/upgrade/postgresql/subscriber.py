@@ -11,19 +11,19 @@ from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.objects import SUBSCRIPTION
 from pgctl.upgrade.postgresql import publisher, sessions
-from pgctl.upgrade.postgresql.publisher import Published
+from pgctl.upgrade.postgresql.publisher import SubscriptionStart
 from pgctl.upgrade.postgresql.sessions import Connect
 
 _SUBSCRIPTIONS = (
     "SELECT subname FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
 )
-_OWN_SUBSCRIPTION = f"{_SUBSCRIPTIONS} AND subname = '{SUBSCRIPTION}'"
-_ENABLED = _OWN_SUBSCRIPTION.replace("subname FROM", "subenabled FROM")
-_OWN_OID = _OWN_SUBSCRIPTION.replace("subname FROM", "oid FROM")
-_ADVANCE_ORIGIN = f"SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM ({_OWN_OID}) s"
+_UPGRADE_SUBSCRIPTION = f"{_SUBSCRIPTIONS} AND subname = '{SUBSCRIPTION}'"
+_IS_ENABLED = _UPGRADE_SUBSCRIPTION.replace("subname FROM", "subenabled FROM")
+_SUBSCRIPTION_OID = _UPGRADE_SUBSCRIPTION.replace("subname FROM", "oid FROM")
+_ADVANCE_ORIGIN = f"SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM ({_SUBSCRIPTION_OID}) s"
 _DROP_SLOTS = """SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 WHERE NOT temporary AND coalesce(database, current_database()) = current_database()"""
-_PREPARED = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()"
+_PREPARED_TRANSACTIONS = "SELECT quote_literal(gid) FROM pg_prepared_xacts WHERE database = current_database()"
 _WORKERS = "SELECT pid FROM pg_stat_subscription WHERE subname = %s AND pid IS NOT NULL"
 
 
@@ -35,14 +35,14 @@ def drop_inherited(connect: Connect, until: Instant) -> None:
     """
     for _, conn in sessions.in_each_database(connect, until):
         for (subscription,) in conn.rows(_SUBSCRIPTIONS, None, until):
-            _drop(conn, str(subscription), until)
+            _drop_subscription(conn, str(subscription), until)
         conn.rows(f"DROP PUBLICATION IF EXISTS {publisher.PUBLICATION}", None, until)
         conn.rows(_DROP_SLOTS, None, until)
-        for (transaction,) in conn.rows(_PREPARED, None, until):
+        for (transaction,) in conn.rows(_PREPARED_TRANSACTIONS, None, until):
             conn.rows(f"ROLLBACK PREPARED {transaction}", None, until)
 
 
-def subscribe(connect: Connect, conninfo: Callable[[str], str], published: Published, until: Instant) -> None:
+def subscribe(connect: Connect, conninfo: Callable[[str], str], published: SubscriptionStart, until: Instant) -> None:
     """Follows each published database from the position on.
 
     May be repeated: a subscription then continues with the current connection string, whose password may be new. `conninfo`
@@ -50,7 +50,7 @@ def subscribe(connect: Connect, conninfo: Callable[[str], str], published: Publi
     """
     for name in published.databases:
         with connect(name) as conn:
-            enabled = conn.rows(_ENABLED, None, until)
+            enabled = conn.rows(_IS_ENABLED, None, until)
             conn.keep_unlogged(until)  # there is a password in it
             if enabled:
                 conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} CONNECTION %s", [conninfo(name)], until)
@@ -66,7 +66,7 @@ def subscribe(connect: Connect, conninfo: Callable[[str], str], published: Publi
                 conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE", None, until)
 
 
-def confirm_at_once(sessions: Iterable[Connection], until: Instant) -> None:
+def enable_synchronous_commit(sessions: Iterable[Connection], until: Instant) -> None:
     """Makes the subscriptions flush and confirm each transaction at once, so that the wait for the last one is short.
 
     Call it only near the end, as it costs more than the usual delay of up to wal_writer_delay. Raises ServerError.
@@ -90,11 +90,11 @@ def has_subscription(conn: Connection, until: Instant) -> bool:
 
 def unsubscribe(conn: Connection, until: Instant) -> None:
     """Ends the subscription in this database. The slot on the other server stays. Raises ServerError."""
-    if conn.rows(_OWN_SUBSCRIPTION, None, until):
-        _drop(conn, SUBSCRIPTION, until)
+    if conn.rows(_UPGRADE_SUBSCRIPTION, None, until):
+        _drop_subscription(conn, SUBSCRIPTION, until)
 
 
-def _drop(conn: Connection, subscription: str, until: Instant) -> None:
+def _drop_subscription(conn: Connection, subscription: str, until: Instant) -> None:
     """Drops the subscription without its slot, which PostgreSQL would otherwise drop on the publisher."""
     name = pg_syntax.quoted(subscription)
     for statement in (f"ALTER SUBSCRIPTION {name} DISABLE", f"ALTER SUBSCRIPTION {name} SET (slot_name = NONE)"):

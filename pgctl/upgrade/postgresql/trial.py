@@ -28,19 +28,21 @@ from pgctl.upgrade.postgresql import column_marks, empty_data, sessions
 
 log = logging.getLogger(__name__)
 
-_ERROR = re.compile(r"\b(error|ERROR|FATAL|PANIC): ")
+_ERROR_LINE = re.compile(r"\b(error|ERROR|FATAL|PANIC): ")
 _RESERVED_FOR_REPORT = 15.0
 """Seconds reserved for the rest of the report."""
 _MAX_ERRORS = 3
 _MAX_LINES = 20
 """The most lines shown of each list that pg_upgrade writes, and the most refused DDL statements."""
-_OPTIONS = "-b -c fsync=off -c listen_addresses='' -c unix_socket_directories='{0}' -c unix_socket_permissions=0700"
+_PRIVATE_SERVER_OPTIONS = (
+    "-b -c fsync=off -c listen_addresses='' -c unix_socket_directories='{0}' -c unix_socket_permissions=0700"
+)
 _TOO_MANY_TABLES = """
 SELECT count(*) > current_setting('max_locks_per_transaction')::int * current_setting('max_connections')::int / 4
 FROM pg_class WHERE relkind IN ('r', 'p')"""
 """pg_dump locks all tables of a database at once, which must leave enough locks for clients."""
 _IN_EVERY_CLUSTER = ("postgres", "template1")
-_ENTRY = re.compile(r"from TOC entry \d+; \d+ \d+ (.*) \S+$")
+_TOC_ENTRY = re.compile(r"from TOC entry \d+; \d+ \d+ (.*) \S+$")
 _STATEMENT_ERROR = re.compile(r"(?:could not execute query: |^psql:.*)ERROR:  (.*)")
 
 
@@ -56,7 +58,7 @@ def add_trial_results(
         with temporary_instance(new) as empty:
             settings = {"shared_preload_libraries": preload} if preload else {}
             owner = empty_data.make(empty, major, settings, conn, until)
-            report = replace(report, pg_upgrade=check(old, empty, owner, until))
+            report = replace(report, pg_upgrade=run_check(old, empty, owner, until))
             restore_until = Instant(
                 until - _RESERVED_FOR_REPORT
             )  # with very many tables, give up this test and keep the rest
@@ -74,15 +76,15 @@ def require_socket(old: Instance) -> None:
         )
 
 
-def check(old: Instance, empty: Instance, owner: str, until: Instant) -> str:
+def run_check(old: Instance, empty: Instance, owner: str, until: Instant) -> str:
     """Runs `pg_upgrade --check`, and returns its errors. `empty`, a cluster of the new version, stays empty."""
     port = listening.read(old).port
     with login.files_for([("*", port)], old.section.superuser) as environment:
-        done = pg_upgrade(old, empty, owner, ["--check", f"--old-port={port}"], until, environment)
-    return "" if done.ok else explain(done.lines, empty.data_dir.parent)
+        done = run_pg_upgrade(old, empty, owner, ["--check", f"--old-port={port}"], until, environment)
+    return "" if done.ok else explain_failure(done.lines, empty.data_dir.parent)
 
 
-def pg_upgrade(
+def run_pg_upgrade(
     old: Instance, new: Instance, owner: str, words: Sequence[str], until: Instant | None, variables: Mapping[str, str]
 ) -> Finished:
     """Runs pg_upgrade from `old` to `new`, in the parent directory of the new data. Raises ServerError."""
@@ -115,7 +117,7 @@ def private_server(instance: Instance, directory: str, port: int, until: Instant
 
     It runs without fsync, so sync its data afterwards. `directory` holds its socket and its log. Raises ServerError.
     """
-    options = f"-p {port} {_OPTIONS.format(directory)}"
+    options = f"-p {port} {_PRIVATE_SERVER_OPTIONS.format(directory)}"
     log = f"{directory}/server.log"
     try:
         words = ["start", "--wait", f"--pgdata={instance.data_dir}", f"--log={log}", f"--options={options}"]
@@ -143,13 +145,15 @@ def temporary_instance(new: Instance) -> Iterator[Instance]:
             postmasters.kill_tree(empty, postmasters.find(empty))
 
 
-def explain(lines: Sequence[str], scratch: Path) -> str:
+def explain_failure(lines: Sequence[str], scratch: Path) -> str:
     """Returns the output of pg_upgrade's last check, which is the failed one, with the content of each file that it names.
 
     If a later step failed, returns the errors in that step's log instead.
     """
     logs = re.findall(rf'"({re.escape(str(scratch))}[^"]*\.log)"', "".join(lines))
-    if logs and (errors := [line for line in (files.read_text(Path(logs[-1])) or "").splitlines() if _ERROR.search(line)]):
+    if logs and (
+        errors := [line for line in (files.read_text(Path(logs[-1])) or "").splitlines() if _ERROR_LINE.search(line)]
+    ):
         return "\n".join(errors[-_MAX_ERRORS:])
     last_step = max((number for number, line in enumerate(lines) if line.startswith(("Checking", "Performing"))), default=0)
     explanation = []
@@ -171,7 +175,7 @@ class _RestoreErrors:
     """With the first reason for each."""
 
     def read(self, line: str) -> None:
-        if entry := _ENTRY.search(line):
+        if entry := _TOC_ENTRY.search(line):
             self.entry = entry[1]
         elif (error := _STATEMENT_ERROR.search(line)) and not self._is_consequence(error[1]):
             self.refused.setdefault(self.entry, error[1])

@@ -11,7 +11,7 @@ from pgctl.model.values.pg_syntax import quoted
 from pgctl.postgresql.sql.connection import Connection
 from pgctl.primitives.errors import ServerError
 from pgctl.primitives.units import Instant
-from pgctl.upgrade.objects import OWN_TABLES
+from pgctl.upgrade.objects import USER_TABLES
 from pgctl.upgrade.postgresql import rows
 from pgctl.upgrade.postgresql.rows import Table
 
@@ -28,33 +28,33 @@ class ViewStamp(NamedTuple):
     """A digest of a small view."""
 
 
-Views = Mapping[str, Mapping[str, ViewStamp]]
+ViewStamps = Mapping[str, Mapping[str, ViewStamp]]
 """The materialized views of each database."""
 
 
-def copy_while_writable(serving: Sessions, following: Sessions, until: Instant) -> Views:
+def copy_while_writable(serving: Sessions, following: Sessions, until: Instant) -> ViewStamps:
     """Does the slow part while clients still write. Pass its result to `copy_after_writes_stop`. Raises ServerError."""
-    _carry_passwords(serving, following, until)
-    views = _refresh_differing(serving, following, until)
-    _use_up_transaction_ids(serving, following, until)
+    _copy_passwords(serving, following, until)
+    views = _refresh_differing_views(serving, following, until)
+    _advance_transaction_ids(serving, following, until)
     return views
 
 
-def copy_after_writes_stop(serving: Sessions, following: Sessions, until: Instant, views: Views) -> None:
+def copy_after_writes_stop(serving: Sessions, following: Sessions, until: Instant, views: ViewStamps) -> None:
     """Carries over the rest, once writes have stopped and the following server has all rows. Raises ServerError."""
-    _carry_passwords(serving, following, until)
+    _copy_passwords(serving, following, until)
     for database, session in following.items():
         for name, stamp in _view_stamps(serving[database], until).items():
             if views[database].get(name) != stamp:
-                _refresh(session, name, stamp.populated, until)
-    carry_sequences(serving, following, until)
-    _use_up_transaction_ids(serving, following, until)
+                _refresh_view(session, name, stamp.populated, until)
+    copy_sequences(serving, following, until)
+    _advance_transaction_ids(serving, following, until)
 
 
 _PASSWORDS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname !~ '^pg_'"
 
 
-def _carry_passwords(serving: Sessions, following: Sessions, until: Instant) -> None:
+def _copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> None:
     """Copies the stored hashes. Other changes of roles are schema changes."""
     (source, *_) = serving.values()
     (target, *_) = following.values()
@@ -69,18 +69,18 @@ def _carry_passwords(serving: Sessions, following: Sessions, until: Instant) -> 
 _NEXT_XID = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 _SPARE_XIDS = 1000
 """Transaction ids for what the serving server does until it has stopped."""
-_XIDS_AT_ONCE = 100_000
-_USE_UP_XIDS = "DO $$ BEGIN FOR i IN 1..{} LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$"
+_XIDS_PER_STATEMENT = 100_000
+_CONSUME_XIDS = "DO $$ BEGIN FOR i IN 1..{} LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$"
 
 
-def _use_up_transaction_ids(serving: Sessions, following: Sessions, until: Instant) -> None:
+def _advance_transaction_ids(serving: Sessions, following: Sessions, until: Instant) -> None:
     """Advances transaction ids past the serving server's, or programs that track changes by `xid8` would miss new ones."""
     (source, *_) = serving.values()
     (target, *_) = following.values()
     goal = int(source.row(_NEXT_XID, None, until)[0]) + _SPARE_XIDS
     target.rows("SET synchronous_commit = off", None, until)
     while (missing := goal - int(target.row(_NEXT_XID, None, until)[0])) > 0:
-        target.rows(_USE_UP_XIDS.format(min(missing, _XIDS_AT_ONCE)), None, until)
+        target.rows(_CONSUME_XIDS.format(min(missing, _XIDS_PER_STATEMENT)), None, until)
     target.rows("SET synchronous_commit = local", None, until)
 
 
@@ -89,15 +89,15 @@ SELECT oid::regclass::text, quote_literal(oid::regclass::text) FROM pg_class
 WHERE relkind = 'S' AND relpersistence <> 't' ORDER BY oid"""
 _SET_SEQUENCES = """SELECT setval(name::regclass, value, called)
 FROM unnest(%s::text[], %s::bigint[], %s::boolean[]) s(name, value, called)"""
-_SEQUENCES_AT_ONCE = 500
+_SEQUENCES_PER_QUERY = 500
 
 
 def sequence_values(session: Connection, until: Instant) -> list[tuple[object, ...]]:
     """Returns the name, last_value and is_called of each sequence in the database."""
     names = session.rows(_SEQUENCES, None, until)
     values = list[tuple[object, ...]]()
-    for begin in range(0, len(names), _SEQUENCES_AT_ONCE):
-        batch = names[begin : begin + _SEQUENCES_AT_ONCE]
+    for begin in range(0, len(names), _SEQUENCES_PER_QUERY):
+        batch = names[begin : begin + _SEQUENCES_PER_QUERY]
         values += session.rows(
             " UNION ALL ".join(f"SELECT {literal}, last_value, is_called FROM {name}" for name, literal in batch),
             None,
@@ -106,7 +106,7 @@ def sequence_values(session: Connection, until: Instant) -> list[tuple[object, .
     return values
 
 
-def carry_sequences(serving: Sessions, following: Sessions, until: Instant) -> None:
+def copy_sequences(serving: Sessions, following: Sessions, until: Instant) -> None:
     """Sets each sequence of the following server to its value on the serving one."""
     for name, session in following.items():
         if values := sequence_values(serving[name], until):
@@ -134,7 +134,7 @@ def advance_sequences(session: Connection, until: Instant) -> None:
         session.rows(_ADVANCE_SEQUENCE.format(sequence, table, column, aggregate, comparison), names[:1], until)
 
 
-_UNLOGGED = f"SELECT string_agg('ONLY ' || c.oid::regclass, ', ') {OWN_TABLES.format('u')}"
+_UNLOGGED = f"SELECT string_agg('ONLY ' || c.oid::regclass, ', ') {USER_TABLES.format('u')}"
 
 
 def empty_unlogged(session: Connection, until: Instant) -> None:
@@ -149,7 +149,7 @@ SELECT oid::regclass::text, pg_relation_size(oid), relispopulated, pg_relation_f
 FROM pg_class WHERE relkind = 'm' ORDER BY oid"""
 
 
-def _refresh_differing(serving: Sessions, following: Sessions, until: Instant) -> Views:
+def _refresh_differing_views(serving: Sessions, following: Sessions, until: Instant) -> ViewStamps:
     """Compares all materialized views in full, and refreshes those that differ.
 
     Returns the stamps that the serving server's views had before the comparison.
@@ -163,7 +163,7 @@ def _refresh_differing(serving: Sessions, following: Sessions, until: Instant) -
                 digest_query = rows.DIGEST.format(name)
                 is_same = serving[database].row(digest_query, None, until) == session.row(digest_query, None, until)
             if not is_same:
-                _refresh(session, name, stamp.populated, until)
+                _refresh_view(session, name, stamp.populated, until)
     return serving_stamps
 
 
@@ -175,7 +175,7 @@ def _view_stamps(conn: Connection, until: Instant) -> dict[str, ViewStamp]:
     return stamps
 
 
-def _refresh(conn: Connection, name: str, populated: bool, until: Instant) -> None:
+def _refresh_view(conn: Connection, name: str, populated: bool, until: Instant) -> None:
     try:
         conn.rows(f"REFRESH MATERIALIZED VIEW {name} WITH {'' if populated else 'NO '}DATA", None, until)
     except ServerError as error:

@@ -16,7 +16,7 @@ from pgctl.primitives.units import Instant, Seconds
 from pgctl.upgrade.objects import SUBSCRIPTION
 
 _POLL_INTERVAL = Seconds(1.0)
-_MAX_STRIKES = 10
+_MAX_FAILED_POLLS = 10
 _HEALTHY_AFTER = 3600.0
 """Seconds that one worker must run to count as sound, if there is nothing for it to apply."""
 _ANSWER_WITHIN = Seconds(60.0)
@@ -34,21 +34,21 @@ WHERE backend_type = 'client backend' AND EXISTS (SELECT FROM pg_subscription WH
 """Ends clients that block the upgrade, as a standby ends those that block its replay, and those whose commit waits."""
 
 
-class Worker(NamedTuple):
+class WorkerReading(NamedTuple):
     """One database's apply worker. `strikes` counts the polls that missed it since a transaction was last applied."""
 
     pid: int | None
-    applied: str | None
+    applied_lsn: str | None
     since: float
-    strikes: int = 0
+    failed_polls: int = 0
 
-    def after(self, last: "Worker") -> "Worker":
+    def with_history(self, last: "WorkerReading") -> "WorkerReading":
         """Returns this reading with the age and the strikes that follow from the `last` one."""
         is_same_process = self.pid is not None and self.pid == last.pid
-        is_healthy = self.applied != last.applied or (is_same_process and self.since - last.since > _HEALTHY_AFTER)
+        is_healthy = self.applied_lsn != last.applied_lsn or (is_same_process and self.since - last.since > _HEALTHY_AFTER)
         since = last.since if is_same_process else self.since
-        strikes = last.strikes if is_same_process else last.strikes + 1
-        return self._replace(since=since, strikes=0 if is_healthy else strikes)
+        strikes = last.failed_polls if is_same_process else last.failed_polls + 1
+        return self._replace(since=since, failed_polls=0 if is_healthy else strikes)
 
 
 @dataclass
@@ -57,7 +57,7 @@ class Watch:
 
     instance: Instance
     conn: Connection
-    _workers: dict[str, Worker] = field(default_factory=dict)
+    _workers: dict[str, WorkerReading] = field(default_factory=dict)
     _next_poll_at: float = 0.0
 
     def poll(self) -> None:
@@ -68,9 +68,11 @@ class Watch:
             return
         self._next_poll_at = now + _POLL_INTERVAL
         self._end_blocking_clients(until)
-        readings = {str(name): Worker(pid, applied, now) for name, pid, applied in self.conn.rows(_WORKERS, None, until)}
-        self._workers = {name: worker.after(self._workers.get(name, worker)) for name, worker in readings.items()}
-        if failing := [name for name, worker in self._workers.items() if worker.strikes >= _MAX_STRIKES]:
+        readings = {
+            str(name): WorkerReading(pid, applied, now) for name, pid, applied in self.conn.rows(_WORKERS, None, until)
+        }
+        self._workers = {name: worker.with_history(self._workers.get(name, worker)) for name, worker in readings.items()}
+        if failing := [name for name, worker in self._workers.items() if worker.failed_polls >= _MAX_FAILED_POLLS]:
             raise replication_error(self.instance, f"logical replication has stopped in {', '.join(failing)}")
 
     def _end_blocking_clients(self, until: Instant) -> None:

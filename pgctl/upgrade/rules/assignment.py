@@ -9,14 +9,16 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 
 
-class Parts(NamedTuple):
+class Assignment(NamedTuple):
     """`new_primary` gets the new version, and is the leader afterwards; `copies` clone it before the handover."""
 
     new_primary: MemberName | None
     copies: tuple[str, ...] = ()
 
 
-def assign(cluster: Cluster, leader: str, with_space: Collection[str] = (), among: Collection[str] | None = None) -> Parts:
+def assign(
+    cluster: Cluster, leader: str, with_space: Collection[str] = (), among: Collection[str] | None = None
+) -> Assignment:
     """Chooses the new primary, and the standbys that clone it. `with_space` have the disk space for a clone beside their
     data.
 
@@ -28,20 +30,20 @@ def assign(cluster: Cluster, leader: str, with_space: Collection[str] = (), amon
     allowed = [member for member in standbys if among is None or member.name in among]
     eligible = [member for member in allowed if not member.tags.nofailover and not member.problems]
     if not eligible:
-        return Parts(None)
+        return Assignment(None)
     new_primary = min(
         eligible, key=lambda member: (member.name in with_space, cluster.sync.lists(member.name), member.name)
     ).name
-    return Parts(new_primary, able_to_clone(cluster, (leader, new_primary), with_space))
+    return Assignment(new_primary, standbys_able_to_clone(cluster, (leader, new_primary), with_space))
 
 
-def able_to_clone(cluster: Cluster, others: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
+def standbys_able_to_clone(cluster: Cluster, others: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
     """Returns the streaming standbys with the disk space for a clone, except `others`: the present and the next leader."""
     able = (member for member in cluster.members if member.name in with_space and member.name not in others)
     return tuple(member.name for member in able if membership.is_streaming(member))
 
 
-def stops_writes(cluster: Cluster, copies: Collection[str] = (), primary: str | None = None) -> str | None:
+def strict_mode_blocker(cluster: Cluster, copies: Collection[str] = (), primary: str | None = None) -> str | None:
     """Returns why the new version would accept no writes until a standby is cloned, which may take long; else None.
 
     In strict mode commits wait for a synchronous standby. `copies` are the members that have a clone before the handover.

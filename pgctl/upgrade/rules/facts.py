@@ -50,7 +50,7 @@ def follows_former_version(view: ReadView) -> bool:
 
 @fact("a step of the live upgrade has failed here", "no step of a live upgrade has failed here")
 def live_upgrade_failed(view: ReadView) -> bool:
-    return (live.is_new_primary(view) or live.is_to_clone(view)) and live.job_failure(view) is not None
+    return (live.is_new_primary(view) or live.should_clone(view)) and live.job_failure(view) is not None
 
 
 @fact("the new major version is being cloned here", "no new major version is being cloned here")
@@ -64,7 +64,7 @@ def cloning_new_version(view: View) -> bool:
     show_plan,
 )
 def clone_wanted(view: ReadView) -> bool:
-    return live.is_to_clone(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
+    return live.should_clone(view) and view.cluster.leader is not None and view.server.phase is Phase.STANDBY
 
 
 @fact("there is a clone of the new major version here", "there is no clone of the new major version here")
@@ -80,10 +80,10 @@ def has_clone_of_new_version(view: ReadView) -> bool:
 def clone_needs_a_step(view: ReadView) -> bool:
     if live_upgrade_failed(view):
         return True
-    if live.is_to_clone(view):
+    if live.should_clone(view):
         is_cloned_and_recorded = view.me in view.cluster.upgrade.copied and live.has_clone(view)
         return view.server.phase is Phase.STANDBY and not is_cloned_and_recorded
-    return live.clone_left_over(view)
+    return live.has_leftover_clone(view)
 
 
 @fact(
@@ -127,7 +127,7 @@ def upgrade_needs_a_step(view: ReadView) -> bool:
     if upgrade.open and not (upgrade.revocable and upgrade.fault):
         return True
     needs_cleanup = (
-        upgrade.open or rollback.is_over(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
+        upgrade.open or rollback.needs_ending(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)
     )
     return needs_cleanup and not failover_requests.is_due(view)
 

@@ -52,7 +52,7 @@ def blocker(view: ReadView) -> str | None:
         return None
     failure = view.ended.message if view.ended is not None and not view.ended.ok else None
     ignoring_lag = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_UNLIMITED_LAG))
-    return general_blocker(view, upgrade) or failure or _problems_of_others(view, ignoring_lag)
+    return general_blocker(view, upgrade) or failure or _problems_of_standbys(view, ignoring_lag)
 
 
 def general_blocker(view: ReadView, upgrade: UpgradePlan) -> str | None:
@@ -63,7 +63,7 @@ def general_blocker(view: ReadView, upgrade: UpgradePlan) -> str | None:
         return "this is a standby cluster: its remote primary has to be upgraded first"
     if view.cluster.failover_request is not None:
         return "a switchover or failover is requested"
-    return assignment.stops_writes(view.cluster, upgrade.copies, upgrade.new_primary)
+    return assignment.strict_mode_blocker(view.cluster, upgrade.copies, upgrade.new_primary)
 
 
 def reason_to_wait(view: ReadView) -> str | None:
@@ -76,16 +76,16 @@ def reason_to_wait(view: ReadView) -> str | None:
         return "the server cannot be asked for its logical slots"
     idle_slots = [slot.name for slot in view.server.slots if slot.plugin and not slot.active and not slot.temporary]
     slot_problem = f"no consumer is connected to the logical slot {', '.join(idle_slots)}" if idle_slots else ""
-    return "; ".join(filter(None, (_problems_of_others(view, view.cluster), slot_problem))) or None
+    return "; ".join(filter(None, (_problems_of_standbys(view, view.cluster), slot_problem))) or None
 
 
-def _problems_of_others(view: View, cluster: Cluster) -> str | None:
+def _problems_of_standbys(view: View, cluster: Cluster) -> str | None:
     picture = pictures.draw(cluster)
-    by_member = {**_possibly_lagging(picture), **availability.problems_by_member(picture)}
+    by_member = {**_possibly_lagging_standbys(picture), **availability.problems_by_member(picture)}
     return "; ".join(problem for name, problems in by_member.items() if name != view.me for problem in problems) or None
 
 
-def _possibly_lagging(picture: Picture) -> dict[str, list[str]]:
+def _possibly_lagging_standbys(picture: Picture) -> dict[str, list[str]]:
     """Returns the standbys whose lag is unknown, unless their keys rule out a large one. Writes would wait for them."""
     cluster = picture.cluster
     awaited = (each for each in picture.members.values() if each.expected is not Expected.DELAYED)
@@ -128,16 +128,16 @@ def take_next_step(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
     prepared_identifier = view.server.prepared_upgrade
     if upgrade.step == Step.UPGRADED:
-        return close(view)
+        return close_plan(view)
     if not prepared_identifier:
-        return _prepare(view)
+        return _prepare_data_dir(view)
     if why := reason_to_wait(view):
         return replace(reconcile.leader_routine(view), wake_in=waiting.SOON, reason=f"it waits: {why}")
     is_recorded = upgrade.step == Step.UPGRADING and upgrade.new == prepared_identifier
-    return _upgrade(view) if is_recorded else _record_new_identifier(view)
+    return _start_pg_upgrade(view) if is_recorded else _record_new_identifier(view)
 
 
-def _prepare(view: ReadView) -> Plan:
+def _prepare_data_dir(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
     return reconcile.extend_plan(
         reconcile.leader_routine(view), StartJob(PrepareUpgrade(to=upgrade.to)), reason=f"to PostgreSQL {upgrade.to}"
@@ -152,7 +152,7 @@ def _record_new_identifier(view: ReadView) -> Plan:
     )
 
 
-def _upgrade(view: ReadView) -> Plan:
+def _start_pg_upgrade(view: ReadView) -> Plan:
     """Runs pg_upgrade, and keeps the lease meanwhile."""
     timeout = view.settings.stop_timeout
     job = UpgradeData(by=view.cluster.upgrade.by, timeline=timeline_claim.next_timeline(view), timeout=timeout)
@@ -184,7 +184,7 @@ def drop_prepared(view: ReadView) -> Plan:
     )
 
 
-def close(view: ReadView) -> Plan:
+def close_plan(view: ReadView) -> Plan:
     """Closes the plan, and writes `initialize` if the leader died between the two writes."""
     upgrade = view.cluster.upgrade
     is_initialize_outdated = view.cluster.initialize != upgrade.new
@@ -218,7 +218,7 @@ def is_built_by_live_upgrade(view: ReadView) -> bool:
     return upgrade.new_primary == view.me and upgrade.old != "" and view.server.upgraded_from == upgrade.old
 
 
-def never_served(view: ReadView) -> bool:
+def has_never_served(view: ReadView) -> bool:
     """Whether this member's data was made for a live upgrade that was given up: all of it came from the leader."""
     upgrade = view.cluster.upgrade
     lost_unclaimed = (
@@ -227,7 +227,7 @@ def never_served(view: ReadView) -> bool:
     return lost_unclaimed or (is_built_by_live_upgrade(view) and (upgrade.step == Step.GIVEN_UP or upgrade.revocable))
 
 
-def handed_over_here(view: ReadView) -> bool:
+def has_handed_over_data(view: ReadView) -> bool:
     """Whether this member has the data of the primary that handed over in a live upgrade, with nothing written since.
 
     Data that has followed the new version for a rollback does not count, because it may have what a failover has lost.
@@ -242,7 +242,7 @@ def handed_over_here(view: ReadView) -> bool:
     return stopped and upgrade.old != "" and view.server.system_identifier == upgrade.old
 
 
-def _rollback_ended_here(view: ReadView) -> bool:
+def _was_rollback_ended_here(view: ReadView) -> bool:
     """Whether an operator ended the rollback that was kept here: its data is no longer needed."""
     upgrade = view.cluster.upgrade
     return upgrade.leader == view.me and upgrade.rollback_step == Step.GIVEN_UP and not upgrade.fault
@@ -272,9 +272,9 @@ def clone_leader(view: ReadView) -> Plan:
     source = upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
     why = "its data is of a major version that the cluster has left"
     identifier = view.cluster.known_identifier or ""
-    is_disposable = never_served(view) or _rollback_ended_here(view)
+    is_disposable = has_never_served(view) or _was_rollback_ended_here(view)
     own_wal = (divergence.holds_own_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
-    is_handed_over = own_wal and handed_over_here(view)
+    is_handed_over = own_wal and has_handed_over_data(view)
     job = Rebuild(
         source=source,
         conf=upstreams.standby_conf(view),

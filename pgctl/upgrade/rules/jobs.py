@@ -53,7 +53,7 @@ class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=
 
     source: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
-    former: bool = False
+    is_former_version: bool = False
     """The server has the former version, and was the primary until now."""
     timeline: int = 0
     """The number of the timeline that the former version begins first; 0: it stays on its own."""
@@ -74,11 +74,11 @@ class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, even
     the other get all, and stops.
     """
 
-    first: Upstream = Upstream("", "", 0)
+    new_primary: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
-    keep_former: bool = False
+    keep_rollback: bool = False
     """`first` keeps all changes from then on for the server here."""
-    returns: bool = False
+    is_rollback: bool = False
     """`first` has the former version."""
     timeout: float = 30
 
@@ -100,7 +100,7 @@ class ChangeOver(Job, name="change over", owns=Owns.DATA):
     conf: ServerConfig = ServerConfig()
 
 
-LIVE_UPGRADE = (
+LIVE_UPGRADE_JOBS = (
     PublishUpgrade, UnpublishUpgrade, BuildUpgrade, FollowUpgrade, WatchUpgrade, HandOverUpgrade, CopyUpgrade,
     DropUpgradeCopy,
 )  # fmt: skip

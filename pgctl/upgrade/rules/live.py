@@ -44,7 +44,7 @@ from pgctl.model.wal.lsns import lag
 from pgctl.primitives.units import show_bytes
 from pgctl.upgrade.rules import in_place
 from pgctl.upgrade.rules.jobs import (
-    LIVE_UPGRADE,
+    LIVE_UPGRADE_JOBS,
     BuildUpgrade,
     ChangeOver,
     CopyUpgrade,
@@ -79,7 +79,7 @@ def is_new_primary(view: ReadView) -> bool:
     return upgrade.revocable and not upgrade.fault and upgrade.new_primary == view.me
 
 
-def is_to_clone(view: ReadView) -> bool:
+def should_clone(view: ReadView) -> bool:
     """Whether this standby is to clone the new version beside its own data before the handover."""
     upgrade = open_plan(view)
     return upgrade.step == Step.FOLLOWING and not upgrade.fault and view.me in upgrade.copies
@@ -90,15 +90,15 @@ def has_clone(view: ReadView) -> bool:
     return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.cluster.upgrade.new
 
 
-def clone_left_over(view: ReadView) -> bool:
+def has_leftover_clone(view: ReadView) -> bool:
     """Whether a clone is left that no upgrade needs. It does not count right after its removal has failed."""
-    return view.server.upgraded_copy != "" and not is_to_clone(view) and not job_failure(view)
+    return view.server.upgraded_copy != "" and not should_clone(view) and not job_failure(view)
 
 
 def job_failure(view: View) -> str | None:
     """Returns why the last job of a live upgrade has failed here, or None."""
     job = view.job
-    return job.message if job is not None and isinstance(job.job, LIVE_UPGRADE) and job.ended and not job.ok else None
+    return job.message if job is not None and isinstance(job.job, LIVE_UPGRADE_JOBS) and job.ended and not job.ok else None
 
 
 def has_succeeded(view: View, kind: type[Job]) -> bool:
@@ -121,7 +121,7 @@ def blocker(view: ReadView) -> str | None:
         )
     if gone := [name for name in upgrade.copies if cluster.member(name) is None]:
         return f"{', '.join(gone)}, which was to clone the new version, is gone"
-    return too_far_behind(view, upgrade.new_primary) or job_failure(view)
+    return wal_retention_problem(view, upgrade.new_primary) or job_failure(view)
 
 
 def upgrade_slots(view: ReadView) -> tuple[Slot, ...]:
@@ -129,7 +129,7 @@ def upgrade_slots(view: ReadView) -> tuple[Slot, ...]:
     return tuple(slot for slot in view.server.slots if view.cluster.upgrade.keeps_slot(slot.name))
 
 
-def too_far_behind(view: ReadView, follower: str) -> str | None:
+def wal_retention_problem(view: ReadView, follower: str) -> str | None:
     """Returns why this leader cannot retain the WAL for the other version any longer, or None if it can."""
     if any(slot.wal_status == "lost" for slot in upgrade_slots(view)):
         return f"{follower} was so far behind that the server of {view.me} has removed what it lacks"
@@ -167,7 +167,7 @@ def why_job_is_needless(view: ReadView) -> str | None:
             return None
 
 
-def following_conf(view: ReadView) -> ServerConfig:
+def subscriber_conf(view: ReadView) -> ServerConfig:
     """Returns the configuration of a server that follows another version.
 
     The server admits clients read-only, because libpq tries no further host after a refused login.
@@ -193,7 +193,12 @@ def next_job(view: ReadView) -> Job | None:
     keep_former = upgrade.rollback_member != "" and not upgrade.is_rollback
     conf = upstreams.primary_conf(view)
     return HandOverUpgrade(
-        by=upgrade.by, first=new_primary, conf=conf, timeout=timeout, keep_former=keep_former, returns=upgrade.is_rollback
+        by=upgrade.by,
+        new_primary=new_primary,
+        conf=conf,
+        timeout=timeout,
+        keep_rollback=keep_former,
+        is_rollback=upgrade.returns,
     )
 
 
@@ -204,12 +209,12 @@ def write_error(view: ReadView, why: str) -> WriteUpgrade:
     return in_place.write_plan(view, view.cluster.upgrade.failed(why))
 
 
-def next_step(view: ReadView) -> Plan:
+def take_next_step(view: ReadView) -> Plan:
     """Takes the leader's next step of the upgrade, beside its reconciliation."""
     plan = reconcile.leader_routine(view)
     upgrade = view.cluster.upgrade
     if upgrade.step == Step.UPGRADED:
-        return in_place.close(view)
+        return in_place.close_plan(view)
     why = None if upgrade.fault else blocker(view)
     if why:
         return reconcile.extend_plan(plan, write_error(view, why), wake_in=0.0, reason=why, alarm=True)
@@ -242,7 +247,7 @@ def hand_over(view: ReadView) -> Plan:
 # --- the standbys' actions -----------------------------------------------------------------------------------------------
 
 
-def build(view: ReadView) -> Plan:
+def upgrade_standby(view: ReadView) -> Plan:
     """Makes this standby a server of the new version."""
     leader = upstreams.leader_upstream(view)
     if leader is None:
@@ -263,7 +268,7 @@ def follow(view: ReadView) -> Plan:
         return reconcile.extend_plan(waiting.wait_soon(view), *start_watching(view))
     if leader is None or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
-    return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=replace(following_conf(view), archive=False)))
+    return server_jobs.start_job(view, FollowUpgrade(source=leader, conf=replace(subscriber_conf(view), archive=False)))
 
 
 def start_watching(view: ReadView) -> tuple[StartJob, ...]:
@@ -287,7 +292,7 @@ def give_up(view: ReadView) -> Plan:
 
 def reconcile_clone(view: ReadView) -> Plan:
     """Makes the clone, removes it, or gives the upgrade up because it could not be made."""
-    if clone_left_over(view):
+    if has_leftover_clone(view):
         return reconcile.extend_plan(
             reconcile.standby_routine(view), StartJob(DropUpgradeCopy()), reason="it is left of an upgrade"
         )

@@ -39,36 +39,36 @@ STALLED_AFTER = 60.0
 """Seconds without progress after which the leader doubts that the former version follows."""
 
 
-class FormerVersion(NamedTuple):
+class FormerVersionProgress(NamedTuple):
     """How much of this leader's WAL the former version has, and since when."""
 
     lsn: Lsn = Lsn(0)
     since: Instant | None = None
 
 
-def observe(view: View) -> FormerVersion:
+def observe(view: View) -> FormerVersionProgress:
     """Notes how much of this leader's WAL the former version has confirmed, and since when that has not changed."""
     if not was_read(view):
-        return view.recall(FormerVersion)
+        return view.recall(FormerVersionProgress)
     upgrade = view.cluster.upgrade
-    last = view.recall(FormerVersion)
+    last = view.recall(FormerVersionProgress)
     if not upgrade.keeper or upgrade.rollback_step != Step.FOLLOWING or upgrade.new_primary != view.me:
-        return FormerVersion()
+        return FormerVersionProgress()
     confirmed = min((lsn for slot in live.upgrade_slots(view) if (lsn := slot.confirmed_flush_lsn)), default=None)
     if confirmed is None:
-        return FormerVersion()
-    return last if last.lsn == confirmed else FormerVersion(confirmed, view.now)
+        return FormerVersionProgress()
+    return last if last.lsn == confirmed else FormerVersionProgress(confirmed, view.now)
 
 
 def is_stalled(view: ReadView) -> bool:
     """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
-    last = view.recall(FormerVersion)
+    last = view.recall(FormerVersionProgress)
     if view.since(last.since) < STALLED_AFTER or (view.server.lsn or 0) <= last.lsn:
         return False
     return any(not slot.active for slot in live.upgrade_slots(view))
 
 
-def is_over(view: ReadView) -> bool:
+def needs_ending(view: ReadView) -> bool:
     """Whether this leader has to end the rollback, or to remove what it kept for it."""
     upgrade = view.cluster.upgrade
     needs_cleanup = upgrade.step == Step.DONE and upgrade.rollback_member != "" and upgrade.rollback_step == Step.GIVEN_UP
@@ -84,13 +84,13 @@ def blocker(view: ReadView) -> str | None:
         return (
             f"{view.me} is the leader now, and has not kept the changes that {upgrade.new_primary} kept for {upgrade.keeper}"
         )
-    return live.too_far_behind(view, upgrade.keeper)
+    return live.wal_retention_problem(view, upgrade.keeper)
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-def keep(view: ReadView) -> Plan:
+def keep_following(view: ReadView) -> Plan:
     """Keeps the former leader's server following the new version. After a failure it notes that in the plan, and retries
     later.
     """
@@ -108,17 +108,17 @@ def keep(view: ReadView) -> Plan:
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
         return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
-        return reconcile.extend_plan(reconcile.publish_only(view), *_drop_slots(view), *live.start_watching(view))
+        return reconcile.extend_plan(reconcile.publish_only(view), *_drop_unwanted_slots(view), *live.start_watching(view))
     if view.now < retries.retry_at:
         return reconcile.publish_only(view)
     if leader is None or not in_place.leader_serves(view) or view.server.phase not in (Phase.PRIMARY, Phase.DOWN):
         return waiting.wait_soon(view)
-    conf = replace(live.following_conf(view), discard_log=True)
-    job = FollowUpgrade(source=leader, conf=conf, former=True, timeline=_timeline_to_begin(view))
+    conf = replace(live.subscriber_conf(view), discard_log=True)
+    job = FollowUpgrade(source=leader, conf=conf, is_former_version=True, timeline=_timeline_to_begin(view))
     return server_jobs.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
 
 
-def _drop_slots(view: ReadView) -> tuple[SetSlots, ...]:
+def _drop_unwanted_slots(view: ReadView) -> tuple[SetSlots, ...]:
     """Drops the slots of standbys that were to clone this server for a cancelled rollback: they would fill its disk."""
     physical = (slot for slot in view.server.slots if slot.type == PHYSICAL)
     unwanted = tuple(
@@ -143,7 +143,7 @@ def _leader_has_reached(view: ReadView, timeline: int | None) -> bool:
     return leader is not None and timeline is not None and timeline <= (leader.timeline or 0)
 
 
-def doubt(view: ReadView) -> Plan:
+def record_stall(view: ReadView) -> Plan:
     """Has the leader note in the plan that the former version has stalled. Its member then checks itself."""
     upgrade = view.cluster.upgrade
     why = "it has made no progress for a minute"

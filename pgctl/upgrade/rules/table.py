@@ -9,12 +9,12 @@ from pgctl.ha.types.view import ReadView
 from pgctl.upgrade.rules import facts, fallback, in_place, live, rollback
 
 
-def _give_up(id: str) -> Rule:
+def _give_up_rule(id: str) -> Rule:
     sentence = "the server here could not be upgraded: give up the upgrade, and say why"
     return rule(id, sentence, [facts.live_upgrade_failed], live.give_up)
 
 
-def _claim(id: str, *further_facts: Fact[ReadView]) -> Rule:
+def _claim_rule(id: str, *further_facts: Fact[ReadView]) -> Rule:
     sentence = "the cluster was handed over to the data here: claim it in the plan, before it can accept writes"
     return rule(id, sentence, [facts.upgrade_unclaimed, *further_facts], fallback.claim)
 
@@ -24,9 +24,9 @@ def take_next_step(view: ReadView) -> Plan:
     if in_place.has_unused_prepared_data(view):
         return in_place.drop_prepared(view)
     if not view.cluster.upgrade.open:
-        return rollback.end(view) if rollback.is_over(view) else rollback.doubt(view)
+        return rollback.end(view) if rollback.needs_ending(view) else rollback.record_stall(view)
     if live.open_plan(view).open:
-        return live.next_step(view)
+        return live.take_next_step(view)
     return in_place.give_up(view) if in_place.blocker(view) else in_place.take_next_step(view)
 
 
@@ -43,7 +43,7 @@ RULES = (
         [facts.upgrade_job_needless],
         live.cancel_job,
     ),
-    _give_up("upgrade.03"),
+    _give_up_rule("upgrade.03"),
     rule(
         "upgrade.05",
         "the server here has the new major version: follow the primary until it may take over",
@@ -60,7 +60,7 @@ RULES = (
         "upgrade.07",
         "the server here has the former major version: follow the new one, so that the cluster can roll back",
         [facts.keeps_former_version],
-        rollback.keep,
+        rollback.keep_following,
     ),
     rule(
         "upgrade.20",
@@ -102,8 +102,8 @@ RULES = (
         [facts.upgrade_revocable],
         in_place.give_up_and_start,
     ),
-    _give_up("down.03"),
-    _claim("down.04", facts.falls_back_here),
+    _give_up_rule("down.03"),
+    _claim_rule("down.04", facts.falls_back_here),
     # The DCS has the positions of the lost version, by which no member would be eligible.
     rule(
         "race.35",
@@ -136,7 +136,7 @@ RULES = (
         "follow.85",
         "this standby gets the new major version first: upgrade its data",
         [facts.to_be_upgraded_first, server.standby],
-        live.build,
+        live.upgrade_standby,
     ),
     rule(
         "follow.87",
@@ -146,7 +146,7 @@ RULES = (
     ),
 )
 
-GUARDS = (_claim("race.05 resting.05", facts.may_acquire_lock),)
+GUARDS = (_claim_rule("race.05 resting.05", facts.may_acquire_lock),)
 """Before every rule that acquires the leader lock."""
 
 EXTENSION = Extension(RULES, (rollback.observe,), GUARDS)

@@ -15,7 +15,7 @@ from pgctl.model.wal.lsns import Lsn
 from pgctl.postgresql.server.transitions import Operation
 from pgctl.primitives.units import Instant
 from pgctl.upgrade.rules import jobs
-from pgctl.upgrade.rules.rollback import FormerVersion
+from pgctl.upgrade.rules.rollback import FormerVersionProgress
 from tests.scenarios.reader import NOW, UPGRADED, Draft, Words
 
 JOBS: dict[str, Job] = {
@@ -48,7 +48,7 @@ def job(draft: Draft, words: Words) -> None:
 
 def memory(draft: Draft, words: Words) -> None:
     if seconds := words.number("unfollowed"):
-        draft.memory = draft.memory.put(FormerVersion(Lsn(0x50), Instant(NOW - seconds)))
+        draft.memory = draft.memory.put(FormerVersionProgress(Lsn(0x50), Instant(NOW - seconds)))
 
 
 READERS = {"server": server, "job": job, "memory": memory}

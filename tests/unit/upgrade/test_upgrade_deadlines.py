@@ -36,12 +36,12 @@ class WithoutSchema(Handover):
 
 def test_catching_up_may_take_longer_than_the_deadline():
     server = Publisher(reaches=100)
-    WithoutSchema(server, {"shop": server}, {}).approach(24 * HOUR)
+    WithoutSchema(server, {"shop": server}, {}).wait_for_low_lag(24 * HOUR)
     assert server.hours == 100
 
 
 def test_the_deadline_counts_from_the_last_progress():
     server = Publisher(reaches=50)
     with pytest.raises(ServerError, match="did not get all changes"):
-        WithoutSchema(server, {"shop": server}, {}).approach(24 * HOUR)
+        WithoutSchema(server, {"shop": server}, {}).wait_for_low_lag(24 * HOUR)
     assert server.hours == 50 + 25

@@ -19,8 +19,8 @@ READ = {
 LATER = {
     "data/pgctl.upgrade.json": (OBJECT, lambda at: build.read_start(instance(at))),
     "data/pgctl.definitions.json": (OBJECT, lambda at: build.read_schema(instance(at))),
-    "data.upgrade/like.json": (OBJECT, lambda at: directories.settle(instance(at))),
-    "data.upgrade/begun": (LINE, lambda at: directories.settle(instance(at))),
+    "data.upgrade/like.json": (OBJECT, lambda at: directories.clean_up(instance(at))),
+    "data.upgrade/begun": (LINE, lambda at: directories.clean_up(instance(at))),
 }
 
 
@@ -33,7 +33,7 @@ def test_every_released_form_is_read(form, tmp_path):
 def test_what_is_written_today_has_the_newest_form(tmp_path):
     (data := tmp_path / "data").mkdir()
     build.record_schema(instance(tmp_path), DEFINITIONS)
-    build.record_start(instance(tmp_path), build.Published(50331648, ("postgres", "shop")), "7001")
+    build.record_start(instance(tmp_path), build.SubscriptionStart(50331648, ("postgres", "shop")), "7001")
     for name in OF_UPGRADE:
         assert (data / name).read_text() == (RELEASED / "format-4/data" / name).read_text()
 
@@ -42,7 +42,7 @@ def test_an_earlier_release_finds_no_difference_in_the_version_of_the_definition
     """It takes every key for a database, and compares its objects with none."""
     written = json.loads(definitions.dumps(DEFINITIONS))
     assert len(written) == len(DEFINITIONS) + 1
-    assert not any(definitions.changed(objects, DEFINITIONS.get(name, {})) for name, objects in written.items())
+    assert not any(definitions.changed_objects(objects, DEFINITIONS.get(name, {})) for name, objects in written.items())
 
 
 @pytest.mark.parametrize("name", LATER)

@@ -21,4 +21,4 @@ EXPLICIT = {"max_locks_per_transaction": "256"}
 def test_only_an_explicit_value_that_crosses_version_19_is_reported(running, to, parameters, warns):
     reading = Reading("prod", to, "a", running * 10000, "logical", 0, (), (), (), {"a": "no answer"}, parameters=parameters)
     warnings = [each for each in checks.obstacles(reading) if "max_locks_per_transaction=512" in str(each.finding)]
-    assert len(warnings) == warns and not any(each.stops for each in warnings)
+    assert len(warnings) == warns and not any(each.is_error for each in warnings)

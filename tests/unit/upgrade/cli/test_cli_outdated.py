@@ -109,7 +109,7 @@ def test_an_agent_that_nothing_would_start_again_is_named_and_left_running(prod:
 
 def test_an_agent_from_before_1_that_pgctl_cannot_restart_is_no_internal_error() -> None:
     hosts = {"b": "internal error"}
-    found = minor.Installed(hosts, {"b": AgentRelease("0.1.0", problem="systemd does not run it")})
+    found = minor.InstalledSoftware(hosts, {"b": AgentRelease("0.1.0", problem="systemd does not run it")})
     blocker = minor.make_plan(pictures.draw(site.cluster("a", "b", leader="a")), found).blockers[-1]
     assert blocker.endswith("restart it on its host") and "internal" not in blocker
 
@@ -129,7 +129,7 @@ def test_an_agent_ends_only_if_systemd_starts_the_next(tmp_path: Path, monkeypat
     (tmp_path / "systemctl").write_text(f'#!/bin/sh\n[ "$5" = patroni@15-main ] || exit\n{unit}\n')
     (tmp_path / "systemctl").chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path))
-    assert own_restart.why_not(7, str(tmp_path)) == why
+    assert own_restart.restart_blocker(7, str(tmp_path)) == why
 
 
 def test_what_is_installed_is_read_from_the_disk(tmp_path: Path) -> None:

@@ -37,18 +37,18 @@ def led_by(leader: str, plan: UpgradePlan = KEPT, *names: str) -> Cluster:
 
 def test_a_standby_for_the_new_version_comes_before_a_rollback() -> None:
     three, two = led_by("a", UpgradePlan()), led_by("a", UpgradePlan(), "a", "b")
-    assert rollback.wanted(three, None) and not rollback.wanted(three, False)
-    assert not rollback.wanted(two, None) and rollback.wanted(two, True)
+    assert rollback.should_keep(three, None) and not rollback.should_keep(three, False)
+    assert not rollback.should_keep(two, None) and rollback.should_keep(two, True)
     tied = three._replace(members=(*three.members[:2], three.members[2]._replace(tags=Tags(nofailover=True))))
-    assert not rollback.wanted(tied, None)
-    assert "--way-back would allow one" in rollback.promise(two, 15, False)
-    assert "no member can take over" in rollback.promise(two, 15, True)
-    assert "no member" not in rollback.promise(three, 15, True)
+    assert not rollback.should_keep(tied, None)
+    assert "--way-back would allow one" in rollback.describe_possibility(two, 15, False)
+    assert "no member can take over" in rollback.describe_possibility(two, 15, True)
+    assert "no member" not in rollback.describe_possibility(three, 15, True)
 
 
 def test_the_rollback_says_who_has_a_standby_and_for_how_long_nobody_has() -> None:
     host = HostReport(fixed="", free=9 * MB, size=5 * MB)
-    room = rollback.with_space(
+    room = rollback.members_with_space(
         {"a": host, "b": host, "c": host, "d": replace(host, size=10 * MB), "e": "silent", "f": HostReport(free=9)}
     )
     assert room == ("a", "b", "c")
@@ -90,11 +90,11 @@ def test_the_member_that_keeps_the_former_version_is_shown_as_what_it_is() -> No
 def test_why_there_is_no_rollback_is_told_until_the_upgrade_is_finished(changes: dict[str, str], words: str) -> None:
     cluster = led_by("b", KEPT._replace(**changes))  # type: ignore[arg-type]
     assert words in cluster_view.footer(cluster)[0]
-    (found,) = doctor.no_rollback(cluster, Reading("prod", AT))
+    (found,) = doctor.broken_rollback(cluster, Reading("prod", AT))
     assert words in found.problem and found.remedy == "pgctl upgrade prod --finish"
     finished = led_by("b", KEPT._replace(rollback_step=Step.GIVEN_UP, rollback_member=""))
-    assert cluster_view.footer(finished) == () and not list(doctor.no_rollback(finished, Reading("prod", AT)))
-    assert not list(doctor.no_rollback(led_by("b"), Reading("prod", AT)))
+    assert cluster_view.footer(finished) == () and not list(doctor.broken_rollback(finished, Reading("prod", AT)))
+    assert not list(doctor.broken_rollback(led_by("b"), Reading("prod", AT)))
 
 
 def test_nobody_waits_for_the_former_version_to_stream() -> None:
@@ -156,15 +156,15 @@ def test_list_and_doctor_show_how_far_an_upgrade_is() -> None:
     cluster = cluster._replace(members=(*cluster.members[:2], read_member("c", write_member(cloning))))
     note = "Upgrade to PostgreSQL 17 under way: c: cloning, 1 MB of 4 MB, about 90 s left; replication lag 2 MB."
     assert note in cluster_view.footer(cluster)[0]
-    (found,) = doctor.under_way(cluster, Reading("prod", AT))
+    (found,) = doctor.unfinished_upgrade(cluster, Reading("prod", AT))
     assert note in found.evidence and found.remedy.endswith("`pgctl upgrade prod --cancel`")
-    assert not list(doctor.under_way(led_by("b"), Reading("prod", AT)))
+    assert not list(doctor.unfinished_upgrade(led_by("b"), Reading("prod", AT)))
 
 
 def test_list_and_doctor_name_the_way_out_if_the_new_primary_is_lost() -> None:
     cluster = led_by("b", KEPT, "a", "c")._replace(leader=None)
     assert "falls back to a by `pgctl upgrade --back`, which loses what only b has" in cluster_view.footer(cluster)[0]
-    assert [each.severity for each in doctor.under_way(cluster, Reading("prod", AT))] == ["error"]
+    assert [each.severity for each in doctor.unfinished_upgrade(cluster, Reading("prod", AT))] == ["error"]
 
 
 def test_the_last_lines_say_what_is_left_to_do() -> None:

@@ -19,7 +19,7 @@ from pgctl.upgrade import operations
 from pgctl.upgrade.cli import checks, command, databases, etcd, major, major_run
 from pgctl.upgrade.cli.reading import Database, Reading, Row
 from pgctl.upgrade.host_report import PLUGINS, HostReport, write_host_report
-from pgctl.upgrade.objects import Way
+from pgctl.upgrade.objects import Method
 from pgctl.upgrade.operations import Upgrade
 from tests.unit.cli.fake_cluster import BUDGET, OPTIME, FakeCluster
 from tests.unit.upgrade.cli.installations import ASKED, installed, restarts
@@ -49,153 +49,201 @@ def test_nothing_is_in_the_way() -> None:
             shop("replica-identity", Row('public."T"')),
             "replica-identity",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             'ALTER TABLE public."T" REPLICA',
         ),
-        (shop("incomparable", Row("t", "a json")), "replica-identity", "error", Way.LIVE, "ALTER TABLE t ADD pgctl_key"),
+        (shop("incomparable", Row("t", "a json")), "replica-identity", "error", Method.LIVE, "ALTER TABLE t ADD pgctl_key"),
         (
             {"to": 18, **shop("generated", Row("t", "has a primary key"))},
             "replica-identity",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             "'ALTER TABLE t REPLICA IDENTITY DEFAULT'",
         ),
         (
             shop("generated-keys", Row('public."T t"', "b")),
             "generated-key",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             'UNIQUE (pgctl_key), REPLICA IDENTITY USING INDEX "public_T_t__pgctl_key"',
         ),
         (
             shop("unqualified-name", Row("f(int)", "g")),
             "unqualified-name",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             "ALTER FUNCTION f(int) SET search_path",
         ),
         (
             shop("unqualified-in-maintenance", Row("f(int)", '"My.shop".t, lib."g.h"')),
             "unqualified-name",
             "error",
-            Way.BOTH,
+            Method.BOTH,
             'SET search_path = "My.shop", lib, public',
         ),
         (
             {"to": 16, **shop("unqualified-in-maintenance", Row("f()"))},
             "unqualified-name",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             "but the func",
         ),
-        (shop("event-trigger", Row("audit", "ENABLE ALWAYS")), "event-trigger", "error", Way.LIVE, "TRIGGER audit DISABLE"),
-        (shop("writable-setting", Row("ROLE app")), "writable-setting", "error", Way.LIVE, "ALTER ROLE app RESET default_"),
-        (b(format=0), "agent", "error", Way.LIVE, "install this release"),
+        (
+            shop("event-trigger", Row("audit", "ENABLE ALWAYS")),
+            "event-trigger",
+            "error",
+            Method.LIVE,
+            "TRIGGER audit DISABLE",
+        ),
+        (
+            shop("writable-setting", Row("ROLE app")),
+            "writable-setting",
+            "error",
+            Method.LIVE,
+            "ALTER ROLE app RESET default_",
+        ),
+        (b(format=0), "agent", "error", Method.LIVE, "install this release"),
         (
             shop("open-transaction", Row("7", "idle")),
             "open-transaction",
             "warning",
-            Way.LIVE,
+            Method.LIVE,
             "pg_terminate_backend(7)",
         ),
         (
             {"limits": {"max_wal_senders": (10, 3), "max_logical_replication_workers": (0, 0)}},
             "limit",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             "-p max_logical_replication_workers=1",
         ),
-        (shop("large-object", Row("3")), "large-object", "error", Way.LIVE, "bytea"),
-        (shop("unlogged", Row("public.t")), "unlogged", "warning", Way.LIVE, "ALTER TABLE public.t SET LOGGED"),
-        (shop("prepared-transaction", Row("it's")), "prepared-transaction", "error", Way.BOTH, "ROLLBACK PREPARED $$it"),
-        (shop("prepared-transaction", Row("a$b")), "prepared-transaction", "error", Way.BOTH, "a$b"),
-        (shop("reg-column", Row("c of t", "regproc")), "reg-column", "error", Way.BOTH, "TABLE t ALTER COLUMN c TYPE text"),
-        (shop("database-collation", Row("shop", "2.31 became 2.36")), "collation", "warning", Way.BOTH, "REINDEX DATABASE"),
+        (shop("large-object", Row("3")), "large-object", "error", Method.LIVE, "bytea"),
+        (shop("unlogged", Row("public.t")), "unlogged", "warning", Method.LIVE, "ALTER TABLE public.t SET LOGGED"),
+        (shop("prepared-transaction", Row("it's")), "prepared-transaction", "error", Method.BOTH, "ROLLBACK PREPARED $$it"),
+        (shop("prepared-transaction", Row("a$b")), "prepared-transaction", "error", Method.BOTH, "a$b"),
+        (
+            shop("reg-column", Row("c of t", "regproc")),
+            "reg-column",
+            "error",
+            Method.BOTH,
+            "TABLE t ALTER COLUMN c TYPE text",
+        ),
+        (
+            shop("database-collation", Row("shop", "2.31 became 2.36")),
+            "collation",
+            "warning",
+            Method.BOTH,
+            "REINDEX DATABASE",
+        ),
         (
             shop("collations", Row('"de-x"', "1 became 2")),
             "collation",
             "warning",
-            Way.BOTH,
+            Method.BOTH,
             'ALTER COLLATION "de-x" REFRESH',
         ),
         (
             {"running": 170004, "to": 18, "kept_slots": {"feed"}, **shop("logical-slot", Row("feed", "pgoutput, in use"))},
             "logical-slot",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             "drop_replication_slot($$feed$$)",
         ),
         (
             {"running": 170004, "to": 18, **shop("subscription", Row("feed"))},
             "subscription",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             "afterwards",
         ),
         (
             shop("replica-trigger", Row('t1 on public."T"')),
             "replica-trigger",
             "error",
-            Way.LIVE,
+            Method.LIVE,
             'ALTER TABLE public."T" ENABLE TRIGGER t1',
         ),
-        (shop("forced-policy", Row("public.t")), "forced-policy", "error", Way.LIVE, "NO FORCE ROW LEVEL SECURITY"),
-        (shop("extensions", Row("postgis", "3.3")), "extension", "error", Way.BOTH, "install it there for PostgreSQL 17"),
-        (shop("extensions", Row("hstore", "1.7")), "extension-version", "warning", Way.BOTH, "ALTER EXTENSION"),
-        ({"databases": (Database("shop", {}, "no such role"),)}, "database", "warning", Way.BOTH, "-U"),
-        ({"closed": ("old",)}, "closed-database", "error", Way.BOTH, 'ALTER DATABASE "old" ALLOW_CONNECTIONS true'),
-        ({"slots": ("backup",)}, "physical-slot", "warning", Way.BOTH, "begin again"),
-        ({"wal_level": "replica"}, "wal-level", "error", Way.LIVE, "pgctl edit-config prod -p wal_level=logical"),
-        ({"hosts": {"a": HOST, "b": "no route"}}, "host", "error", Way.BOTH, "pgctl explain prod b"),
-        ({"hosts": {"a": HOST, "b": HostReport(looked_in=("/x",), free=GB * 9)}}, "programs", "error", Way.BOTH, "install"),
-        (b(version=170004), "programs-apart", "warning", Way.BOTH, "newest"),
-        ({"hosts": {"a": replace(HOST, free=4 * GB), "b": HOST}}, "disk", "error", Way.LIVE, "larger"),
-        (b(fixed='"/data" is a volume of its own'), "volume", "error", Way.LIVE, "one directory higher"),
-        ({"hosts": {"a": replace(HOST, fixed="it is so"), "b": HOST}}, "volume", "error", Way.IN_PLACE, "while its server"),
-        (b(rejected=(RejectedParameter("x", "1", "unknown"),)), "parameter", "warning", Way.BOTH, "-p x=null"),
-        (b(pg_upgrade="Checking x\nfound y"), "pg-upgrade", "error", Way.BOTH, "as it says there"),
-        (b(pg_upgrade="Checking\nno pg_hba.conf entry"), "pg-upgrade", "error", Way.BOTH, "`local all all scram-sha-256`"),
+        (shop("forced-policy", Row("public.t")), "forced-policy", "error", Method.LIVE, "NO FORCE ROW LEVEL SECURITY"),
+        (shop("extensions", Row("postgis", "3.3")), "extension", "error", Method.BOTH, "install it there for PostgreSQL 17"),
+        (shop("extensions", Row("hstore", "1.7")), "extension-version", "warning", Method.BOTH, "ALTER EXTENSION"),
+        ({"databases": (Database("shop", {}, "no such role"),)}, "database", "warning", Method.BOTH, "-U"),
+        (
+            {"closed_databases": ("old",)},
+            "closed-database",
+            "error",
+            Method.BOTH,
+            'ALTER DATABASE "old" ALLOW_CONNECTIONS true',
+        ),
+        ({"external_slots": ("backup",)}, "physical-slot", "warning", Method.BOTH, "begin again"),
+        ({"wal_level": "replica"}, "wal-level", "error", Method.LIVE, "pgctl edit-config prod -p wal_level=logical"),
+        ({"hosts": {"a": HOST, "b": "no route"}}, "host", "error", Method.BOTH, "pgctl explain prod b"),
+        (
+            {"hosts": {"a": HOST, "b": HostReport(looked_in=("/x",), free=GB * 9)}},
+            "programs",
+            "error",
+            Method.BOTH,
+            "install",
+        ),
+        (b(version=170004), "programs-apart", "warning", Method.BOTH, "newest"),
+        ({"hosts": {"a": replace(HOST, free=4 * GB), "b": HOST}}, "disk", "error", Method.LIVE, "larger"),
+        (b(fixed='"/data" is a volume of its own'), "volume", "error", Method.LIVE, "one directory higher"),
+        (
+            {"hosts": {"a": replace(HOST, fixed="it is so"), "b": HOST}},
+            "volume",
+            "error",
+            Method.IN_PLACE,
+            "while its server",
+        ),
+        (b(rejected=(RejectedParameter("x", "1", "unknown"),)), "parameter", "warning", Method.BOTH, "-p x=null"),
+        (b(pg_upgrade="Checking x\nfound y"), "pg-upgrade", "error", Method.BOTH, "as it says there"),
+        (
+            b(pg_upgrade="Checking\nno pg_hba.conf entry"),
+            "pg-upgrade",
+            "error",
+            Method.BOTH,
+            "`local all all scram-sha-256`",
+        ),
         (
             b(rejected=(RejectedParameter(PLUGINS, "", "wal2json"),)),
             "output-plugin",
             "error",
-            Way.BOTH,
+            Method.BOTH,
             "-p output_plugin_libraries=pgoutput,test_decoding,wal2json",
         ),
-        (b(refused=("TABLE t in shop: no",)), "definition", "error", Way.BOTH, "or drop it"),
-        (b(marked=("shop",)), "row-type-mark", "error", Way.IN_PLACE, "later minor version of PostgreSQL 17"),
+        (b(refused=("TABLE t in shop: no",)), "definition", "error", Method.BOTH, "or drop it"),
+        (b(marked=("shop",)), "row-type-mark", "error", Method.IN_PLACE, "later minor version of PostgreSQL 17"),
         (
             b(pg_upgrade=None, not_run=Failure("no socket", hint="Make one.")),
             "pg-upgrade-not-run",
             "warning",
-            Way.BOTH,
+            Method.BOTH,
             "Make one.",
         ),
     ],
 )
 def test_an_obstacle_has_its_way_and_its_remedy(
-    changes: dict[str, Any], check: str, severity: str, way: Way, words: str
+    changes: dict[str, Any], check: str, severity: str, way: Method, words: str
 ) -> None:
     reading = replace(CLEAR, **changes)
     (found,) = checks.obstacles(reading)
-    assert (found.finding.check, found.finding.severity, found.way) == (check, severity, way)
+    assert (found.finding.check, found.finding.severity, found.method) == (check, severity, way)
     assert words in found.finding.remedy
-    blocked = {each for each in (Way.LIVE, Way.IN_PLACE) if checks.blockers((found,), each)}
-    assert blocked == (set() if severity == "warning" else {Way.LIVE, Way.IN_PLACE} if way is Way.BOTH else {way})
+    blocked = {each for each in (Method.LIVE, Method.IN_PLACE) if checks.blockers((found,), each)}
+    assert blocked == (set() if severity == "warning" else {Method.LIVE, Method.IN_PLACE} if way is Method.BOTH else {way})
     assert f"  way:  {way}" in command.render(reading, (found,)).pretty
 
 
 @pytest.mark.parametrize("query", ("subscription", "logical-slot"))
 def test_before_17_pg_upgrade_loses_subscriptions_and_logical_slots(query: str) -> None:
     found = checks.obstacles(replace(CLEAR, **shop(query, Row("feed", "pgoutput, in use"))))
-    assert [each.way for each in found] == [Way.BOTH]
+    assert [each.method for each in found] == [Method.BOTH]
 
 
 def test_in_place_a_logical_slot_needs_a_consumer_and_a_setting() -> None:
     slots = (Row("feed", "pgoutput, not in use"), Row("more", "wal2json, in use"))
     databases = (Database("shop", {"logical-slot": slots, "idle-slot": slots}),)
     found = checks.obstacles(replace(CLEAR, running=170004, to=18, kept_slots={"feed"}, databases=databases))
-    dropped, idle = (each.finding for each in found if each.way is Way.IN_PLACE)
+    dropped, idle = (each.finding for each in found if each.method is Method.IN_PLACE)
     assert (idle.check, idle.evidence) == (
         "idle-slot",
         "feed (pgoutput, not in use)",
@@ -224,7 +272,7 @@ def test_the_script_runs_only_what_the_application_cannot_notice() -> None:
         "unqualified-in-maintenance": (Row("f()", "shop.g"),),
     }
     reading = replace(CLEAR, databases=(Database("shop", tables), Database("clear", {})))
-    script = "\n".join(databases.script(reading))
+    script = "\n".join(databases.fix_script(reading))
     assert [line for line in script.splitlines() if line and not line.startswith("--")] == [
         '\\connect "shop"',
         "SET lock_timeout = '1s';",
@@ -240,7 +288,7 @@ def test_the_script_runs_only_what_the_application_cannot_notice() -> None:
         assert script.count(f":\n--   {statement};\n-- To undo it:\n--   {undo};") == 1, script
     assert "because the table's owner sees and changes all rows" in script
     assert command.render(reading, checks.obstacles(reading)).pretty[-1].endswith("pgctl upgrade prod --check --to 17 --sql")
-    assert "acl" in script and "acl" not in "".join(databases.script(replace(reading, running=160004))), "16 changed it"
+    assert "acl" in script and "acl" not in "".join(databases.fix_script(replace(reading, running=160004))), "16 changed it"
 
 
 def test_a_full_disk_is_in_both_ways_and_many_names_are_counted() -> None:
@@ -438,9 +486,9 @@ def member(name: str, role: str, timeline: int, streams: str | None = None) -> M
 
 def test_what_stands_in_the_way_in_place_is_named_before_anybody_is_asked() -> None:
     faulty = replace(CLEAR, **shop("reg-column", Row("t.c", "regproc")), wal_level="replica")
-    plan = major.forecast(state(member("b", "replica", 1)), faulty, checks.obstacles(faulty))
+    plan = major.forecast_in_place(state(member("b", "replica", 1)), faulty, checks.obstacles(faulty))
     assert len(plan.problems) == 1 and "columns" in plan.problems[0], "wal_level is in the way of the live one alone"
-    assert "copied to b: 5 GB, about 51 s" in plan.steps[-1] and not major.forecast(state(), CLEAR, ()).problems
+    assert "copied to b: 5 GB, about 51 s" in plan.steps[-1] and not major.forecast_in_place(state(), CLEAR, ()).problems
 
 
 def test_what_stands_in_the_way_of_a_live_upgrade_is_named_and_its_steps_are_told() -> None:
@@ -467,7 +515,7 @@ def test_a_live_upgrade_says_for_how_long_nobody_could_take_over() -> None:
     assert not major.forecast_live(three, room, ()).problems
     strict = three._replace(settings=settings_document.read({"synchronous_mode": True, "synchronous_mode_strict": True})[0])
     assert "until that standby confirms" in (plan := major.forecast_live(strict, room, ())).writes.text and not plan.problems
-    assert "synchronous_mode_strict" in major.forecast(strict, room, ()).problems[0]
+    assert "synchronous_mode_strict" in major.forecast_in_place(strict, room, ()).problems[0]
     full = {name: replace(HOST, free=GB) for name in "bc"}
     crowded = replace(CLEAR, hosts={"a": HOST, **full})
     steps = major.forecast_live(three, crowded, ()).steps
@@ -522,8 +570,8 @@ def test_a_standby_whose_primary_was_just_restarted_is_waited_for(
     context = Waiting(*[state(leader, away)] * back_after, state(leader, back))
     asked = []
     accepted = member_operations.MemberResult("a", member_operations.RequestOutcome.DONE)
-    monkeypatch.setattr(major_run, "_ask", lambda *request: asked.append(context.time) or accepted)
-    major_run.request(context, state(leader, back), operations.UPGRADE, Upgrade(17, first="b"))
+    monkeypatch.setattr(major_run, "_send_request", lambda *request: asked.append(context.time) or accepted)
+    major_run.request_change(context, state(leader, back), operations.UPGRADE, Upgrade(17, first="b"))
     assert asked == [waited]
 
 
@@ -550,7 +598,7 @@ def test_a_minor_upgrade_goes_by_the_answers_and_not_by_older_keys(prod: FakeClu
 
 def test_no_restart_is_announced_for_an_etcd_of_which_nothing_is_known() -> None:
     hosts = {"b": EtcdHost(problem="b: no answer")}
-    assert (etcd.steps(hosts), etcd.blockers(hosts)) == ((), ("b: no answer",))
+    assert (etcd.describe_steps(hosts), etcd.blockers(hosts)) == ((), ("b: no answer",))
 
 
 @pytest.mark.parametrize(

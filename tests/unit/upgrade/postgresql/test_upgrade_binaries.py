@@ -92,7 +92,7 @@ def test_an_objection_comes_with_the_list_that_pg_upgrade_wrote(tmp_path: Path) 
         f"    {listed}",
         "Failure, exiting",
     )
-    assert trial.explain(lines, tmp_path).split("\n") == [
+    assert trial.explain_failure(lines, tmp_path).split("\n") == [
         "Checking for presence of required libraries fatal",
         "A list of problem libraries is in the file:",
         'could not load library "$libdir/postgis-3"',
@@ -184,7 +184,7 @@ def test_of_a_step_that_failed_the_errors_in_its_log_are_told(tmp_path: Path) ->
     log = tmp_path / "pg_upgrade_dump_5.log"
     log.write_text("pg_restore: creating TABLE t\npg_restore: error: disk full\nCommand was: CREATE\n", encoding="utf-8")
     lines = ("Performing Upgrade", f'Consult the last few lines of "{log}" for', "the probable cause of the failure.")
-    assert trial.explain(lines, tmp_path) == "pg_restore: error: disk full"
+    assert trial.explain_failure(lines, tmp_path) == "pg_restore: error: disk full"
 
 
 def test_a_server_is_not_copied_where_its_version_is_not_installed(instance: Instance, tmp_path: Path) -> None:
@@ -203,16 +203,16 @@ def test_data_that_cannot_change_places_are_refused_before_anything_is_done(
     data, space = instance.data_dir, tmp_path / "space"
     for path in (data / "pg_wal", data / "pg_tblspc", space / "PG_17_202406281"):
         path.mkdir(parents=True)
-    directories.check(data, 17)
+    directories.require_replaceable(data, 17)
     with monkeypatch.context() as patched:
         patched.setattr(os.path, "ismount", lambda path: Path(path) == data / "pg_wal")
         with pytest.raises(NotBegun, match="a volume of its own"):
-            directories.check(data, 17)
+            directories.require_replaceable(data, 17)
     (data / "pg_tblspc" / "16384").symlink_to(space)
-    directories.check(data, 18)
+    directories.require_replaceable(data, 18)
     with pytest.raises(NotBegun, match="files of PostgreSQL 17 already"):
-        directories.check(data, 17)
+        directories.require_replaceable(data, 17)
     (data / "own").mkdir()
     (data / "pg_tblspc" / "16385").symlink_to(data / "own")
     with pytest.raises(NotBegun, match="lies in the data directory"):
-        directories.check(data, 18)
+        directories.require_replaceable(data, 18)

@@ -13,5 +13,5 @@ data = data_directory.data
 def test_a_former_version_is_removed_with_all_that_came_along(data):
     kept = set_aside.rename(data, "it has been upgraded", NOW, "pg15")
     assert directories.former_data_dirs(data) == [kept]
-    directories.remove(kept)
+    directories.remove_former_data(kept)
     assert sorted(os.listdir(data.parent)) == ["data", "space", "wal"] and os.listdir(data.parent / "space") == ["PG_13_1"]

@@ -3,14 +3,14 @@
 from pgctl.model.features.upgrade import UpgradeProgress
 from pgctl.upgrade.postgresql import column_marks
 from pgctl.upgrade.postgresql.meter import Meter
-from pgctl.upgrade.postgresql.watch import Worker
+from pgctl.upgrade.postgresql.watch import WorkerReading
 
 
 def strikes(*polls: tuple[int | None, str, float]) -> int:
-    last = Worker(7, "0/1", 0)
+    last = WorkerReading(7, "0/1", 0)
     for poll in polls:
-        last = Worker(*poll).after(last)
-    return last.strikes
+        last = WorkerReading(*poll).with_history(last)
+    return last.failed_polls
 
 
 def test_a_worker_is_failing_if_it_is_replaced_and_applies_nothing() -> None:
@@ -33,10 +33,10 @@ def test_progress_is_reported_now_and_then_with_the_time_left() -> None:
     meter = Meter(clock, told.append)
     meter.begin("comparing", tables=3, size=4096)
     for clock.time in (1.0, 10.0):
-        meter.table_done(512)
+        meter.count_table(512)
     meter.begin("cloning")
     for clock.time, line in ((15.0, "waiting for checkpoint"), (20.0, "1024/2048 kB (50%), 0/1 tablespace")):
-        meter.read_clone(line)
+        meter.read_basebackup_line(line)
     assert [str(each) for each in told] == [
         "comparing, 0 of 3 tables, 0 B of 4 kB",
         "comparing, 2 of 3 tables, 1 kB of 4 kB, about 30 s left",
