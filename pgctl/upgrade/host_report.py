@@ -1,4 +1,7 @@
-"""What a member reports of its host before an upgrade, and the document in which it does."""
+"""`HostReport` is what a member reports of its host before an upgrade. This module also converts it to and from JSON.
+
+The names of its fields are the keys of the answer to `POST /upgrade-check`.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
@@ -11,41 +14,42 @@ from pgctl.primitives.errors import Failure
 
 @dataclass(frozen=True, slots=True)
 class HostReport:
-    """The binaries of one major version on a host, and whether they accept the present data and configuration.
+    """This describes the binaries of one major version on a host, and whether they accept the data and configuration.
 
-    If the binaries are missing, only `looked_in` and `free` are set.
+    If the binaries are missing, `bin_dir` is empty, and only `looked_in` and the fields about the disk are set.
     """
 
     bin_dir: str = ""
     version: int = 0
     """As server_version_num: 170005."""
     looked_in: tuple[str, ...] = ()
+    """The directories that were searched for the binaries."""
     free: int = 0
-    """Bytes on the file system of the data directory."""
+    """Free bytes on the file system of the data directory."""
     restart_changes: bool = False
-    """A restart would run another program than the one that is running."""
+    """Whether a restart would run other binaries than those that are running."""
     extensions: Mapping[str, str] = field(default_factory=dict)
     """Name → the version that CREATE EXTENSION makes."""
     rejected: tuple[RejectedParameter, ...] = ()
-    """Parameters in effect now that this version cannot take."""
+    """The parameters in effect now that this version does not accept."""
     pg_upgrade: str | None = None
     """The errors of `pg_upgrade --check`; empty if there are none. None if it was not run, as on every standby."""
     not_run: Failure | None = None
     """Why that check or pg_upgrade could not be run on a primary."""
     kept: tuple[str, ...] = ()
-    """Data directories of former major versions."""
+    """The data directories of former major versions that are still on the disk."""
     fixed: str | None = None
-    """Why a directory beside the data directory could not replace it; empty if it could; None if unknown."""
+    """Why the data directory cannot be replaced by a new one, as on a mount point. Empty if it can; None if unknown."""
     size: int = 0
     """Bytes of all databases."""
     marked: tuple[str, ...] = ()
-    """On a primary: the databases whose row types have a mark that this version does not know."""
+    """On a primary: the databases with the column option `pg_attver`, if this version does not know that option."""
     refused: tuple[str, ...] = ()
     """On a primary: the DDL statements that this version rejects, each with the reason and its database."""
     pgbackrest: str = ""
     """The installed version of pgBackRest, if the server archives with it."""
     format: int = FORMAT
-    """The latest format of the plan that its agent knows."""
+    """The latest format of the upgrade's plan that the member's agent knows."""
 
     def can_copy(self, size: int) -> bool:
         """Whether a copy of `size` bytes fits beside the data directory, and could replace it."""
@@ -55,24 +59,25 @@ class HostReport:
 PLUGINS = "output_plugin_libraries"
 """The parameter that names the plugins which logical slots may use; from the minor versions of August 2026 on."""
 TRUSTED_PLUGINS = ("pgoutput", "test_decoding")
-"""Its default."""
+"""The default value of that parameter."""
 
 
 def write_host_report(report: HostReport) -> dict[str, object]:
-    """The answer to `POST /upgrade-check`. Values of parameters are left out: they may hold secrets."""
-    rejected = [{"name": each.name, "reason": each.reason} for each in report.rejected]
-    not_run = report.not_run.line if report.not_run else ""
-    return {**{each.name: getattr(report, each.name) for each in fields(report)}, "rejected": rejected, "not_run": not_run}
+    """Returns the answer to `POST /upgrade-check`. The values of parameters are left out, because they may hold secrets."""
+    body: dict[str, object] = {report_field.name: getattr(report, report_field.name) for report_field in fields(report)}
+    body["rejected"] = [{"name": parameter.name, "reason": parameter.reason} for parameter in report.rejected]
+    body["not_run"] = report.not_run.line if report.not_run else ""
+    return body
 
 
 def read_host_report(body: Mapping[str, object]) -> HostReport | None:
-    """The reverse of `write_host_report`; None for any other answer."""
+    """Parses what `write_host_report` has made. Returns None for any other answer."""
     if "looked_in" not in body:
         return None
     extensions = {name: str(version) for name, version in json_values.fields(body.get("extensions")).items()}
     rejected = tuple(json_codec.read_stored(RejectedParameter, row) for row in json_values.rows(body.get("rejected")))
-    format_ = json_values.number(body.get("format"))
+    plan_format = json_values.number(body.get("format"))
     not_run = Failure.parse(line) if (line := json_values.text(body.get("not_run"))) else None
     return json_codec.read_stored(
-        HostReport, body, extensions=extensions, rejected=rejected, format=format_, not_run=not_run
+        HostReport, body, extensions=extensions, rejected=rejected, format=plan_format, not_run=not_run
     )

@@ -24,7 +24,9 @@ _IDLE = "not in use"
 _MAX_NAMES_SHOWN = 10
 """The most names that a finding lists."""
 _PART_OF_TABLE = re.compile(r'("(?:[^"]|"")*"|\S+) (?:of|on) (.*)', re.DOTALL)
+"""Splits a name such as `price of public.items` or `audit on public.items` into the column or trigger, and the table."""
 _SCHEMA_OF_NAME = re.compile(r'("(?:[^"]|"")*"|[^\s.,"]+)\.(?:"(?:[^"]|"")*"|[^\s.,"]+)')
+"""Finds the schema in a qualified name such as `public.items` or `"My shop"."Items"`."""
 
 
 class Method(StrEnum):
@@ -35,13 +37,14 @@ class Method(StrEnum):
     BOTH = "both"
 
 
-def _is_misread_column(running: int, to: int, detail: str) -> bool:
-    """Whether the new version would misread the values of such a column."""
-    return not detail.startswith("aclitem") or running < _NEW_ACLITEM_SINCE <= to
+def _is_misread_column(running_major: int, target_major: int, detail: str) -> bool:
+    """Returns whether the new version would misread a column whose type is `detail`: a reg* type, or aclitem."""
+    return not detail.startswith("aclitem") or running_major < _NEW_ACLITEM_SINCE <= target_major
 
 
-def _is_idle_slot(running: int, _to: int, detail: str) -> bool:
-    return running >= KEEPS_REPLICATION_SINCE and _IDLE in detail
+def _is_idle_slot(running_major: int, _target_major: int, detail: str) -> bool:
+    """Returns whether pg_upgrade would try to carry over this logical slot, although it has no consumer."""
+    return running_major >= KEEPS_REPLICATION_SINCE and _IDLE in detail
 
 
 class Fix(NamedTuple):
@@ -50,64 +53,69 @@ class Fix(NamedTuple):
     statement: str
     consequence: str = ""
     undo: str = ""
+    """The statement that reverts the fix after the upgrade, if there is one."""
 
     def caveat(self) -> str:
-        """The end of a sentence that recommends the statement."""
+        """Returns the consequence as the end of a sentence that recommends the statement; empty if there is none."""
         return f"; but {self.consequence}" if self.consequence else ""
 
 
 class ObjectKind(NamedTuple):
+    """This is one kind of object that stands in the way of an upgrade: how to find such objects, and how to fix them."""
+
     id: str
     description: str
-    """As in "shop has large objects"."""
+    """What the objects are called, as in "shop has large objects"."""
     method: Method
+    """The method that they prevent. `blocked_method` adjusts it to the versions."""
     risk: str
+    """What happens if the finding is ignored."""
     sql: str
     """Returns a name and a detail for each such object in a database, and reads only catalogs.
 
     {seconds} is the age below which a prepared transaction is ignored.
     """
     remedy: str
-    """`{}` stands for the command that runs `statement` on the first object."""
+    """The advice to the operator. `{}` stands for the command that runs `statement` on the first object."""
     statement: str
-    """May use {name}; {part} and {whole} of a name like "column of table"; {text}, the name as an SQL literal; {detail}; and
-    {schemas}, those that the detail names.
+    """The SQL that fixes one object.
+
+    It may use {name} and {detail}, as `sql` returns them; {text}, the name as an SQL literal; {part} and {whole}, the halves
+    of a name like "column of table"; and {schemas}, the schemas that the detail names.
     """
     consequence: str = ""
     undo: str = ""
-    """As in `Fix`. A script lists the statements that have an undo."""
+    """This and `consequence` are as in `Fix`. The script of `pgctl upgrade --sql` lists only fixes that have an undo."""
     is_error: bool = True
-    """Whether it is an error, not a warning."""
+    """Whether such an object blocks the upgrade. Otherwise it causes only a warning."""
     carried_over_since: int = 99
-    """The first major version from which pg_upgrade carries them over."""
+    """pg_upgrade carries them over from a server of this major version or a later one. 99 means never."""
     broken_since: int = 99
-    """The first major version on which they no longer work, however it is reached."""
+    """From this major version on they no longer work, by whichever method it is reached. 99 means never."""
     check_id: str = ""
     """The id of the finding, if that is not `id`."""
     is_obstacle: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
-    """Whether an object with this detail prevents the upgrade between these major versions."""
+    """Given the running and the target major version and an object's detail, returns whether that object is in the way."""
     may_appear_meanwhile: bool = False
-    """Whether clients may create one during a live upgrade, which then ends. Another check finds new tables and the like."""
+    """Whether the handover of a live upgrade looks for them again, because clients may have created one meanwhile."""
 
     def query(self, seconds: int = 0) -> str:
         return self.sql.replace("{seconds}", str(seconds))
 
-    def blocked_method(self, running: int, to: int) -> Method:
-        """The method that they prevent between these major versions."""
-        return (
-            Method.BOTH
-            if running < self.broken_since <= to
-            else Method.LIVE
-            if running >= self.carried_over_since
-            else self.method
-        )
+    def blocked_method(self, running_major: int, target_major: int) -> Method:
+        """Returns the method that such objects prevent between these major versions."""
+        if running_major < self.broken_since <= target_major:
+            return Method.BOTH
+        if running_major >= self.carried_over_since:
+            return Method.LIVE
+        return self.method
 
     def fix(self, name: str, detail: str = "") -> Fix:
-        """The fix for one object."""
-        parts = _PART_OF_TABLE.fullmatch(name)
-        part, whole = parts.groups() if parts else (name, "")
+        """Returns the fix for one object."""
+        match = _PART_OF_TABLE.fullmatch(name)
+        part, whole = match.groups() if match else (name, "")
         schemas = ", ".join(dict.fromkeys([*_SCHEMA_OF_NAME.findall(detail), "public"]))
-        words = {
+        placeholders = {
             "name": name,
             "text": _sql_literal(name),
             "part": part,
@@ -115,16 +123,16 @@ class ObjectKind(NamedTuple):
             "detail": detail,
             "schemas": schemas,
         }
-        return Fix(self.statement.format(**words), self.consequence, self.undo.format(**words))
+        return Fix(self.statement.format(**placeholders), self.consequence, self.undo.format(**placeholders))
 
 
 def _sql_literal(text: str) -> str:
-    """The text as an SQL literal. Uses dollar quotes if possible, because a shell would consume single quotes."""
+    """Returns the text as an SQL literal, in dollar quotes if possible, because a shell would consume single quotes."""
     return f"$${text}$$" if "$" not in text else "'" + text.replace("'", "''") + "'"
 
 
 def show_names(names: Sequence[str]) -> str:
-    """The first names, and how many more there are."""
+    """Returns the first few names as a list for a message, which says how many more there are."""
     more = f" and {len(names) - _MAX_NAMES_SHOWN} more" if len(names) > _MAX_NAMES_SHOWN else ""
     return ", ".join(names[:_MAX_NAMES_SHOWN]) + more
 
@@ -132,20 +140,32 @@ def show_names(names: Sequence[str]) -> str:
 SUBSCRIPTION = "pgctl_upgrade"
 """The name of the subscription that a live upgrade creates."""
 IS_USER_RELATION = "c.oid >= 16384 AND c.relnamespace <> 'information_schema'::regnamespace"
+"""An SQL condition: the row `c` of pg_class was created by a user, and not by initdb."""
 QUALIFIED_NAME = "(c.relnamespace::regnamespace || '.' || quote_ident(c.relname))"
-"""By the query's snapshot. A cast to regclass gives a bare number for a table that a client has dropped meanwhile."""
+"""An SQL expression: the name of `c` with its schema.
+
+It is no cast to regclass, which gives a bare number for a table that a client has dropped since the query's snapshot.
+"""
 USER_TABLES = f"FROM pg_class c WHERE c.relkind = 'r' AND c.relpersistence = '{{}}' AND {IS_USER_RELATION}"
+"""A FROM clause for the users' tables `c`. `{}` stands for their relpersistence: p is permanent, and u is unlogged."""
 HAS_DATA = f"""SELECT 'yes', ''
-WHERE EXISTS (SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence = 'p' AND {IS_USER_RELATION})"""
+WHERE EXISTS (SELECT FROM pg_class c WHERE c.relkind IN ('r', 'p', 'S', 'm') AND c.relpersistence = 'p' \
+AND {IS_USER_RELATION})"""
 """Returns a row if the database has data that a live upgrade must replicate."""
 
 HAS_INDEX = "EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisvalid AND i.indimmediate AND i.{})"
+"""An SQL condition: `c` has a valid index that is not deferrable, and has the flag `{}`, such as indisprimary."""
 HAS_KEY = f"""CASE c.relreplident WHEN 'd' THEN {HAS_INDEX.format("indisprimary")}
   WHEN 'i' THEN {HAS_INDEX.format("indisreplident")} ELSE false END"""
 """Whether the subscriber can find the rows of the table `c` by a key. A deferrable or invalid one does not qualify."""
 
-# Follows dependencies, and calls in the text of functions, from the objects that {} selects. A function with a search_path
-# of its own passes that on to those it calls. A quoted name is mostly a string.
+# This query finds the functions that fail with an empty search_path, because their text names an object without its schema.
+# It returns each such function with the qualified names of those objects. {} is a query for the objects to start from.
+#   pathless  the SQL and PL/pgSQL functions without a search_path of their own. One that has it passes it on to its callees.
+#   used      all that the starting objects reach, by dependencies and by calls in the text of pathless functions
+#   named     the users' functions, relations and types, each with the patterns that come before and after a use of it
+#   called    the pathless functions that are used
+# A name in double quotes does not count as a use, because it is mostly part of a string.
 _FUNCTIONS_WITH_UNQUALIFIED_NAMES = r"""
 WITH RECURSIVE pathless AS (
   SELECT p.oid, p.prosrc FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
@@ -174,12 +194,15 @@ GROUP BY p.oid ORDER BY 1"""
 _EVALUATED_BY_WRITES = """SELECT tableoid, oid FROM pg_constraint WHERE contype = 'c'
   UNION ALL SELECT f.tableoid, f.oid FROM pg_attrdef f JOIN pg_attribute a ON (a.attrelid, a.attnum) = (f.adrelid, f.adnum)
   WHERE a.attgenerated <> ''"""
+"""Selects the CHECK constraints and generated columns, which the subscriber evaluates for each replicated row."""
 _EVALUATED_BY_MAINTENANCE = "SELECT tableoid, oid FROM pg_class WHERE relkind IN ('m', 'i', 'I')"
-_SET_PATH = (
-    "name the schemas in each, or set those that it uses: {}", "ALTER FUNCTION {name} SET search_path = {schemas}",
-    "the function no longer finds what is in other schemas of its caller's search_path, and is not inlined",
-    "ALTER FUNCTION {name} RESET search_path",
-)  # fmt: skip
+"""Selects the materialized views and indexes."""
+_SET_PATH_REMEDY = "name the schemas in each, or set those that it uses: {}"
+_SET_PATH = Fix(
+    statement="ALTER FUNCTION {name} SET search_path = {schemas}",
+    consequence="the function no longer finds what is in other schemas of its caller's search_path, and is not inlined",
+    undo="ALTER FUNCTION {name} RESET search_path",
+)
 
 _SLOTS = f"""SELECT slot_name, concat_ws(', ', plugin, CASE WHEN active THEN 'in use' ELSE '{_IDLE}' END,
   CASE WHEN to_jsonb(s) ->> 'failover' = 'true' THEN 'failover' END)
@@ -190,108 +213,177 @@ ORDER BY 1"""
 
 OBJECT_KINDS = (
     ObjectKind(
-        "prepared-transaction", "prepared transactions", Method.BOTH, "pg_upgrade refuses them.",
-        """SELECT gid, 'since ' || prepared::timestamp(0) || ', by ' || owner
+        id="prepared-transaction",
+        description="prepared transactions",
+        method=Method.BOTH,
+        risk="pg_upgrade refuses them.",
+        sql="""SELECT gid, 'since ' || prepared::timestamp(0) || ', by ' || owner
 FROM pg_prepared_xacts
 WHERE database = current_database() AND prepared <= now() - make_interval(secs => {seconds}) ORDER BY 1""",
-        "end each, by COMMIT PREPARED or: {}", "ROLLBACK PREPARED {text}", may_appear_meanwhile=True,
+        remedy="end each, by COMMIT PREPARED or: {}",
+        statement="ROLLBACK PREPARED {text}",
+        may_appear_meanwhile=True,
     ),
     ObjectKind(
-        "reg-column", "columns that hold numbers of catalog entries, which change", Method.BOTH, "pg_upgrade refuses them.",
-        f"""SELECT quote_ident(a.attname) || ' of ' || {QUALIFIED_NAME}, format_type(a.atttypid, NULL)
+        id="reg-column",
+        description="columns that hold numbers of catalog entries, which change",
+        method=Method.BOTH,
+        risk="pg_upgrade refuses them.",
+        sql=f"""SELECT quote_ident(a.attname) || ' of ' || {QUALIFIED_NAME}, format_type(a.atttypid, NULL)
 FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid
 WHERE a.attnum > 0 AND NOT a.attisdropped AND c.relkind IN ('r', 'm') AND {IS_USER_RELATION}
   AND a.atttypid IN ('regcollation'::regtype, 'regconfig'::regtype, 'regdictionary'::regtype, 'regnamespace'::regtype,
                      'regoper'::regtype, 'regoperator'::regtype, 'regproc'::regtype, 'regprocedure'::regtype,
                      'aclitem'::regtype, 'aclitem[]'::regtype)
 ORDER BY 1""",
-        "for each, and back afterwards: {}", "ALTER TABLE {whole} ALTER COLUMN {part} TYPE text",
-        "the table is locked and rewritten, and queries get text", "ALTER TABLE {whole} ALTER COLUMN {part} TYPE {detail} "
-        "USING {part}::{detail}", is_obstacle=_is_misread_column,
+        remedy="for each, and back afterwards: {}",
+        statement="ALTER TABLE {whole} ALTER COLUMN {part} TYPE text",
+        consequence="the table is locked and rewritten, and queries get text",
+        undo="ALTER TABLE {whole} ALTER COLUMN {part} TYPE {detail} USING {part}::{detail}",
+        is_obstacle=_is_misread_column,
     ),
     ObjectKind(
-        "logical-slot", "logical slots", Method.BOTH, "Their consumers miss changes.",
-        _SLOTS,
-        "let their consumers catch up and stop them, then: {}; afterwards set them up again",
-        "SELECT pg_drop_replication_slot({text})", carried_over_since=KEEPS_REPLICATION_SINCE, may_appear_meanwhile=True,
+        id="logical-slot",
+        description="logical slots",
+        method=Method.BOTH,
+        risk="Their consumers miss changes.",
+        sql=_SLOTS,
+        remedy="let their consumers catch up and stop them, then: {}; afterwards set them up again",
+        statement="SELECT pg_drop_replication_slot({text})",
+        carried_over_since=KEEPS_REPLICATION_SINCE,
+        may_appear_meanwhile=True,
     ),
     ObjectKind(
-        "idle-slot", "logical slots without a consumer", Method.IN_PLACE, "pg_upgrade refuses them.", _SLOTS,
-        "start the consumer, or, if there is none any more: {}", "SELECT pg_drop_replication_slot({text})", is_obstacle=_is_idle_slot,
+        id="idle-slot",
+        description="logical slots without a consumer",
+        method=Method.IN_PLACE,
+        risk="pg_upgrade refuses them.",
+        sql=_SLOTS,
+        remedy="start the consumer, or, if there is none any more: {}",
+        statement="SELECT pg_drop_replication_slot({text})",
+        is_obstacle=_is_idle_slot,
     ),
     ObjectKind(
-        "subscription", "subscriptions to other clusters", Method.BOTH, "They end, and the publisher keeps its log.",
-        f"""SELECT quote_ident(subname), '' FROM pg_subscription
+        id="subscription",
+        description="subscriptions to other clusters",
+        method=Method.BOTH,
+        risk="They end, and the publisher keeps its log.",
+        sql=f"""SELECT quote_ident(subname), '' FROM pg_subscription
 WHERE subname <> '{SUBSCRIPTION}' AND subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
 ORDER BY 1""",
-        "drop each, and make it again afterwards: {}", "DROP SUBSCRIPTION {name}", carried_over_since=KEEPS_REPLICATION_SINCE, may_appear_meanwhile=True,
+        remedy="drop each, and make it again afterwards: {}",
+        statement="DROP SUBSCRIPTION {name}",
+        carried_over_since=KEEPS_REPLICATION_SINCE,
+        may_appear_meanwhile=True,
     ),
     ObjectKind(
-        "unqualified-name", "functions of tables that do not name schemas", Method.LIVE,
-        "Replication stops: it has an empty search_path.",
-        _FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_WRITES), *_SET_PATH,
+        id="unqualified-name",
+        description="functions of tables that do not name schemas",
+        method=Method.LIVE,
+        risk="Replication stops: it has an empty search_path.",
+        sql=_FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_WRITES),
+        remedy=_SET_PATH_REMEDY,
+        statement=_SET_PATH.statement,
+        consequence=_SET_PATH.consequence,
+        undo=_SET_PATH.undo,
     ),
     ObjectKind(
-        "unqualified-in-maintenance", "functions of materialized views or indexes that do not name schemas", Method.LIVE,
-        f"Replication has an empty search_path, and from {_SAFE_PATH_SINCE} on so have REFRESH, REINDEX and ANALYZE.",
-        _FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_MAINTENANCE), *_SET_PATH, broken_since=_SAFE_PATH_SINCE, check_id="unqualified-name",
+        id="unqualified-in-maintenance",
+        description="functions of materialized views or indexes that do not name schemas",
+        method=Method.LIVE,
+        risk=f"Replication has an empty search_path, and from {_SAFE_PATH_SINCE} on so have REFRESH, REINDEX and ANALYZE.",
+        sql=_FUNCTIONS_WITH_UNQUALIFIED_NAMES.format(_EVALUATED_BY_MAINTENANCE),
+        remedy=_SET_PATH_REMEDY,
+        statement=_SET_PATH.statement,
+        consequence=_SET_PATH.consequence,
+        undo=_SET_PATH.undo,
+        broken_since=_SAFE_PATH_SINCE,
+        check_id="unqualified-name",
     ),
     ObjectKind(
-        "open-transaction", "transactions that have been open for more than a minute", Method.LIVE,
-        "The upgrade waits for their end, and gives up.",
-        """SELECT pid::text, concat_ws(', ', 'process of ' || usename, state, 'since ' || xact_start::timestamp(0))
+        id="open-transaction",
+        description="transactions that have been open for more than a minute",
+        method=Method.LIVE,
+        risk="The upgrade waits for their end, and gives up.",
+        sql="""SELECT pid::text, concat_ws(', ', 'process of ' || usename, state, 'since ' || xact_start::timestamp(0))
 FROM pg_stat_activity
 WHERE datname = current_database() AND backend_xid IS NOT NULL AND xact_start < now() - interval '1 min'
 ORDER BY xact_start""",
-        "end each in its session, or: {}", "SELECT pg_terminate_backend({name})", is_error=False,
+        remedy="end each in its session, or: {}",
+        statement="SELECT pg_terminate_backend({name})",
+        is_error=False,
     ),
     ObjectKind(
-        "large-object", "large objects", Method.LIVE, "Changes of them are not replicated.",
-        "SELECT count(*) || ' in pg_largeobject_metadata', '' FROM pg_largeobject_metadata HAVING count(*) > 0",
-        "move them into columns of type bytea, and remove them: {}; vacuumlo removes those that are not used",
-        "SELECT lo_unlink(oid) FROM pg_largeobject_metadata", may_appear_meanwhile=True,
+        id="large-object",
+        description="large objects",
+        method=Method.LIVE,
+        risk="Changes of them are not replicated.",
+        sql="SELECT count(*) || ' in pg_largeobject_metadata', '' FROM pg_largeobject_metadata HAVING count(*) > 0",
+        remedy="move them into columns of type bytea, and remove them: {}; vacuumlo removes those that are not used",
+        statement="SELECT lo_unlink(oid) FROM pg_largeobject_metadata",
+        may_appear_meanwhile=True,
     ),
     ObjectKind(
-        "replica-trigger", "triggers for replicated changes", Method.LIVE,
-        "What they do would be done twice on the new version.",
-        """SELECT quote_ident(tgname) || ' on ' || tgrelid::regclass,
+        id="replica-trigger",
+        description="triggers for replicated changes",
+        method=Method.LIVE,
+        risk="What they do would be done twice on the new version.",
+        sql="""SELECT quote_ident(tgname) || ' on ' || tgrelid::regclass,
   CASE tgenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END FROM pg_trigger
 WHERE tgenabled IN ('A', 'R') AND NOT tgisinternal ORDER BY 1""",
-        "meanwhile, for each: {}", "ALTER TABLE {whole} ENABLE TRIGGER {part}",
-        "the trigger fires on every ordinary write, and on no replicated one",
-        "ALTER TABLE {whole} ENABLE {detail} TRIGGER {part}",
+        remedy="meanwhile, for each: {}",
+        statement="ALTER TABLE {whole} ENABLE TRIGGER {part}",
+        consequence="the trigger fires on every ordinary write, and on no replicated one",
+        undo="ALTER TABLE {whole} ENABLE {detail} TRIGGER {part}",
     ),
     ObjectKind(
-        "event-trigger", "event triggers that pgctl's sessions would fire", Method.LIVE,
-        "What they write would be on one version alone.",
-        """SELECT quote_ident(evtname), CASE evtenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA'
+        id="event-trigger",
+        description="event triggers that pgctl's sessions would fire",
+        method=Method.LIVE,
+        risk="What they write would be on one version alone.",
+        sql="""SELECT quote_ident(evtname), CASE evtenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA'
   ELSE 'ENABLE' END
 FROM pg_event_trigger WHERE evtenabled IN ('A', 'R') OR (evtenabled = 'O' AND evtevent = 'login') ORDER BY 1""",
-        "meanwhile, for each: {}", "ALTER EVENT TRIGGER {name} DISABLE", "the trigger no longer fires",
-        "ALTER EVENT TRIGGER {name} {detail}",
+        remedy="meanwhile, for each: {}",
+        statement="ALTER EVENT TRIGGER {name} DISABLE",
+        consequence="the trigger no longer fires",
+        undo="ALTER EVENT TRIGGER {name} {detail}",
     ),
     ObjectKind(
-        "writable-setting", "settings that turn default_transaction_read_only off", Method.LIVE,
-        "Their clients would take the server of the other version for the primary.",
-        """SELECT concat_ws(' IN ', 'ROLE ' || nullif(setrole, 0)::regrole, 'DATABASE ' || quote_ident(datname),
+        id="writable-setting",
+        description="settings that turn default_transaction_read_only off",
+        method=Method.LIVE,
+        risk="Their clients would take the server of the other version for the primary.",
+        sql="""SELECT concat_ws(' IN ', 'ROLE ' || nullif(setrole, 0)::regrole, 'DATABASE ' || quote_ident(datname),
   CASE WHEN setrole = 0 AND setdatabase = 0 THEN 'ROLE ALL' END), ''
 FROM pg_db_role_setting LEFT JOIN pg_database d ON d.oid = setdatabase, unnest(setconfig) s
 WHERE s ~* '^default_transaction_read_only=(of|f|n|0)'
   AND current_database() = coalesce(datname, (SELECT min(datname) FROM pg_database WHERE datallowconn)) ORDER BY 1""",
-        "meanwhile, for each: {}", "ALTER {name} RESET default_transaction_read_only",
-        "its sessions are read-only if another setting says so", "ALTER {name} SET default_transaction_read_only = off",
+        remedy="meanwhile, for each: {}",
+        statement="ALTER {name} RESET default_transaction_read_only",
+        consequence="its sessions are read-only if another setting says so",
+        undo="ALTER {name} SET default_transaction_read_only = off",
     ),
     ObjectKind(
-        "forced-policy", "tables whose policies hold for the owner, too", Method.LIVE, "Their changes are not replicated.",
-        f"SELECT {QUALIFIED_NAME}, '' {USER_TABLES.format('p')} AND relrowsecurity AND relforcerowsecurity ORDER BY 1",
-        "meanwhile, for each: {}", "ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY",
-        "the table's owner sees and changes all rows, such as those of other tenants",
-        "ALTER TABLE {name} FORCE ROW LEVEL SECURITY",
+        id="forced-policy",
+        description="tables whose policies hold for the owner, too",
+        method=Method.LIVE,
+        risk="Their changes are not replicated.",
+        sql=f"SELECT {QUALIFIED_NAME}, '' {USER_TABLES.format('p')} AND relrowsecurity AND relforcerowsecurity ORDER BY 1",
+        remedy="meanwhile, for each: {}",
+        statement="ALTER TABLE {name} NO FORCE ROW LEVEL SECURITY",
+        consequence="the table's owner sees and changes all rows, such as those of other tenants",
+        undo="ALTER TABLE {name} FORCE ROW LEVEL SECURITY",
     ),
     ObjectKind(
-        "unlogged", "unlogged tables", Method.LIVE, "They are empty afterwards, as after a failover.",
-        f"SELECT {QUALIFIED_NAME}, '' {USER_TABLES.format('u')} ORDER BY 1",
-        "where the content is needed: {}", "ALTER TABLE {name} SET LOGGED", is_error=False,
+        id="unlogged",
+        description="unlogged tables",
+        method=Method.LIVE,
+        risk="They are empty afterwards, as after a failover.",
+        sql=f"SELECT {QUALIFIED_NAME}, '' {USER_TABLES.format('u')} ORDER BY 1",
+        remedy="where the content is needed: {}",
+        statement="ALTER TABLE {name} SET LOGGED",
+        is_error=False,
     ),
-)  # fmt: skip
-"""In the order in which a script fixes them."""
+)
+"""These are in the order in which the script of `pgctl upgrade --sql` fixes them."""

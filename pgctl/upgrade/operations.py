@@ -1,4 +1,8 @@
-"""What an agent can be asked about upgrades. A request names a version and no directory: the host chooses the binaries."""
+"""These are the REST operations of upgrades, and the bodies of their requests, whose fields are the JSON keys.
+
+A request names a version and never a directory, because each host chooses its own binaries. Several operations share `POST
+/upgrade`; the fields in `verb` tell them apart.
+"""
 
 from typing import Annotated, NamedTuple
 
@@ -15,23 +19,33 @@ _MAJOR = Form(
 _METHOD = Form(lambda way: way if way in (IN_PLACE, LIVE) else None, problem=f'should be "{IN_PLACE}", "{LIVE}" or "{BACK}"')
 _REPORT = Form(read_host_report, write_host_report)
 _LONG_TIMEOUT = 300.0
-"""Seconds: `pg_upgrade --check` looks into every database."""
+"""Seconds for the slow operations, such as `pg_upgrade --check`, which looks into every database."""
 
 
 class CheckHost(NamedTuple):
+    """This asks for a `HostReport` on the major version `to`, by default on the running one."""
+
     to: Annotated[int | None, _MAJOR] = None
 
 
 class Upgrade(NamedTuple):
+    """This requests an upgrade to the major version `to`."""
+
     to: Annotated[int, _MAJOR]
     way: Annotated[str, _METHOD] = IN_PLACE
+    """The method: in place, or live."""
     first: str | None = None
+    """Live: the standby that gets the new version first, and becomes the primary. By default the leader chooses it."""
     copies: tuple[str, ...] = ()
+    """Live: the standbys that have the disk space to clone the new version before the handover."""
     way_back: bool = False
+    """Live: whether the former leader keeps the old version, so that the cluster can roll back."""
     dry_run: bool = False
 
 
 class RollBack(NamedTuple):
+    """This requests the rollback. `copies` have the disk space to clone the former version before the handover."""
+
     copies: tuple[str, ...] = ()
 
 

@@ -1,4 +1,4 @@
-"""Which agents and servers still run what an update has replaced. Pure."""
+"""This module finds the agents and proxies that still run a program which a package update has replaced. It is pure."""
 
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
@@ -12,7 +12,7 @@ _PROXY_RESTARTS = {
     "keepalived": ("restart", "If that host has the virtual address, the sessions through it may end"),
     "pgbouncer": ("restart", "The sessions through that pooler end, and it takes no new ones for up to 10 s"),
 }
-"""How each proxy gets its installed program, and what that costs clients."""
+"""Proxy → the verb of systemctl that makes it run the installed program, and what clients notice of that."""
 
 
 class AgentRelease(NamedTuple):
@@ -20,7 +20,7 @@ class AgentRelease(NamedTuple):
 
     running: str = ""
     installed: str = ""
-    """Empty for an agent from before 1.0, which does not tell."""
+    """Empty for an agent from before 1.0, which does not report it."""
     problem: str = ""
     """Why pgctl cannot restart this agent."""
 
@@ -30,7 +30,9 @@ class AgentRelease(NamedTuple):
 
     @property
     def outdated(self) -> bool:
-        """An agent from before 1.0 is older than this program, at least."""
+        """Whether another release is installed. An agent from before 1.0 counts as outdated, being older than this
+        program.
+        """
         return self.running != self.installed if self.installed else self.is_before_1_0
 
     def __str__(self) -> str:
@@ -39,15 +41,15 @@ class AgentRelease(NamedTuple):
 
 
 def agent_release(answer: PeerStatus) -> AgentRelease:
-    """It is empty for Patroni, and for an agent that did not answer."""
+    """Returns the releases in a member's status. Both are empty for Patroni, and for an agent that did not answer."""
     return AgentRelease(answer.report.pgctl_version or "", answer.report.installed or "")
 
 
 def proxy_problems(answers: Collection[PeerStatus]) -> Iterator[tuple[str, str]]:
     """Yields the problem and the fix for each kind of proxy that an update has replaced. The operator chooses the time."""
-    for program, (verb, cost) in _PROXY_RESTARTS.items():
-        if names := sorted(each.name for each in answers if program in (each.report.replaced_proxies or ())):
+    for program, (verb, effect_on_clients) in _PROXY_RESTARTS.items():
+        if names := sorted(answer.name for answer in answers if program in (answer.report.replaced_proxies or ())):
             yield (
                 f"{program} on {show_list(names)} still runs a binary that an update has replaced",
-                f"run `systemctl {verb} pgctl-{program}` there, on one host at a time. {cost}",
+                f"run `systemctl {verb} pgctl-{program}` there, on one host at a time. {effect_on_clients}",
             )

@@ -1,4 +1,7 @@
-"""What this feature adds to the verdict on a cluster. Pure."""
+"""This module adds to the verdict on a cluster: checks for outdated programs, and lines for `pgctl status`. It is pure.
+
+A program is outdated if it still runs after a package update has replaced it.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -17,12 +20,12 @@ def _outdated_agents(reading: Reading) -> Iterator[Finding]:
         if (release := outdated.agent_release(answer)).outdated:
             names_by_release.setdefault(release, []).append(answer.name)
     for release, names in names_by_release.items():
-        restart = reading.how_to_update_agents()
-        remedy = reading.command("upgrade") if reading.can_upgrade else restart
+        manual_restart = reading.how_to_update_agents()
+        remedy = reading.command("upgrade") if reading.can_upgrade else manual_restart
         yield Finding(
             f"{_still_running('agent', sorted(names))} {release}",
             "updating the package does not restart the agent",
-            remedy if release.installed else f"install this release on every host, and then {restart}",
+            remedy if release.installed else f"install this release on every host, and then {manual_restart}",
         )
 
 
@@ -48,6 +51,7 @@ def _still_running(program: str, names: Sequence[str]) -> str:
 
 
 def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
+    """Yields the label and the text of each line that `pgctl status` shows about upgrades and updates."""
     if reading.cluster is not None and (note := upgrade_status.note(reading.cluster)) is not None:
         yield "Upgrade", note
     for finding in (*_outdated_agents(reading), *_outdated_servers(reading), *_outdated_proxies(reading)):

@@ -1,4 +1,8 @@
-"""Requests for an upgrade to another major version: checks them and writes them into the DCS."""
+"""These handlers answer the REST requests about a major upgrade: to begin, cancel, roll back or finish one.
+
+Most of them only check the request and write the plan of the upgrade into the DCS. The members' cycles then carry the plan
+out. `plan.keeper` is the member that keeps the former version, so that the cluster can roll back.
+"""
 
 from pgctl.agent.api.validation.request import cluster_of
 from pgctl.agent.commands.execute import CommandExecutor
@@ -30,25 +34,34 @@ def check_host(services: SharedServices, command: Command[CheckHost]) -> HostRep
 
 
 def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) -> Reply:
-    """Writes the plan. The leader's cycles carry it out, or give it up, for example if a standby lags."""
+    """Writes the plan of an upgrade into the DCS. The leader's cycles carry it out, or give it up if something prevents
+    it.
+    """
     request = command.body
     cluster = executor.read_cluster()
     if (why := _upgrade_blocker(cluster, view, request.to)) is not None:
         return Reply(409, why)
-    former = (view.server.version or 0) // 10000
-    identifier = view.server.system_identifier or ""
-    plan = UpgradePlan(request.to, request.way, leader=view.me, old=identifier, by=command.requested_by, former=former)
-    if plan.method == LIVE:
-        wanted = request.first
-        new_primary, copies = assignment.assign(cluster, view.me, request.copies, [wanted] if wanted else None)
-        if new_primary is None:
-            return Reply(409, f"{wanted} does not stream, or may not be the leader afterwards" if wanted else _NO_STANDBY)
-        plan = plan._replace(
-            new_primary=new_primary, copies=copies, rollback_member=view.me if request.way_back else "", format=FORMAT
-        )
-    return (
-        _POSSIBLE if request.dry_run else _write_plan(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
+    plan = UpgradePlan(
+        to=request.to,
+        method=request.way,
+        leader=view.me,
+        old=view.server.system_identifier or "",
+        by=command.requested_by,
+        former=(view.server.version or 0) // 10000,
     )
+    if plan.method == LIVE:
+        requested_primary = request.first
+        candidates = [requested_primary] if requested_primary else None
+        new_primary, copies = assignment.assign(cluster, view.me, with_space=request.copies, candidates=candidates)
+        if new_primary is None and requested_primary:
+            return Reply(409, f"{requested_primary} does not stream, or may not be the leader afterwards")
+        if new_primary is None:
+            return Reply(409, _NO_STANDBY)
+        rollback_member = view.me if request.way_back else ""
+        plan = plan._replace(new_primary=new_primary, copies=copies, rollback_member=rollback_member, format=FORMAT)
+    if request.dry_run:
+        return _POSSIBLE
+    return _write_plan(executor, cluster, plan, f"upgrade to PostgreSQL {plan.to} requested")
 
 
 def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
@@ -59,28 +72,29 @@ def cancel(executor: CommandExecutor, command: Command[DryRun], view: View) -> R
         return Reply(409, "no upgrade is under way")
     if not view.leads:
         return Reply(409, "only the leader can cancel an upgrade")
-    if not plan.revocable or plan.stops_for_pg_upgrade(view.me) or (view.busy and not plan.fault):
+    is_handing_over = view.busy and not plan.fault
+    if not plan.revocable or plan.stops_for_pg_upgrade(view.me) or is_handing_over:
         return Reply(409, f"it is too late: {plan.leader} is switching to PostgreSQL {plan.to}")
     plan = plan.abandoned(f"it was cancelled by {command.requested_by or 'an operator'}") or plan
     return _POSSIBLE if command.body.dry_run else _write_plan(executor, view.cluster, plan, plan.fault)
 
 
 def fall_back(executor: CommandExecutor, command: Command[DryRun], view: View) -> Reply:
-    """Has this member take the cluster back from a primary that is lost."""
+    """Writes the plan by which this member, with the former version, takes over from a lost primary of the new version."""
     view = with_reading(view, executor.read_cluster())
     if why := fallback.blocker(view):
         return Reply(409, why)
-    by = command.requested_by or "an operator"
-    lost = view.cluster.upgrade
-    why = f"{lost.new_primary} was lost with PostgreSQL {lost.to}, and {by} gave it up"
-    plan = lost.fallen_back(FORCED, why)._replace(by=by)
+    requester = command.requested_by or "an operator"
+    lost_plan = view.cluster.upgrade
+    why = f"{lost_plan.new_primary} was lost with PostgreSQL {lost_plan.to}, and {requester} gave it up"
+    plan = lost_plan.fallen_back(FORCED, why)._replace(by=requester)
     return _POSSIBLE if command.body.dry_run else _write_plan(executor, view.cluster, plan, plan.fault)
 
 
 def check_rollback(services: SharedServices, command: Command[DryRun]) -> str:
     """Asks the servers whether a rollback is possible."""
-    former = _require_rollback_server(services.store.read(budget=Seconds(10.0)), services.published_state.last_view)
-    on_server.live_upgrade(services.server).check_rollback(former, command.deadline)
+    former_server = _require_rollback_server(services.store.read(budget=Seconds(10.0)), services.published_state.last_view)
+    on_server.live_upgrade(services.server).check_rollback(former_server, command.deadline)
     return "the cluster could roll back"
 
 
@@ -94,25 +108,32 @@ def roll_back(executor: CommandExecutor, command: Command[RollBack], view: View)
 
 
 def require_ended(change: ChangeRequest[None]) -> None:
+    """Raises Refused while an upgrade is under way."""
     plan = cluster_of(change).upgrade
     if plan.open:
         raise Refused(409, f"the upgrade to PostgreSQL {plan.to} is not over: {plan.step}")
 
 
 def end_rollback(executor: CommandExecutor, command: Command[None], view: View) -> Reply | None:
-    """Gives up the rollback, so that its keeper becomes a standby. Returns None if only files are left to remove."""
+    """Gives up the possibility of a rollback, so that the member with the former version becomes a standby again.
+
+    This is the first half of `pgctl upgrade --finish`. It returns None if there is no such member, and `remove_former` then
+    answers the request.
+    """
     if not was_read(view):
         return Reply(503, "the DCS cannot be read, and only it says whether the former version is still needed")
     plan = view.cluster.upgrade
-    has_rollback = plan.keeper or (plan.rollback_step and plan.fault)
+    has_rollback_error = bool(plan.rollback_step and plan.fault)
+    has_rollback = bool(plan.keeper) or has_rollback_error
     if view.cluster.leader_name != view.me or plan.step != Step.DONE or not has_rollback:
         return None
-    ended = plan._replace(rollback_step=Step.GIVEN_UP, fault="", by=command.requested_by)
-    reply = _write_plan(executor, view.cluster, ended, f"{plan.keeper} gets PostgreSQL {plan.to}")
+    ended_plan = plan._replace(rollback_step=Step.GIVEN_UP, fault="", by=command.requested_by)
+    reply = _write_plan(executor, view.cluster, ended_plan, f"{plan.keeper} gets PostgreSQL {plan.to}")
     return reply if plan.keeper else None
 
 
 def remove_former(services: SharedServices, _command: Command[None]) -> str:
+    """Removes the data directories of former major versions on this host."""
     removed = on_server.data_upgrade(services.server).remove_former()
     return f"removed {', '.join(map(str, removed))}" if removed else "nothing was kept"
 
@@ -139,14 +160,14 @@ def _require_rollback_server(cluster: Cluster, view: View) -> Upstream:
 
 
 def _upgrade_blocker(cluster: Cluster, view: View, to: int) -> str | None:
-    running = (view.server.version or 0) // 10000
+    running_major = (view.server.version or 0) // 10000
     if (why := _general_blocker(cluster, view)) is not None:
         return why
     if cluster.settings.pair is not None:
         return f"the standby cluster {cluster.settings.pair.partner} could not follow: `pgctl upgrade --check` says more"
     if cluster.upgrade.keeper:
         return f"{cluster.upgrade.keeper} keeps PostgreSQL {cluster.upgrade.former}: `pgctl upgrade --finish` ends that"
-    return f"the server runs PostgreSQL {running} already" if to <= running else None
+    return f"the server runs PostgreSQL {running_major} already" if to <= running_major else None
 
 
 def _general_blocker(cluster: Cluster, view: View) -> str | None:

@@ -1,4 +1,4 @@
-"""What upgrades add to the agent."""
+"""This module lists what upgrades add to the agent: jobs, REST handlers, a probe of the data directory, and a cleanup."""
 
 from dataclasses import replace
 from functools import partial
@@ -14,16 +14,21 @@ from pgctl.upgrade.rules import jobs as kinds
 
 
 def _add_upgrade_marks(state: ServerState, data_dir: Path) -> ServerState:
-    """Adds what the marks of an upgrade say, so that the rules can continue it after a restart of the agent."""
-    former = directories.former_identifier(data_dir)
-    prepared, copy = (
-        (directories.prepared_identifier(data_dir), directories.copy_identifier(data_dir))
-        if directories.work_dir(data_dir).exists()
-        else ("", "")
-    )
-    if not (former or prepared or copy):
+    """Adds the system identifiers that an upgrade has recorded on disk to the server's state.
+
+    With them the rules can continue the upgrade after a restart of the agent.
+    """
+    former_identifier = directories.former_identifier(data_dir)
+    prepared_identifier = ""
+    copy_identifier = ""
+    if directories.work_dir(data_dir).exists():
+        prepared_identifier = directories.prepared_identifier(data_dir)
+        copy_identifier = directories.copy_identifier(data_dir)
+    if not (former_identifier or prepared_identifier or copy_identifier):
         return state
-    return replace(state, upgraded_from=former, prepared_upgrade=prepared, upgraded_copy=copy)
+    return replace(
+        state, upgraded_from=former_identifier, prepared_upgrade=prepared_identifier, upgraded_copy=copy_identifier
+    )
 
 
 EXTENSION = Extension(
@@ -49,7 +54,12 @@ EXTENSION = Extension(
         Handler(operations.CHECK_ROLLBACK, beside_loop=commands.check_rollback),
         Handler(operations.ROLL_BACK, in_loop=commands.roll_back),
         Handler(operations.UPGRADE, in_loop=commands.upgrade),
-        Handler(operations.FINISH, commands.end_rollback, commands.remove_former, check=commands.require_ended),
+        Handler(
+            operations.FINISH,
+            in_loop=commands.end_rollback,
+            beside_loop=commands.remove_former,
+            check=commands.require_ended,
+        ),
     ),
     probes=(_add_upgrade_marks,),
     cleanups=(partial(directories.clean_up, keep_copy=True),),

@@ -1,4 +1,7 @@
-"""Jobs of upgrades to another major version, in place and live."""
+"""These functions run the jobs of a major upgrade. `rules.jobs` says what each job does.
+
+A function may return a sentence for the log, and raises ServerError if its job fails.
+"""
 
 import logging
 from dataclasses import replace
@@ -32,7 +35,7 @@ _SHORT_STEP_TIMEOUT = 60.0
 _LONG_STEP_TIMEOUT = 86400.0
 """Seconds for one step that shows no progress, such as pg_upgrade, or counting the rows of one table."""
 _HANDOVER_TIMEOUT = 5.0
-"""Seconds for which clients wait at most for a new major version to receive all changes; then the old one continues."""
+"""Clients wait at most so many seconds for the other version to receive all changes. Then the handover is given up."""
 
 
 def prepare(steps: Steps, job: PrepareUpgrade) -> str:
@@ -43,8 +46,8 @@ def upgrade_data(steps: Steps, job: UpgradeData) -> str:
     steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
     with steps.clients_waiting():
         steps.shut_down(job.timeout)
-        kept = data_upgrade(steps.server).upgrade(job.timeline, None)
-    return f"the former version's data are kept in {kept}"
+        old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, None)
+    return f"the former version's data are kept in {old_data_dir}"
 
 
 # --- live -------------------------------------------------------------------------------------------------------------
@@ -93,7 +96,10 @@ def watch(steps: Steps, _job: WatchUpgrade) -> None:
 
 
 def fall_back(steps: Steps, job: FallBack) -> None:
-    """Leaves the server stopped: it is promoted as a standby is, to a timeline that nobody has used."""
+    """Detaches the former version from the lost primary, and leaves its server stopped.
+
+    The rules then promote it like a standby, to a timeline that nobody has used.
+    """
     if steps.server.is_running():
         steps.server.stop(StopMode.FAST, deadline=steps.after(_STEP_TIMEOUT), patient=True)
     steps.start(job.conf, steps.after(_STEP_TIMEOUT))
@@ -102,12 +108,15 @@ def fall_back(steps: Steps, job: FallBack) -> None:
 
 
 def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
-    """Does the slow steps before clients have to wait. After a failure clients can connect again."""
+    """Switches over from the local primary to its subscriber of the other version, and leaves the local server stopped.
+
+    The slow steps come first, while clients still write. If a later step fails while the server runs, clients are admitted
+    again.
+    """
     server = steps.server
     until = steps.after(_LONG_STEP_TIMEOUT)
-    with live_upgrade(server, partial(_report_progress, steps)).handover(
-        job.new_primary, until, is_rollback=job.is_rollback
-    ) as handover:
+    reporting_upgrade = live_upgrade(server, partial(_report_progress, steps))
+    with reporting_upgrade.handover(job.new_primary, until, is_rollback=job.is_rollback) as handover:
         handover.compare(until)
         if job.keep_rollback:
             live_upgrade(server).prepare_rollback(job.new_primary, steps.after(_STEP_TIMEOUT))
@@ -115,6 +124,8 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
             live_upgrade(server).empty_unlogged(job.new_primary, steps.after(_STEP_TIMEOUT))
         server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
         handover.wait_for_low_lag(steps.after(_LONG_STEP_TIMEOUT))
+
+        # The write downtime begins.
         steps.take(Owns.SERVER)
         log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
         server.write_conf(replace(job.conf, closed=True), reload=False)
@@ -144,6 +155,6 @@ def drop_copy(steps: Steps, _job: DropUpgradeCopy) -> None:
 
 def change_over(steps: Steps, job: ChangeOver) -> str:
     steps.stop_at_once()
-    kept = live_upgrade(steps.server).change_over()
-    started = steps.start_standby(job.conf)
-    return "; ".join(filter(None, (f"the former version's data are kept in {kept}", started)))
+    old_data_dir = live_upgrade(steps.server).change_over()
+    start_message = steps.start_standby(job.conf)
+    return "; ".join(filter(None, (f"the former version's data are kept in {old_data_dir}", start_message)))

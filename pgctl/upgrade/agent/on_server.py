@@ -1,4 +1,4 @@
-"""The steps of an upgrade on the local server."""
+"""This module applies `pgctl.upgrade.postgresql` to the agent's own server, with that server's present configuration."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -16,12 +16,12 @@ from pgctl.upgrade.postgresql.live import LiveUpgrade
 
 
 def data_upgrade(server: Server) -> DataUpgrade:
-    """Upgrades the server's data to another major version."""
+    """Returns the object that upgrades the server's data directory with pg_upgrade."""
     return DataUpgrade(server.configured())
 
 
 def live_upgrade(server: Server, report: Callable[[UpgradeProgress], None] = lambda _: None) -> LiveUpgrade:
-    """The steps of a live upgrade to another major version on this server."""
+    """Returns the object that runs the steps of a live upgrade on the server. `report` is called with their progress."""
     return LiveUpgrade(server.configured(), report)
 
 

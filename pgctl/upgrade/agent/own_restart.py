@@ -1,9 +1,10 @@
-"""Restarts an agent, so that it runs the installed release.
+"""This module restarts the agent, so that it runs the release of pgctl that is installed.
 
-An agent may not control systemd. So it ends as at `systemctl stop`, by that signal, and systemd starts the next.
+The agent has no right to control systemd. So it gets SIGTERM, as from `systemctl stop`, and systemd starts it again because
+its unit has `Restart=always`.
 
-An agent from before 1.0 knows no such request. Its server runs this module of the later release instead, in the data
-directory: `python -m pgctl.upgrade.agent.own_restart [--dry-run]`.
+An agent from before 1.0 does not know the REST request for this. The command line then has that member's PostgreSQL server
+run this module of the installed release, in the data directory: `python -m pgctl.upgrade.agent.own_restart [--dry-run]`.
 """
 
 import os
@@ -22,20 +23,23 @@ from pgctl.setup import host
 from pgctl.upgrade.outdated import AgentRelease
 
 
-def restart_blocker(pid: int, processes: str = "/proc") -> str | None:
-    """Why no agent would follow if this process ended; None if one would."""
-    name = units.service_of_process(pid, processes) or AGENT
+def restart_blocker(pid: int, proc_dir: str = "/proc") -> str | None:
+    """Returns why systemd would not start the agent again if the process `pid` ended; None if it would."""
+    unit_name = units.service_of_process(pid, proc_dir) or AGENT
     try:
-        unit = host.run(("systemctl", "show", "--property", "MainPID,Restart", "--", name), timeout=5.0).split()
+        properties = host.run(("systemctl", "show", "--property", "MainPID,Restart", "--", unit_name), timeout=5.0).split()
     except PgctlError:
-        unit = []
-    if not pid or f"MainPID={pid}" not in unit:
+        properties = []
+    if not pid or f"MainPID={pid}" not in properties:
         return "it does not run as a unit of systemd"
-    return None if "Restart=always" in unit else "its unit lacks Restart=always"
+    return None if "Restart=always" in properties else "its unit lacks Restart=always"
 
 
 def restart_if_outdated(_services: SharedServices, command: Command[DryRun]) -> AgentRelease:
-    """Reports the releases. Unless it is a dry run, an outdated agent then ends, perhaps before its answer has left."""
+    """Returns the running and the installed release. If the agent is outdated it then ends, unless this is a dry run.
+
+    It may end before the answer has been sent.
+    """
     release = AgentRelease(pgctl.__version__, updates.installed_version())
     if release.outdated:
         release = release._replace(problem=restart_blocker(os.getpid()) or "")
@@ -44,12 +48,14 @@ def restart_if_outdated(_services: SharedServices, command: Command[DryRun]) -> 
     return release
 
 
-def main(words: list[str]) -> int:
+def main(arguments: list[str]) -> int:
+    """Sends SIGTERM to the agent of the data directory that is the working directory, if systemd would start it again."""
     pid = data_dir_lock.agent_pid(os.getcwd())
     if (problem := restart_blocker(pid)) is not None:
         sys.stderr.write(f"pgctl: the agent of this server cannot be restarted: {problem}\n")
         return ExitCode.FAILED
-    if not words:
+    is_dry_run = bool(arguments)
+    if not is_dry_run:
         os.kill(pid, signal.SIGTERM)
     return ExitCode.DONE
 

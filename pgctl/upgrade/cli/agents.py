@@ -16,50 +16,69 @@ from pgctl.upgrade import operations, outdated
 from pgctl.upgrade.outdated import AgentRelease
 
 OutdatedAgents = Mapping[str, AgentRelease]
-"""The outdated ones, by their members' names."""
+"""Member's name → the releases of its agent, for the agents that do not run the installed release."""
 
 _RESTART_PROGRAM = "/opt/pgctl/bin/python -I -m pgctl.upgrade.agent.own_restart"
 _ANSWER_WITHIN = 30.0
 
 
 def read_outdated(context: CommandContext, cluster: Cluster, login: Login) -> OutdatedAgents:
-    """A member that does not answer is left out: it blocks the upgrade, as it reports no binaries either."""
-    found = {name: outdated.agent_release(each) for name, each in member_operations.ask_cluster(context, cluster).items()}
-    later = [member for member in cluster.members if not found.get(member.name, AgentRelease()).is_before_1_0]
-    for result in member_operations.send(context, later, operations.RESTART_AGENT, DryRun(True)):
+    """Returns the outdated agents, each with the reason why pgctl cannot restart it, if there is one.
+
+    A member that does not answer is left out. It blocks the upgrade anyway, because it reports no binaries either.
+    """
+    statuses = member_operations.ask_cluster(context, cluster)
+    releases = {name: outdated.agent_release(status) for name, status in statuses.items()}
+    # A dry run of the restart shows whether it is possible. Only agents from 1.0 on have a request for that.
+    modern_members = [member for member in cluster.members if not releases.get(member.name, AgentRelease()).is_before_1_0]
+    for result in member_operations.send(context, modern_members, operations.RESTART_AGENT, DryRun(True)):
         if release := result.read(operations.RESTART_AGENT):
-            found[result.member] = release
-        elif result.member in found:
-            found[result.member] = found[result.member]._replace(problem=result.text or str(result.outcome))
-    for name in [name for name, each in found.items() if each.is_before_1_0]:
+            releases[result.member] = release
+        elif result.member in releases:
+            releases[result.member] = releases[result.member]._replace(problem=result.text or str(result.outcome))
+    names_before_1_0 = [name for name, release in releases.items() if release.is_before_1_0]
+    for name in names_before_1_0:
         try:
             _run_through_server(cluster, name, login, f"{_RESTART_PROGRAM} --dry-run")
         except PgctlError as error:
-            lacks = "its host has no later release in /opt/pgctl, or systemd does not run it"
-            found[name] = found[name]._replace(problem=lacks if _RESTART_PROGRAM in error.message else error.message)
-    return {name: each for name, each in sorted(found.items()) if each.outdated}
+            has_program_failed = _RESTART_PROGRAM in error.message
+            likely_cause = "its host has no later release in /opt/pgctl, or systemd does not run it"
+            releases[name] = releases[name]._replace(problem=likely_cause if has_program_failed else error.message)
+    return {name: release for name, release in sorted(releases.items()) if release.outdated}
 
 
 def _run_through_server(cluster: Cluster, name: str, login: Login, program: str) -> None:
-    """Has the member's server run the program: an agent from before 1.0 has no request for it. Raises PgctlError."""
+    """Runs a program on the member's host, by COPY TO PROGRAM on its server. Raises PgctlError.
+
+    This is how an agent from before 1.0 is restarted, which has no REST request for it.
+    """
     ((_, host, port),) = server_addresses(cluster, name, None)
     with Session.open_internal(host, port, login, "postgres") as session:
         session.run(f"COPY (SELECT WHERE false) TO PROGRAM '{program}'", _ANSWER_WITHIN)
 
 
 def restartable(agents: OutdatedAgents) -> tuple[str, ...]:
-    return tuple(name for name, each in agents.items() if not each.problem)
+    return tuple(name for name, release in agents.items() if not release.problem)
 
 
 def describe(agents: OutdatedAgents) -> tuple[str, ...]:
-    todo = ". Restart it on its host, the leader's last, for pgctl cannot: "
-    return tuple(f"  {name}: the agent runs {each}{each.problem and todo + each.problem}" for name, each in agents.items())
+    """Returns a line for each outdated agent, with advice if pgctl cannot restart it."""
+    lines = []
+    for name, release in agents.items():
+        line = f"  {name}: the agent runs {release}"
+        if release.problem:
+            line += f". Restart it on its host, the leader's last, for pgctl cannot: {release.problem}"
+        lines.append(line)
+    return tuple(lines)
 
 
 def request_restart(
     context: CommandContext, cluster: Cluster, member: Member, agent: AgentRelease, login: Login
 ) -> MemberResult | None:
-    """Returns a refusal, or None. An agent that ends may cut its answer off, so only the next one proves the restart."""
+    """Asks the member's agent to restart. Returns the result if the request was refused or did not arrive, else None.
+
+    An agent that ends may cut its answer off. So only an answer of the new agent proves the restart.
+    """
     if agent.is_before_1_0:
         with suppress(PgctlError):
             _run_through_server(cluster, member.name, login, _RESTART_PROGRAM)

@@ -10,12 +10,12 @@ from typing import NamedTuple
 
 from pgctl.upgrade.cli import databases, hosts
 from pgctl.upgrade.cli.reading import Reading
-from pgctl.upgrade.objects import OBJECT_KINDS, Method
+from pgctl.upgrade.objects import OBJECT_KINDS, Method, ObjectKind
 from pgctl.verdict.finding import Finding, Severity
 
 
 class Obstacle(NamedTuple):
-    """A finding, and the method that it is about."""
+    """This is a finding of a check, with the upgrade method that it concerns."""
 
     finding: Finding
     method: Method
@@ -25,12 +25,14 @@ class Obstacle(NamedTuple):
         return self.finding.severity is Severity.ERROR
 
     def as_mapping(self) -> dict[str, object]:
-        """The object in JSON and YAML."""
-        fields = {name: value for name, value in self.finding.to_mapping().items() if name != "cause"}  # no server is quoted
+        """Returns the obstacle as it is printed in JSON and YAML. It has no `cause`, which would quote a server's log."""
+        fields = {name: value for name, value in self.finding.to_mapping().items() if name != "cause"}
         return {**fields, "way": self.method}
 
 
 class Check(NamedTuple):
+    """This is a row of the table. `risk` says what happens if a finding is ignored, and `find` yields the findings."""
+
     id: str
     severity: Severity
     method: Method
@@ -57,39 +59,83 @@ CHECKS = (
     Check("pgbackrest", _ERROR, Method.BOTH, "No WAL would be archived, and no backup taken.", hosts.outdated_pgbackrest),
     Check("pg-upgrade", _ERROR, Method.BOTH, "It would refuse, or fail halfway.", hosts.pg_upgrade_errors),
     Check("definition", _ERROR, Method.BOTH, "pg_upgrade fails halfway.", hosts.rejected_ddl),
-    Check("pg-upgrade-not-run", _WARNING, Method.BOTH, "Obstacles that only pg_upgrade finds may remain.", hosts.incomplete_trial),
+    Check(
+        "pg-upgrade-not-run",
+        _WARNING,
+        Method.BOTH,
+        "Obstacles that only pg_upgrade finds may remain.",
+        hosts.incomplete_trial,
+    ),
     Check("row-type-mark", _ERROR, Method.IN_PLACE, "pg_upgrade fails halfway.", hosts.unknown_column_marks),
     Check("extension", _ERROR, Method.BOTH, "Objects that use it cannot be upgraded.", hosts.missing_extensions),
     Check("closed-database", _ERROR, Method.BOTH, "pg_upgrade refuses them.", databases.closed_databases),
     Check("dropped-slot", _ERROR, Method.IN_PLACE, "Agents drop it before its consumer is back.", databases.dropped_slots),
     Check(
-        "output-plugin", _ERROR, Method.BOTH, "Consumers of logical slots stop.",
+        "output-plugin",
+        _ERROR,
+        Method.BOTH,
+        "Consumers of logical slots stop.",
         lambda reading: hosts.rejected_plugins(reading.scope, reading.hosts),
     ),
-    Check("physical-slot", _WARNING, Method.BOTH, "The new version does not continue the old WAL.", databases.external_physical_slots),
-    Check("agent", _ERROR, Method.LIVE, "It would take this release's publication for a schema change.", hosts.earlier_agents),
+    Check(
+        "physical-slot",
+        _WARNING,
+        Method.BOTH,
+        "The new version does not continue the old WAL.",
+        databases.external_physical_slots,
+    ),
+    Check(
+        "agent", _ERROR, Method.LIVE, "It would take this release's publication for a schema change.", hosts.earlier_agents
+    ),
     Check("wal-level", _ERROR, Method.LIVE, "The new version could not catch up.", databases.low_wal_level),
     Check(
-        "replica-identity", _ERROR, Method.LIVE, "Once they are replicated, UPDATE and DELETE fail on them.",
+        "replica-identity",
+        _ERROR,
+        Method.LIVE,
+        "Once they are replicated, UPDATE and DELETE fail on them.",
         databases.missing_replica_identity,
     ),
     Check(
-        "generated-key", _ERROR, Method.LIVE, "Generated values are not replicated, and replication stops at an UPDATE.",
+        "generated-key",
+        _ERROR,
+        Method.LIVE,
+        "Generated values are not replicated, and replication stops at an UPDATE.",
         databases.generated_keys,
     ),
     Check("limit", _ERROR, Method.LIVE, "The new version would not get all changes.", databases.low_limits),
     Check("disk", _ERROR, Method.LIVE, "The upgrade fails halfway.", hosts.space_for_live_upgrade),
     Check("disk", _ERROR, Method.IN_PLACE, "pg_upgrade fails halfway.", hosts.space_for_catalogs),
     Check("volume", _ERROR, Method.LIVE, "No standby could get the new version.", hosts.unreplaceable_standby_data),
-    Check("volume", _ERROR, Method.IN_PLACE, "The new version could not replace the old one.", hosts.unreplaceable_leader_data),
     Check(
-        "disk", _WARNING, Method.LIVE, "It clones the new version only once that serves. Until then it could not take over.",
+        "volume", _ERROR, Method.IN_PLACE, "The new version could not replace the old one.", hosts.unreplaceable_leader_data
+    ),
+    Check(
+        "disk",
+        _WARNING,
+        Method.LIVE,
+        "It clones the new version only once that serves. Until then it could not take over.",
         hosts.space_for_copies,
     ),
-    Check("parameter", _WARNING, Method.BOTH, "The server starts without it, or with another value.", hosts.rejected_parameters),
-    Check("locks", _WARNING, Method.BOTH, "Transactions that lock many tables run out of shared memory.", hosts.halved_locks),
-    Check("extension-version", _WARNING, Method.BOTH, "It works as the old one until it is updated.", hosts.changing_extension_versions),
-    Check("collation", _WARNING, Method.BOTH, "Queries miss rows, and unique indexes let duplicates in.", databases.changed_collations),
+    Check(
+        "parameter", _WARNING, Method.BOTH, "The server starts without it, or with another value.", hosts.rejected_parameters
+    ),
+    Check(
+        "locks", _WARNING, Method.BOTH, "Transactions that lock many tables run out of shared memory.", hosts.halved_locks
+    ),
+    Check(
+        "extension-version",
+        _WARNING,
+        Method.BOTH,
+        "It works as the old one until it is updated.",
+        hosts.changing_extension_versions,
+    ),
+    Check(
+        "collation",
+        _WARNING,
+        Method.BOTH,
+        "Queries miss rows, and unique indexes let duplicates in.",
+        databases.changed_collations,
+    ),
     Check(
         "programs-apart",
         _WARNING,
@@ -98,27 +144,30 @@ CHECKS = (
         hosts.differing_minor_versions,
     ),
     Check("database", _WARNING, Method.BOTH, "It may contain obstacles.", databases.unread_databases),
-)  # fmt: skip
+)
 
 
 def obstacles(reading: Reading) -> tuple[Obstacle, ...]:
     """Runs all checks. Errors come first, and otherwise the order is that of the table."""
-    running = reading.running // 10000
-    kinds = (
-        Check(
-            kind.check_id or kind.id, _ERROR if kind.is_error else _WARNING, kind.blocked_method(running, reading.to), kind.risk,
-            partial(databases.objects_of_kind, kind),
-        )
-        for kind in OBJECT_KINDS
-    )  # fmt: skip
-    found = [
-        Obstacle(finding.with_check(check.id, check.severity, check.risk), check.method)
-        for check in (*CHECKS, *kinds)
-        for finding in check.find(reading)
-    ]
-    return tuple(sorted(found, key=lambda each: not each.is_error))
+    object_checks = [_check_of_kind(kind, reading) for kind in OBJECT_KINDS]
+    all_obstacles = []
+    for check in (*CHECKS, *object_checks):
+        for finding in check.find(reading):
+            all_obstacles.append(Obstacle(finding.with_check(check.id, check.severity, check.risk), check.method))
+    return tuple(sorted(all_obstacles, key=lambda obstacle: not obstacle.is_error))
 
 
-def blockers(found: Iterable[Obstacle], method: Method) -> tuple[Obstacle, ...]:
+def _check_of_kind(kind: ObjectKind, reading: Reading) -> Check:
+    """Returns the check that looks for objects of this kind."""
+    return Check(
+        id=kind.check_id or kind.id,
+        severity=_ERROR if kind.is_error else _WARNING,
+        method=kind.blocked_method(reading.running // 10000, reading.to),
+        risk=kind.risk,
+        find=partial(databases.objects_of_kind, kind),
+    )
+
+
+def blockers(all_obstacles: Iterable[Obstacle], method: Method) -> tuple[Obstacle, ...]:
     """Returns the errors that prevent this kind of upgrade."""
-    return tuple(each for each in found if each.is_error and each.method in (method, Method.BOTH))
+    return tuple(obstacle for obstacle in all_obstacles if obstacle.is_error and obstacle.method in (method, Method.BOTH))

@@ -30,7 +30,7 @@ from pgctl.verdict.finding import PUBLISHED_FIELDS
 _IN_PLACE_HINT = " With --in-place there is no blocker; writes then wait for some seconds."
 
 _MIN_FIXES_FOR_SCRIPT = 3
-"""--check suggests the script of --sql only if it has so many fixes."""
+"""--check suggests the script of --sql only if that has at least so many fixes."""
 
 
 @options.command("upgrade")
@@ -87,45 +87,45 @@ def upgrade(
     """
     if as_json:
         context.output_format = Format.JSON
-    if back + cancel + finish + (to is not None) > 1:
+    if [to is not None, back, cancel, finish].count(True) > 1:
         raise UsageError("--to, --back, --cancel and --finish exclude each other")
     if keep_rollback is not None and (to is None or in_place or check):
         raise UsageError("--way-back and --no-way-back are for a live upgrade", hint="Name its version, such as --to 17.")
     if sql and (to is None or not check):
         raise UsageError("--sql belongs to --check --to")
-    if in_place and to is None and not (back or cancel or finish):
+    is_minor = to is None and not (back or cancel or finish)
+    if in_place and is_minor:
         raise UsageError("--in-place is for another major version", hint="Name it, such as --to 17.")
     login = session.login(context, username, prompt.ask_password() if ask_password else None, None)
-    found = context.read_cluster(cluster)
+    current = context.read_cluster(cluster)
     read_only = check or dry_run
     context.require_dcs()
     if dry_run:
-        is_minor = to is None and not (cancel or back or finish)
-        permission.check_leader(context, found, schema.RESTART if is_minor else operations.UPGRADE.path)
+        permission.check_leader(context, current, schema.RESTART if is_minor else operations.UPGRADE.path)
     if cancel:
-        return _cancel(context, found, read_only, force)
+        return _cancel(context, current, read_only, force)
     if back:
-        return _roll_back(context, found, read_only, force)
-    if to is None and not finish:
-        return _upgrade_minor(context, found, login, read_only, force)
+        return _roll_back(context, current, read_only, force)
+    if is_minor:
+        return _upgrade_minor(context, current, login, read_only, force)
     if to is None:
-        return _finish(context, found, login, dry_run=read_only, force=force)
-    if not check and found.upgrade.open and found.upgrade.to == to:
-        return _follow(context, found, login, dry_run)
-    if found.upgrade.keeper and found.upgrade.to != to:
+        return _finish(context, current, login, dry_run=read_only, force=force)
+    if not check and current.upgrade.open and current.upgrade.to == to:
+        return _follow(context, current, login, dry_run)
+    if current.upgrade.keeper and current.upgrade.to != to:
         raise RequestRefused(
-            f"{found.upgrade.keeper} keeps PostgreSQL {found.upgrade.former}, for a rollback of {found.scope}",
-            hint=f"`pgctl upgrade {found.scope} --finish` ends that.",
+            f"{current.upgrade.keeper} keeps PostgreSQL {current.upgrade.former}, for a rollback of {current.scope}",
+            hint=f"`pgctl upgrade {current.scope} --finish` ends that.",
         )
-    reading = read.read_for_checks(context, found, to, login)
+    reading = read.read_for_checks(context, current, to, login)
     if sql:
         script = tuple(databases.fix_script(reading))
         return context.print_output(CommandOutput(script, Table(("sql",), tuple((line,) for line in script)), list(script)))
     if check:
         return context.print_output(render(reading, checks.obstacles(reading)))
-    way = Method.IN_PLACE if in_place else Method.LIVE
-    present = member_operations.read_picture(context, found).cluster
-    return _upgrade_major(context, present, reading, login, way, keep_rollback, dry_run=dry_run, force=force)
+    method = Method.IN_PLACE if in_place else Method.LIVE
+    observed = member_operations.read_picture(context, current).cluster
+    return _upgrade_major(context, observed, reading, login, method, keep_rollback, dry_run=dry_run, force=force)
 
 
 def _follow(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool) -> ExitCode:
@@ -140,33 +140,40 @@ def _upgrade_major(
     cluster: Cluster,
     reading: Reading,
     login: Login,
-    way: Method,
-    keep: bool | None,
+    method: Method,
+    keep_rollback: bool | None,
     *,
     dry_run: bool,
     force: bool,
 ) -> ExitCode:
-    found = checks.obstacles(reading)
-    live = way is Method.LIVE
-    kept = live and rollback.should_keep(cluster, keep)
-    plan = major.forecast_live(cluster, reading, found, kept) if live else major.forecast_in_place(cluster, reading, found)
+    """Announces a major upgrade, asks for confirmation, requests it from the leader's agent, and follows it to its end."""
+    obstacles = checks.obstacles(reading)
+    is_live = method is Method.LIVE
+    keeps_rollback = is_live and rollback.should_keep(cluster, keep_rollback)
+    if is_live:
+        plan = major.forecast_live(cluster, reading, obstacles, keeps_rollback)
+    else:
+        plan = major.forecast_in_place(cluster, reading, obstacles)
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     hint = f"`{reading.command('upgrade', '--check', '--to', str(reading.to))}` says more."
-    hint += _IN_PLACE_HINT if live and not checks.blockers(found, Method.IN_PLACE) else ""
+    if is_live and not checks.blockers(obstacles, Method.IN_PLACE):
+        hint += _IN_PLACE_HINT
     _announce_and_confirm(context, plan, major.confirmation_question(reading), "nothing was upgraded", hint, force=force)
-    parts = major.assign(cluster, reading)
-    request = Upgrade(reading.to, way, parts.new_primary, parts.copies, kept) if live else Upgrade(reading.to, way)
+    new_primary, copies = major.assign(cluster, reading)
+    request = Upgrade(to=reading.to, way=method)
+    if is_live:
+        request = request._replace(first=new_primary, copies=copies, way_back=keeps_rollback)
     major_run.request_change(context, cluster, operations.UPGRADE, request)
     return major_run.follow(context, context.read_cluster(cluster.scope), login)
 
 
 def _announce_and_confirm(
-    context: CommandContext, plan: Forecast, question: str, refused: str, hint: str, *, force: bool
+    context: CommandContext, plan: Forecast, question: str, refusal: str, hint: str, *, force: bool
 ) -> None:
-    """Says what will be done, and asks. Raises RequestRefused if there is a blocker."""
+    """Prints what will be done, and asks `question`. Raises RequestRefused with `refusal` and `hint` for a blocker."""
     if plan.problems:
-        raise RequestRefused(refused, detail="; ".join(plan.problems), hint=hint)
+        raise RequestRefused(refusal, detail="; ".join(plan.problems), hint=hint)
     context.print_message(*plan.steps, plan.writes.text)
     if not force:
         prompt.confirm(question)
@@ -174,27 +181,33 @@ def _announce_and_confirm(
 
 def _roll_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
     """Rolls the cluster back to its former major version, or follows a rollback that is under way."""
-    if cluster.leader is None and cluster.upgrade.can_fall_back and not (cluster.upgrade.open and cluster.upgrade.fallback):
+    is_falling_back = cluster.upgrade.open and cluster.upgrade.fallback != ""
+    if cluster.leader is None and cluster.upgrade.can_fall_back and not is_falling_back:
         return _fall_back(context, cluster, dry_run, force)
     if cluster.upgrade.open and cluster.upgrade.is_rollback:
-        return _follow(context, cluster, session.login(context, None, None, None), dry_run)
-    have_space = rollback.members_with_space(read.read_hosts(context, cluster))
-    plan = rollback.forecast(cluster, have_space)
+        return _follow(context, cluster, _default_login(context), dry_run)
+    members_with_space = rollback.members_with_space(read.read_hosts(context, cluster))
+    plan = rollback.forecast(cluster, members_with_space)
     plan = plan._replace(problems=plan.problems or major_run.read_blockers(context, cluster, operations.CHECK_ROLLBACK))
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     question = f"Roll {cluster.scope} back to its former major version?"
     hint = "`pgctl list` shows the members."
     _announce_and_confirm(context, plan, question, "nothing was changed", hint, force=force)
-    major_run.request_change(context, cluster, operations.ROLL_BACK, RollBack(have_space))
-    return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
+    major_run.request_change(context, cluster, operations.ROLL_BACK, RollBack(members_with_space))
+    return major_run.follow(context, context.read_cluster(cluster.scope), _default_login(context))
+
+
+def _default_login(context: CommandContext) -> Login:
+    """Returns the login that applies without -U and --password."""
+    return session.login(context, None, None, None)
 
 
 def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
-    """Has the former leader take the cluster back from a primary that is lost."""
-    former = cluster.upgrade.leader
+    """Has the former leader, with the former version, take over from a lost primary of the new version."""
+    former_leader = cluster.upgrade.leader
     plan = rollback.forecast_fallback(cluster)._replace(
-        problems=major_run.read_blockers(context, cluster, operations.FALL_BACK, former)
+        problems=major_run.read_blockers(context, cluster, operations.FALL_BACK, former_leader)
     )
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
@@ -202,12 +215,12 @@ def _fall_back(context: CommandContext, cluster: Cluster, dry_run: bool, force: 
     _announce_and_confirm(
         context, plan, question, "nothing was changed", "`pgctl explain` says why there is no leader.", force=force
     )
-    major_run.request_change(context, cluster, operations.FALL_BACK, DryRun(False), former)
-    return major_run.follow(context, context.read_cluster(cluster.scope), session.login(context, None, None, None))
+    major_run.request_change(context, cluster, operations.FALL_BACK, DryRun(False), former_leader)
+    return major_run.follow(context, context.read_cluster(cluster.scope), _default_login(context))
 
 
 def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: bool) -> ExitCode:
-    """Ends what is under way. It asks only on a terminal, as nothing is lost but the work so far."""
+    """Cancels the upgrade or rollback under way. It asks only on a terminal, because only the work so far is lost."""
     if not cluster.upgrade.open:
         context.print_message("Nothing to do: no upgrade is under way.")
         return ExitCode.DONE
@@ -215,8 +228,10 @@ def _cancel(context: CommandContext, cluster: Cluster, dry_run: bool, force: boo
     if dry_run:
         return context.print_output(forecast.render(cluster.scope, plan))
     hint = "`pgctl list` shows how it stands."
-    unasked = force or not prompt.is_interactive()
-    _announce_and_confirm(context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=unasked)
+    skip_question = force or not prompt.is_interactive()
+    _announce_and_confirm(
+        context, plan, f"Cancel it for {cluster.scope}?", "nothing was cancelled", hint, force=skip_question
+    )
     major_run.request_change(context, cluster, operations.CANCEL, DryRun(False))
     return major_run.follow_cancellation(context, cluster)
 
@@ -233,64 +248,77 @@ def _finish(context: CommandContext, cluster: Cluster, login: Login, *, dry_run:
     return outcome.conclude(context, member_operations.render(results), cluster)
 
 
-def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, check: bool, force: bool) -> ExitCode:
+def _upgrade_minor(context: CommandContext, cluster: Cluster, login: Login, dry_run: bool, force: bool) -> ExitCode:
+    """Restarts the servers, agents and etcd that do not run what is installed, and turns on new behaviours of proxies."""
     installed = minor.read_installed(context, cluster, login)
     plan = minor.make_plan(member_operations.read_picture(context, cluster), installed)
     for finding in host_checks.rejected_plugins(cluster.scope, installed.hosts):
         plan = plan._replace(blockers=(*plan.blockers, f"{finding.problem}, and {finding.evidence}: `{finding.remedy}`"))
     etcd_hosts = etcd.read(context, cluster)
-    done = minor.is_done(installed)
-    plan = minor.Plan((), ()) if done else plan
+    are_members_current = minor.is_done(installed)
+    if are_members_current:
+        plan = minor.Plan(members=(), blockers=())
     plan = plan._replace(blockers=(*plan.blockers, *etcd.blockers(etcd_hosts)))
+
+    # Report what is installed and what runs.
     context.print_message(*minor.describe(cluster, installed), *etcd.describe(etcd_hosts))
     context.print_message(*proxies.describe_pooler_users(context, cluster))
-    old_proxies = proxies.describe_outdated(context, cluster)
-    context.warn(*old_proxies)
-    has_restarts = not done or bool(etcd.hosts_to_restart(etcd_hosts))
-    changes = behaviours.pending(cluster.settings)
-    if not has_restarts and not changes:
-        left = "Only the proxies are left" if old_proxies else "Nothing to do"
-        context.print_message(f"{left}: every server runs what is installed.")
+    outdated_proxies = proxies.describe_outdated(context, cluster)
+    context.warn(*outdated_proxies)
+    has_restarts = not are_members_current or bool(etcd.hosts_to_restart(etcd_hosts))
+    proxy_changes = behaviours.pending(cluster.settings)
+    if not has_restarts and not proxy_changes:
+        summary = "Only the proxies are left" if outdated_proxies else "Nothing to do"
+        context.print_message(f"{summary}: every server runs what is installed.")
         return context.print_output(member_operations.render((), already_printed=True))
-    expected = minor.forecast_upgrade(cluster, plan, installed)
-    expected = expected._replace(steps=(*expected.steps, *etcd.describe_steps(etcd_hosts)))
-    if check:
-        expected = expected._replace(steps=(*expected.steps, *proxies.describe_changes(changes)))
-        return context.print_output(forecast.render(cluster.scope, expected))
+
+    # Announce the steps, and ask.
+    announcement = minor.forecast_upgrade(cluster, plan, installed)
+    announcement = announcement._replace(steps=(*announcement.steps, *etcd.describe_steps(etcd_hosts)))
+    if dry_run:
+        announcement = announcement._replace(steps=(*announcement.steps, *proxies.describe_changes(proxy_changes)))
+        return context.print_output(forecast.render(cluster.scope, announcement))
     if plan.blockers:
         raise RequestRefused(
             "nothing was restarted", detail="; ".join(plan.blockers), hint="All members must be healthy: `pgctl doctor`."
         )
     if has_restarts and not force:
-        context.print_message(*expected.steps)
+        context.print_message(*announcement.steps)
         prompt.confirm(f"Upgrade {cluster.scope}?")
-    changes_proxies = bool(changes) and proxies.ask_consent(context, changes, force=force)
+    may_change_proxies = bool(proxy_changes) and proxies.ask_consent(context, proxy_changes, force=force)
+
+    # Each stage runs only if all before it have succeeded.
     results = minor_run.run(context, cluster, installed, login)
     if member_operations.exit_code(results) is ExitCode.DONE:
         results += etcd.restart_all(context, cluster)
-    if changes_proxies and member_operations.exit_code(results) is ExitCode.DONE:
-        proxies.turn_on(context, cluster.scope, changes)
+    if may_change_proxies and member_operations.exit_code(results) is ExitCode.DONE:
+        proxies.turn_on(context, cluster.scope, proxy_changes)
     return outcome.conclude(context, member_operations.render(results, already_printed=True), cluster)
 
 
-def render(reading: Reading, found: Sequence[Obstacle]) -> CommandOutput:
-    """Returns five lines for each obstacle and the totals, or for programs a list of obstacles."""
-    lines = [line for each in found for line in _obstacle_lines(each)]
-    sums = [f"{way}: {show_count(len(checks.blockers(found, way)), 'blocker')}" for way in (Method.LIVE, Method.IN_PLACE)]
-    lines.append(f"{reading.scope} to PostgreSQL {reading.to}, {', '.join(sums)}")
-    if sum(len(databases.fixes(reading, each)) for each in reading.databases) >= _MIN_FIXES_FOR_SCRIPT:
+def render(reading: Reading, obstacles: Sequence[Obstacle]) -> CommandOutput:
+    """Returns the output of --check: a few lines for each obstacle and then the totals, or the obstacles as data."""
+    lines = [line for obstacle in obstacles for line in _obstacle_lines(obstacle)]
+    totals = [
+        f"{method}: {show_count(len(checks.blockers(obstacles, method)), 'blocker')}"
+        for method in (Method.LIVE, Method.IN_PLACE)
+    ]
+    lines.append(f"{reading.scope} to PostgreSQL {reading.to}, {', '.join(totals)}")
+    if sum(len(databases.fixes(reading, database)) for database in reading.databases) >= _MIN_FIXES_FOR_SCRIPT:
         command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
         lines.append(f"A script for psql that fixes what it can, to read before you run it: {command}")
-    columns = [name for name in PUBLISHED_FIELDS if name != "cause"]  # no server has said anything about these
-    rows = tuple((*(str(getattr(each.finding, name)) for name in columns), str(each.method)) for each in found)
+    columns = [name for name in PUBLISHED_FIELDS if name != "cause"]  # a cause would quote a server's log
+    rows = tuple(
+        (*(str(getattr(obstacle.finding, name)) for name in columns), str(obstacle.method)) for obstacle in obstacles
+    )
     return CommandOutput(
         tuple(lines),
         Table((*columns, "way"), rows),
-        [each.as_mapping() for each in found],
-        code=ExitCode.FAILED if any(each.is_error for each in found) else ExitCode.DONE,
+        [obstacle.as_mapping() for obstacle in obstacles],
+        code=ExitCode.FAILED if any(obstacle.is_error for obstacle in obstacles) else ExitCode.DONE,
     )
 
 
-def _obstacle_lines(found: Obstacle) -> tuple[str, ...]:
-    first, *rest = doctor.describe_finding(found.finding)
-    return (first, f"  way:  {found.method}", *rest)
+def _obstacle_lines(obstacle: Obstacle) -> tuple[str, ...]:
+    headline, *details = doctor.describe_finding(obstacle.finding)
+    return (headline, f"  way:  {obstacle.method}", *details)

@@ -1,7 +1,11 @@
-"""Checks of what is in the databases. Pure."""
+"""These checks find what in the databases stands in the way of a major upgrade, and write the SQL that fixes it.
+
+Each check yields its findings from a `Reading`, and does no I/O. `checks` lists them with their ids and severities.
+"""
 
 import re
 from collections.abc import Iterator, Sized
+from typing import NamedTuple
 
 from pgctl.model.values.pg_syntax import quoted
 from pgctl.primitives.units import show_count
@@ -13,50 +17,69 @@ _CHECKS_GENERATED_SINCE = 18
 """The first version that refuses UPDATE and DELETE where generated columns are part of the identity."""
 _NEW_KEY = "ADD pgctl_key bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY"
 _BRIEF_LOCKS = "SET lock_timeout = '1s';"
-"""Clients queue behind an ALTER TABLE that waits for its lock."""
+"""The script waits only briefly for a lock, because clients queue behind an ALTER TABLE that waits for one."""
 
 
-def _has_or_have(found: Sized) -> str:
-    return "has" if len(found) == 1 else "have"
+def _has_or_have(subjects: Sized) -> str:
+    return "has" if len(subjects) == 1 else "have"
 
 
-def _tables_without_identity(reading: Reading, database: Database) -> tuple[dict[str, str], dict[str, str], dict[str, str]]:
-    """Returns the tables without a usable replica identity in three groups, each as a mapping of name to detail.
+class _TablesWithoutIdentity(NamedTuple):
+    """These are the tables of a database without a usable replica identity. Each group maps a table to a detail."""
 
-    The first need a key, the second can use REPLICA IDENTITY FULL, and the third have generated columns.
-    """
-    keyless = dict(database.rows("incomparable"))
+    incomparable: dict[str, str]
+    """These need a key, because the columns in the detail have no equality operator."""
+    comparable: dict[str, str]
+    """For these REPLICA IDENTITY FULL is enough."""
+    generated: dict[str, str]
+    """These need a key, because they have generated columns."""
+
+    @property
+    def needing_key(self) -> dict[str, str]:
+        return self.incomparable | self.generated
+
+
+def _tables_without_identity(reading: Reading, database: Database) -> _TablesWithoutIdentity:
+    incomparable = dict(database.rows("incomparable"))
     generated = dict(database.rows("generated")) if reading.to >= _CHECKS_GENERATED_SINCE else {}
-    plain = {name: "" for name, _ in database.rows("replica-identity") if name not in keyless and name not in generated}
-    return keyless, plain, {name: detail for name, detail in generated.items() if name not in keyless}
+    without_identity = [row.name for row in database.rows("replica-identity")]
+    return _TablesWithoutIdentity(
+        incomparable=incomparable,
+        comparable={name: "" for name in without_identity if name not in incomparable and name not in generated},
+        generated={name: detail for name, detail in generated.items() if name not in incomparable},
+    )
 
 
 def _full_identity_fixes(reading: Reading, database: Database) -> Iterator[Fix]:
-    for name in _tables_without_identity(reading, database)[1]:
+    for name in _tables_without_identity(reading, database).comparable:
         yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY FULL")
 
 
 def _primary_key_fixes(reading: Reading, database: Database) -> Iterator[Fix]:
-    keyless, _, generated = _tables_without_identity(reading, database)
-    origins = dict(database.rows("inheriting"))
-    for name, detail in (keyless | generated).items():
+    """Yields statements that make a primary key the replica identity, and that add one where there is none."""
+    tables = _tables_without_identity(reading, database)
+    inheritance_roots = dict(database.rows("inheriting"))
+    for name, detail in tables.needing_key.items():
         if detail == PRIMARY_KEY_DETAIL:
             yield Fix(f"ALTER TABLE {name} REPLICA IDENTITY DEFAULT")
-        elif name in origins:
-            key = f"ALTER TABLE {name} ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT"
-            yield _fix_that_adds_column(origins[name], f"{_add_column_statement(origins[name])}; {key}")
+        elif name in inheritance_roots:
+            add_key = f"ALTER TABLE {name} ADD PRIMARY KEY (pgctl_key), REPLICA IDENTITY DEFAULT"
+            yield _fix_that_adds_column(
+                inheritance_roots[name], f"{_add_column_statement(inheritance_roots[name])}; {add_key}"
+            )
         else:
             yield _fix_that_adds_column(name, f"ALTER TABLE {name} {_NEW_KEY}, REPLICA IDENTITY DEFAULT")
 
 
 def _unique_key_fixes(_: Reading, database: Database) -> Iterator[Fix]:
     """Yields statements that add a unique key as the replica identity. The primary key stays."""
-    origins = dict(database.rows("inheriting"))
+    inheritance_roots = dict(database.rows("inheriting"))
     for name, _detail in database.rows("generated-keys"):
-        index = quoted(f"{re.sub(r'[^a-zA-Z0-9]+', '_', name)[-50:]}_pgctl_key")
-        origin = origins.get(name, name)
-        key = f"ADD CONSTRAINT {index} UNIQUE (pgctl_key), REPLICA IDENTITY USING INDEX {index}"
-        yield _fix_that_adds_column(origin, f"{_add_column_statement(origin)}; ALTER TABLE {name} {key}")
+        plain_name = re.sub(r"[^a-zA-Z0-9]+", "_", name)  # public.items becomes public_items
+        index = quoted(f"{plain_name[-50:]}_pgctl_key")  # an identifier has at most 63 bytes
+        root = inheritance_roots.get(name, name)
+        add_key = f"ADD CONSTRAINT {index} UNIQUE (pgctl_key), REPLICA IDENTITY USING INDEX {index}"
+        yield _fix_that_adds_column(root, f"{_add_column_statement(root)}; ALTER TABLE {name} {add_key}")
 
 
 def _fix_that_adds_column(table: str, statement: str) -> Fix:
@@ -68,17 +91,17 @@ def _fix_command(reading: Reading, database: Database, fix: Fix) -> str:
     return reading.query_command(database.name, fix.statement) + fix.caveat()
 
 
-def _add_column_statement(origin: str) -> str:
-    return f"ALTER TABLE {origin} ADD IF NOT EXISTS pgctl_key bigserial"
+def _add_column_statement(table: str) -> str:
+    return f"ALTER TABLE {table} ADD IF NOT EXISTS pgctl_key bigserial"
 
 
 def _obstacle_rows(kind: ObjectKind, reading: Reading, database: Database) -> tuple[Row, ...]:
-    running = reading.running // 10000
-    return tuple(row for row in database.rows(kind.id) if kind.is_obstacle(running, reading.to, row.detail))
+    running_major = reading.running // 10000
+    return tuple(row for row in database.rows(kind.id) if kind.is_obstacle(running_major, reading.to, row.detail))
 
 
 def objects_of_kind(kind: ObjectKind, reading: Reading) -> Iterator[Finding]:
-    """One finding for each database that has objects of that kind."""
+    """Yields one finding for each database that has objects of that kind."""
     for database in reading.databases:
         if rows := _obstacle_rows(kind, reading, database):
             evidence = show_names([f"{name} ({detail})" if detail else name for name, detail in rows])
@@ -88,20 +111,23 @@ def objects_of_kind(kind: ObjectKind, reading: Reading) -> Iterator[Finding]:
 
 
 def fixes(reading: Reading, database: Database) -> tuple[Fix, ...]:
-    """The fixes for all obstacles that one statement per object removes without a loss."""
-    found = [kind.fix(*row) for kind in OBJECT_KINDS if kind.undo for row in _obstacle_rows(kind, reading, database)]
-    found += [
-        fix for each in (_full_identity_fixes, _primary_key_fixes, _unique_key_fixes) for fix in each(reading, database)
-    ]
-    return tuple(dict.fromkeys(found))
+    """Returns the fixes for the database's obstacles that one statement per object removes without a loss of data."""
+    all_fixes: list[Fix] = []
+    for kind in OBJECT_KINDS:
+        if kind.undo:
+            all_fixes += [kind.fix(row.name, row.detail) for row in _obstacle_rows(kind, reading, database)]
+    all_fixes += _full_identity_fixes(reading, database)
+    all_fixes += _primary_key_fixes(reading, database)
+    all_fixes += _unique_key_fixes(reading, database)
+    return tuple(dict.fromkeys(all_fixes))
 
 
 def fix_script(reading: Reading) -> Iterator[str]:
-    """Yields a psql script with those fixes. It runs only the ones that the application cannot notice."""
+    """Yields the lines of a psql script with the `fixes`. A fix that the application could notice is commented out."""
     for database in reading.databases:
-        if found := fixes(reading, database):
+        if database_fixes := fixes(reading, database):
             yield from (f"\\connect {quoted(database.name)}", _BRIEF_LOCKS)
-        for fix in found:
+        for fix in database_fixes:
             if not fix.consequence:
                 yield f"{fix.statement};"
                 continue
@@ -110,19 +136,20 @@ def fix_script(reading: Reading) -> Iterator[str]:
 
 
 def missing_replica_identity(reading: Reading) -> Iterator[Finding]:
+    """Reports the tables whose rows the subscriber could not find, to apply an UPDATE or DELETE."""
     for database in reading.databases:
-        keyless, plain, generated = _tables_without_identity(reading, database)
-        if plain:
+        tables = _tables_without_identity(reading, database)
+        if comparable := tables.comparable:
             command = _fix_command(reading, database, next(_full_identity_fixes(reading, database)))
             yield Finding(
-                f"{show_count(len(plain), 'table')} of {database.name} {_has_or_have(plain)} no replica identity",
-                show_names(list(plain)),
+                f"{show_count(len(comparable), 'table')} of {database.name} {_has_or_have(comparable)} no replica identity",
+                show_names(list(comparable)),
                 f"add a primary key, or, for each: {command}",
             )
-        if needing := keyless | generated:
+        if keyless := tables.needing_key:
             yield Finding(
-                f"{show_count(len(needing), 'table')} of {database.name} {_has_or_have(needing)} to be identified by a key",
-                show_names([f"{name} ({detail or 'generated columns'})" for name, detail in needing.items()]),
+                f"{show_count(len(keyless), 'table')} of {database.name} {_has_or_have(keyless)} to be identified by a key",
+                show_names([f"{name} ({detail or 'generated columns'})" for name, detail in keyless.items()]),
                 "for each, with a key that is not deferrable: "
                 + _fix_command(reading, database, next(_primary_key_fixes(reading, database))),
             )
@@ -139,43 +166,61 @@ def generated_keys(reading: Reading) -> Iterator[Finding]:
 
 
 def low_limits(reading: Reading) -> Iterator[Finding]:
-    """Reports limits that are too low. It checks one server, because the other has the same parameters."""
-    needed = max(1, sum(bool(each.rows("followed")) for each in reading.databases))
-    too_low = {name: taken + needed for name, (value, taken) in reading.limits.items() if value < taken + needed}
-    if too_low:
-        words = [word for name, value in too_low.items() for word in ("-p", f"{name}={value}")]
+    """Reports limits, such as max_wal_senders, that are too low for one subscription per database.
+
+    It checks only the leader's server, because the subscriber has the same parameters.
+    """
+    subscriptions = max(1, sum(1 for database in reading.databases if database.rows("followed")))
+    shortages = []
+    arguments = []
+    for name, (value, in_use) in reading.limits.items():
+        needed = in_use + subscriptions
+        if value < needed:
+            shortages.append(f"{name} is {value}, and {needed} are needed")
+            arguments += ["-p", f"{name}={needed}"]
+    if shortages:
         yield Finding(
-            f"{show_count(needed, 'database')} cannot be followed at the same time",
-            ", ".join(f"{name} is {reading.limits[name][0]}, and {value} are needed" for name, value in too_low.items()),
-            f"{reading.command('edit-config', *words)}, then {reading.command('restart', '--pending')}",
+            f"{show_count(subscriptions, 'database')} cannot be followed at the same time",
+            ", ".join(shortages),
+            f"{reading.command('edit-config', *arguments)}, then {reading.command('restart', '--pending')}",
         )
 
 
 def changed_collations(reading: Reading) -> Iterator[Finding]:
+    """Reports collations whose version has changed since the database's indexes were built."""
     for database in reading.databases:
-        own = database.rows("database-collation")
-        others = database.rows("collations")
-        name = quoted(database.name)
-        if not own and not others:
+        default_collation = database.rows("database-collation")
+        other_collations = database.rows("collations")
+        if not default_collation and not other_collations:
             continue
-        refresh = [f"ALTER DATABASE {name} REFRESH COLLATION VERSION"] if own else []
-        refresh += [f"ALTER COLLATION {others[0].name} REFRESH VERSION"] if others else []
+        name = quoted(database.name)
+        refresh_statements = []
+        if default_collation:
+            refresh_statements.append(f"ALTER DATABASE {name} REFRESH COLLATION VERSION")
+        if other_collations:
+            refresh_statements.append(f"ALTER COLLATION {other_collations[0].name} REFRESH VERSION")
+        reindex = reading.query_command(database.name, f"REINDEX DATABASE {name}")
         yield Finding(
             f"text in {database.name} sorts differently than when its indexes were built",
-            show_names([f"{each.name}: {each.detail}" for each in (*own, *others)]),
-            f"{reading.query_command(database.name, f'REINDEX DATABASE {name}')}, then {' and, for each, '.join(refresh)}",
+            show_names([f"{row.name}: {row.detail}" for row in (*default_collation, *other_collations)]),
+            f"{reindex}, then {' and, for each, '.join(refresh_statements)}",
         )
 
 
 def dropped_slots(reading: Reading) -> Iterator[Finding]:
     """Reports logical slots that pg_upgrade would carry over, and that the agents would then drop."""
-    for database in reading.databases if reading.running // 10000 >= KEEPS_REPLICATION_SINCE else ():
+    if reading.running // 10000 < KEEPS_REPLICATION_SINCE:
+        return
+    for database in reading.databases:
         for slot in database.rows("logical-slot"):
-            if slot.name not in reading.kept_slots:
-                kind = {"type": "logical", "database": database.name, "plugin": slot.detail.partition(",")[0]}
-                words = [word for key, value in kind.items() for word in ("-s", f"slots.{slot.name}.{key}={value}")]
-                problem = f"the logical slot {slot.name} is in no setting"
-                yield Finding(problem, f"{slot.detail}, in {database.name}", reading.command("edit-config", *words))
+            if slot.name in reading.kept_slots:
+                continue
+            properties = {"type": "logical", "database": database.name, "plugin": slot.detail.partition(",")[0]}
+            arguments = []
+            for key, value in properties.items():
+                arguments += ["-s", f"slots.{slot.name}.{key}={value}"]
+            problem = f"the logical slot {slot.name} is in no setting"
+            yield Finding(problem, f"{slot.detail}, in {database.name}", reading.command("edit-config", *arguments))
 
 
 def external_physical_slots(reading: Reading) -> Iterator[Finding]:
@@ -189,9 +234,9 @@ def external_physical_slots(reading: Reading) -> Iterator[Finding]:
 
 
 def unread_databases(reading: Reading) -> Iterator[Finding]:
-    for each in reading.databases:
-        if each.problem:
-            yield Finding(f"{each.name} was not checked", each.problem, "log in as a superuser: -U, PGPASSFILE")
+    for database in reading.databases:
+        if database.problem:
+            yield Finding(f"{database.name} was not checked", database.problem, "log in as a superuser: -U, PGPASSFILE")
 
 
 def closed_databases(reading: Reading) -> Iterator[Finding]:

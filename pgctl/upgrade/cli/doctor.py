@@ -12,7 +12,7 @@ from pgctl.verdict.reading import Reading
 
 
 def broken_rollback(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
-    """Reports a rollback path that was requested with a live upgrade, and does not work."""
+    """Reports that the cluster cannot roll back, although its live upgrade was requested with that possibility."""
     plan = cluster.upgrade
     if plan.fault and plan.rollback_step != Step.FOLLOWING and (problem := cluster_view.rollback_state(cluster)) is not None:
         yield Finding(

@@ -20,36 +20,41 @@ Hosts = Mapping[str, EtcdHost]
 def read(context: CommandContext, cluster: Cluster) -> Hosts:
     """Asks each member about the etcd on its host. The result is empty with an external DCS, and with older agents."""
     results = member_operations.send(context, cluster.members, RESTART_ETCD, DryRun(True), _PROBE_TIMEOUT)
-    found = {result.member: _parse_host(result) for result in results}
-    return {name: each for name, each in sorted(found.items()) if each.installed or each.problem}
+    hosts = {result.member: _parse_host(result) for result in results}
+    return {name: host for name, host in sorted(hosts.items()) if host.installed or host.problem}
 
 
 def hosts_to_restart(hosts: Hosts) -> tuple[str, ...]:
-    """Returns the hosts whose etcd needs a restart, in the order of the restarts."""
-    changes = [name for name, host in hosts.items() if host.outdated or not host.installed]
-    return tuple(sorted(changes, key=lambda name: (hosts[name].leads, name)))
+    """Returns the hosts whose etcd needs a restart, in the order of the restarts.
+
+    A host whose installed version is unknown is included, so that its problem blocks the upgrade.
+    """
+    names = [name for name, host in hosts.items() if host.outdated or not host.installed]
+    return tuple(sorted(names, key=lambda name: (hosts[name].leads, name)))
 
 
 def blockers(hosts: Hosts) -> tuple[str, ...]:
+    """Returns the distinct problems of the hosts whose etcd needs a restart."""
     return tuple(dict.fromkeys(filter(None, (hosts[name].problem for name in hosts_to_restart(hosts)))))
 
 
 def describe(hosts: Hosts) -> tuple[str, ...]:
     """Returns a line for each host that does not run the installed version, or has no agent that could restart etcd."""
-    lines = [
-        f"  {name}: etcd {host.installed} installed, {host.running} running"
-        + (", with former settings" if host.reconfigured else "")
-        for name, host in hosts.items()
-        if host.running and host.outdated
-    ]
-    without = sorted({name for host in hosts.values() for name in host.older} - hosts.keys())
-    todo = "install the new one there, and run `systemctl restart pgctl-etcd`"
-    return (*lines, *(f"  {name}: an older etcd, and no agent: {todo}" for name in without))
+    lines = []
+    for name, host in hosts.items():
+        if host.running and host.outdated:
+            settings_note = ", with former settings" if host.reconfigured else ""
+            lines.append(f"  {name}: etcd {host.installed} installed, {host.running} running{settings_note}")
+    with_older_etcd = {name for host in hosts.values() for name in host.older}
+    advice = "install the new one there, and run `systemctl restart pgctl-etcd`"
+    for name in sorted(with_older_etcd - hosts.keys()):
+        lines.append(f"  {name}: an older etcd, and no agent: {advice}")
+    return tuple(lines)
 
 
 def describe_steps(hosts: Hosts) -> tuple[str, ...]:
-    known = (name for name in hosts_to_restart(hosts) if hosts[name].installed)
-    return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in known)
+    names = (name for name in hosts_to_restart(hosts) if hosts[name].installed)
+    return tuple(f"etcd on {name} will restart with version {hosts[name].installed}." for name in names)
 
 
 def restart_all(context: CommandContext, cluster: Cluster) -> list[MemberResult]:
@@ -74,6 +79,7 @@ def _parse_host(result: MemberResult) -> EtcdHost:
 
 
 def _restart_result(result: MemberResult) -> MemberResult:
+    """Returns the result of a restart. It is a failure unless etcd runs the installed version afterwards."""
     host = _parse_host(result)
     if result.outcome is not RequestOutcome.DONE:
         return result

@@ -1,4 +1,8 @@
-"""Checks of what the members' hosts have. Pure."""
+"""These checks find what on the members' hosts stands in the way of a major upgrade: binaries, extensions, disk space.
+
+Each check yields its findings from a `Reading`, and does no I/O. `checks` lists them with their ids and severities. In
+`reading.hosts` a string in place of a report says why that member gave none.
+"""
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
@@ -69,38 +73,42 @@ def differing_minor_versions(reading: Reading) -> Iterator[Finding]:
 
 
 def _used_extensions(reading: Reading) -> dict[str, dict[str, list[str]]]:
-    """Extension → version → databases."""
-    used: dict[str, dict[str, list[str]]] = {}
+    """Returns the extensions in use, as extension → version → the databases that have it."""
+    extensions: dict[str, dict[str, list[str]]] = {}
     for database in reading.databases:
         for name, version in database.rows("extensions"):
-            used.setdefault(name, {}).setdefault(version, []).append(database.name)
-    return used
+            extensions.setdefault(name, {}).setdefault(version, []).append(database.name)
+    return extensions
 
 
 def missing_extensions(reading: Reading) -> Iterator[Finding]:
     for extension, by_version in _used_extensions(reading).items():
-        lacking = [name for name, host in reading.hosts_with_binaries.items() if extension not in host.extensions]
-        if lacking:
-            where = sorted({database for names in by_version.values() for database in names})
+        members_without_it = [name for name, host in reading.hosts_with_binaries.items() if extension not in host.extensions]
+        if members_without_it:
+            database_names = sorted({database for names in by_version.values() for database in names})
             yield Finding(
                 f"the extension {extension} is not there for PostgreSQL {reading.to}",
-                f"it is missing on {', '.join(lacking)}, and used in {show_names(where)}",
+                f"it is missing on {', '.join(members_without_it)}, and used in {show_names(database_names)}",
                 f"install it there for PostgreSQL {reading.to}, or drop it: "
-                + reading.query_command(where[0], f"DROP EXTENSION {quoted(extension)}"),
+                + reading.query_command(database_names[0], f"DROP EXTENSION {quoted(extension)}"),
             )
 
 
 def changing_extension_versions(reading: Reading) -> Iterator[Finding]:
-    changed = []
+    changes = []
     for extension, by_version in _used_extensions(reading).items():
-        new = sorted(
+        new_versions = sorted(
             {host.extensions[extension] for host in reading.hosts_with_binaries.values() if extension in host.extensions}
         )
-        changed += [f"{extension} {old} -> {', '.join(new)}" for old in by_version if new and new != [old]]
-    if changed:
+        changes += [
+            f"{extension} {old_version} -> {', '.join(new_versions)}"
+            for old_version in by_version
+            if new_versions and new_versions != [old_version]
+        ]
+    if changes:
         yield Finding(
-            f"{show_count(len(changed), 'extension')} will have another version",
-            show_names(changed),
+            f"{show_count(len(changes), 'extension')} will have another version",
+            show_names(changes),
             "afterwards, in each database that uses it: ALTER EXTENSION ... UPDATE",
         )
 
@@ -108,10 +116,10 @@ def changing_extension_versions(reading: Reading) -> Iterator[Finding]:
 def rejected_parameters(reading: Reading) -> Iterator[Finding]:
     members_by_rejection: dict[tuple[str, str], list[str]] = {}
     for name, host in reading.hosts_with_binaries.items():
-        for each in host.rejected:
-            if each.name == PLUGINS:
+        for rejection in host.rejected:
+            if rejection.name == PLUGINS:
                 continue
-            members_by_rejection.setdefault((each.name, each.reason), []).append(name)
+            members_by_rejection.setdefault((rejection.name, rejection.reason), []).append(name)
     for (parameter, reason), names in members_by_rejection.items():
         yield Finding(
             f"PostgreSQL {reading.to} does not accept the parameter {parameter}",
@@ -121,7 +129,10 @@ def rejected_parameters(reading: Reading) -> Iterator[Finding]:
 
 
 def halved_locks(reading: Reading) -> Iterator[Finding]:
-    """PostgreSQL 19 sizes its lock table differently, and has doubled the default for that. Source: its release notes."""
+    """Reports a max_locks_per_transaction in the cluster's settings that holds half as many locks after the upgrade.
+
+    PostgreSQL 19 sizes its lock table differently, and has doubled the default for that. Source: its release notes.
+    """
     name = "max_locks_per_transaction"
     value = json_values.integer(reading.parameters.get(name))
     if value and reading.running // 10000 < 19 <= reading.to:
@@ -134,15 +145,15 @@ def halved_locks(reading: Reading) -> Iterator[Finding]:
 
 def rejected_plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Iterator[Finding]:
     """Reports output plugins of logical slots that the new binaries load only if a parameter names them."""
-    plugins_by_member = {
-        name: each.reason
-        for name, host in hosts.items()
-        if isinstance(host, HostReport)
-        for each in host.rejected
-        if each.name == PLUGINS
-    }
+    plugins_by_member = {}  # each value is a list with commas, such as "wal2json, decoderbufs"
+    for name, host in hosts.items():
+        if isinstance(host, HostReport):
+            for rejection in host.rejected:
+                if rejection.name == PLUGINS:
+                    plugins_by_member[name] = rejection.reason
     if plugins_by_member:
-        new_value = ",".join(dict.fromkeys([*TRUSTED_PLUGINS, *", ".join(plugins_by_member.values()).split(", ")]))
+        missing_plugins = ", ".join(plugins_by_member.values()).split(", ")
+        new_value = ",".join(dict.fromkeys([*TRUSTED_PLUGINS, *missing_plugins]))
         yield Finding(
             f"the installed binaries do not load the plugin {', '.join(sorted(set(plugins_by_member.values())))}",
             f"logical slots on {', '.join(plugins_by_member)} use it, and {PLUGINS} does not name it",
@@ -153,15 +164,15 @@ def rejected_plugins(scope: str, hosts: Mapping[str, HostReport | str]) -> Itera
 def space_for_live_upgrade(reading: Reading) -> Iterator[Finding]:
     """Checks free space for a live upgrade. The leader needs space for a copy, while a standby can link its own data."""
     yield from _report_lack_of_space(reading, [reading.leader], reading.size, "a copy of the databases takes")
-    others = [name for name in reading.hosts if name != reading.leader]
-    yield from _report_lack_of_space(reading, others, min(reading.size, IN_PLACE_SPACE), _CATALOGS_TAKE)
+    standbys = [name for name in reading.hosts if name != reading.leader]
+    yield from _report_lack_of_space(reading, standbys, min(reading.size, IN_PLACE_SPACE), _CATALOGS_TAKE)
 
 
 def space_for_copies(reading: Reading) -> Iterator[Finding]:
     """Reports standbys without disk space for a copy. One such standby is fine, because it gets the new version first."""
-    others = [name for name in reading.hosts if name != reading.leader]
-    found = tuple(_report_lack_of_space(reading, others, reading.size, "a copy of the databases takes"))
-    return iter(found if len(found) > 1 else ())
+    standbys = [name for name in reading.hosts if name != reading.leader]
+    findings = tuple(_report_lack_of_space(reading, standbys, reading.size, "a copy of the databases takes"))
+    return iter(findings if len(findings) > 1 else ())
 
 
 def space_for_catalogs(reading: Reading) -> Iterator[Finding]:
@@ -173,18 +184,24 @@ def members_with_space(reading: Reading) -> tuple[str, ...]:
     return tuple(name for name, host in reading.hosts_with_binaries.items() if host.can_copy(reading.size))
 
 
-def _report_lack_of_space(reading: Reading, names: Iterable[str], needed: int, what: str) -> Iterator[Finding]:
+def _report_lack_of_space(reading: Reading, names: Iterable[str], needed_bytes: int, purpose: str) -> Iterator[Finding]:
     for name in names:
         host = reading.hosts[name]
-        if not isinstance(host, str) and host.free < needed:
+        if not isinstance(host, str) and host.free < needed_bytes:
             problem = f"{name} has {show_bytes(host.free)} left for its data directory"
             yield Finding(
-                problem, f"{what} {show_bytes(needed)}", "make the file system larger, or free disk space on it", name
+                problem,
+                f"{purpose} {show_bytes(needed_bytes)}",
+                "make the file system larger, or free disk space on it",
+                name,
             )
 
 
 def members_with_replaceable_data(reading: Reading) -> tuple[str, ...]:
-    """Returns the members whose data directory can be replaced by another version's. An older agent does not report this."""
+    """Returns the members whose data directory can be replaced by another version's.
+
+    An older agent does not report this, and its member is included.
+    """
     return tuple(name for name, host in reading.hosts_with_binaries.items() if not host.fixed)
 
 
@@ -195,8 +212,10 @@ def unreplaceable_leader_data(reading: Reading) -> Iterator[Finding]:
 
 def unreplaceable_standby_data(reading: Reading) -> Iterator[Finding]:
     """Reports standbys whose data directory cannot be replaced, unless at least one standby's can."""
-    others = [name for name in reading.hosts_with_binaries if name != reading.leader]
-    return iter(()) if set(others) & set(members_with_replaceable_data(reading)) else _report_unreplaceable(reading, others)
+    standbys = [name for name in reading.hosts_with_binaries if name != reading.leader]
+    if set(standbys) & set(members_with_replaceable_data(reading)):
+        return iter(())
+    return _report_unreplaceable(reading, standbys)
 
 
 def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Finding]:
@@ -211,10 +230,12 @@ def _report_unreplaceable(reading: Reading, names: Iterable[str]) -> Iterator[Fi
 def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
     for name, host in reading.hosts_with_binaries.items():
         if host.pg_upgrade:
-            what, *rest = host.pg_upgrade.split("\n")
-            login = "add the line `local all all scram-sha-256` to postgresql.pg_hba, and reload"
-            remedy = login if "pg_hba.conf" in host.pg_upgrade else "as it says there"
-            yield Finding(f"pg_upgrade objects: {what}", " ".join(rest) or what, f"{remedy}; then check again", name)
+            headline, *details = host.pg_upgrade.split("\n")
+            hba_remedy = "add the line `local all all scram-sha-256` to postgresql.pg_hba, and reload"
+            remedy = hba_remedy if "pg_hba.conf" in host.pg_upgrade else "as it says there"
+            yield Finding(
+                f"pg_upgrade objects: {headline}", " ".join(details) or headline, f"{remedy}; then check again", name
+            )
 
 
 def rejected_ddl(reading: Reading) -> Iterator[Finding]:

@@ -1,4 +1,7 @@
-"""Describes a major upgrade, live or in place: its forecast and its progress. Pure."""
+"""This module words what `pgctl upgrade` prints about a major upgrade, live or in place. It is pure.
+
+A *forecast* lists the steps beforehand, for --dry-run and the confirmation. The `describe` functions report the progress.
+"""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
@@ -16,7 +19,7 @@ from pgctl.upgrade.cli.reading import Reading
 from pgctl.upgrade.cli.rollback import LOSS_UNTIL_COPIED, WAIT_AS_SWITCHOVER
 from pgctl.upgrade.host_report import HostReport
 from pgctl.upgrade.objects import Method
-from pgctl.upgrade.rules import assignment as live_upgrade
+from pgctl.upgrade.rules import assignment
 
 _BYTES_PER_SECOND = 100 * 1024**2
 """Bytes that a typical disk and network copy in a second."""
@@ -29,18 +32,17 @@ _WAIT_IN_PLACE = WritesWait(
 def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle]) -> Forecast:
     """Returns the forecast of an upgrade in place, for --dry-run and the confirmation."""
     leader = reading.leader
-    standbys = sorted(member.name for member in cluster.members if member.name != leader)
-    clone_duration = show_duration(max(1.0, reading.size / _BYTES_PER_SECOND))
+    names = sorted(member.name for member in cluster.members if member.name != leader)
     steps = [
         f"{leader} makes an empty server of PostgreSQL {reading.to} beside its own, which keeps running.",
         f"{leader} is shut down, pg_upgrade links its data to the new version, and it starts again as the leader.",
         *pooler_steps(cluster),
         "Until it accepts writes everything can be undone, and is undone if it fails. After that there is no rollback.",
     ]
-    if standbys:
-        copied = f"{show_bytes(reading.size)}, about {clone_duration} each at 100 MB/s"
+    if names:
+        cost = _show_clone_cost(reading)
         steps.append(
-            f"The new data are copied to {', '.join(standbys)}: {copied}. Until the first is done no member can take over."
+            f"The new data are copied to {', '.join(names)}: {cost}. Until the first is done no member can take over."
         )
     else:
         steps.append("There is no standby that could take over, before or after.")
@@ -49,33 +51,38 @@ def forecast_in_place(cluster: Cluster, reading: Reading, obstacles: Iterable[Ob
     )
 
 
+def _show_clone_cost(reading: Reading) -> str:
+    """Returns the size of a clone, and an estimate of how long it takes."""
+    duration = show_duration(max(1.0, reading.size / _BYTES_PER_SECOND))
+    return f"{show_bytes(reading.size)}, about {duration} each at 100 MB/s"
+
+
 def _problems(
     cluster: Cluster,
     obstacles: Iterable[Obstacle],
-    way: Method,
+    method: Method,
     copies: Collection[str] = (),
     new_primary: str | None = None,
 ) -> tuple[str, ...]:
-    errors = (f"{each.problem}: {each.remedy}" for each, _ in checks.blockers(obstacles, way))
-    return tuple(filter(None, (live_upgrade.strict_mode_blocker(cluster, copies, new_primary), *errors)))
+    """Returns what blocks an upgrade by this method, each with its fix where there is one."""
+    errors = (f"{finding.problem}: {finding.remedy}" for finding, _ in checks.blockers(obstacles, method))
+    return tuple(filter(None, (assignment.strict_mode_blocker(cluster, copies, new_primary), *errors)))
 
 
 def describe(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
-    """A line for each phase that has been reached, in their order."""
+    """Yields a line for the step that the plan has reached. Once the upgrade is done, the standbys that stream follow."""
     if plan.step == Step.GIVEN_UP:
         return
     if plan.method == LIVE:
         yield from _describe_live(plan, cluster)
         return
-    steps = (Step.ORDERED, Step.UPGRADING, Step.UPGRADED, Step.DONE)
-    reached = steps.index(Step(plan.step)) if plan.step in steps else 0
-    lines = (
-        f"{plan.leader} prepares a data directory for PostgreSQL {plan.to}, while its server keeps running.",
-        f"The primary on {plan.leader} is shut down for pg_upgrade. Writes wait.",
-        f"{plan.leader} starts with PostgreSQL {plan.to}.",
-        f"{plan.leader} accepts writes with PostgreSQL {plan.to}.",
-    )
-    yield lines[reached]
+    lines: dict[str, str] = {
+        Step.ORDERED: f"{plan.leader} prepares a data directory for PostgreSQL {plan.to}, while its server keeps running.",
+        Step.UPGRADING: f"The primary on {plan.leader} is shut down for pg_upgrade. Writes wait.",
+        Step.UPGRADED: f"{plan.leader} starts with PostgreSQL {plan.to}.",
+        Step.DONE: f"{plan.leader} accepts writes with PostgreSQL {plan.to}.",
+    }
+    yield lines.get(plan.step, lines[Step.ORDERED])
     if plan.step == Step.DONE:
         yield from _describe_standbys(cluster)
 
@@ -90,8 +97,8 @@ def _describe_live(plan: UpgradePlan, cluster: Cluster) -> Iterator[str]:
         Step.UPGRADED: f"{plan.new_primary} becomes the leader with PostgreSQL {plan.to}.",
         Step.DONE: f"{plan.new_primary} accepts writes with PostgreSQL {plan.to}.",
     }
-    if (lost := upgrade_status.lost_primary_advice(cluster)) is not None:
-        yield lost
+    if (lost_primary_note := upgrade_status.lost_primary_advice(cluster)) is not None:
+        yield lost_primary_note
     elif plan.fault and plan.revocable:
         yield f"The upgrade is being given up: {plan.fault}"
     elif plan.step == Step.FOLLOWING and plan.copying:
@@ -107,52 +114,60 @@ def _describe_standbys(cluster: Cluster) -> list[str]:
     return [f"{name} streams from {cluster.leader_name}." for name in sorted(streaming_standbys(cluster))]
 
 
-def assign(cluster: Cluster, reading: Reading) -> live_upgrade.Assignment:
+def assign(cluster: Cluster, reading: Reading) -> assignment.Assignment:
     """Chooses the member that gets the new version first, and the members that clone it before it is promoted."""
-    return live_upgrade.assign(
+    return assignment.assign(
         cluster, reading.leader, hosts.members_with_space(reading), hosts.members_with_replaceable_data(reading)
     )
 
 
-def forecast_live(cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle], keep: bool = False) -> Forecast:
-    """Returns the forecast of a live upgrade, for --dry-run and the confirmation. `keep` allows a rollback."""
+def forecast_live(
+    cluster: Cluster, reading: Reading, obstacles: Iterable[Obstacle], keep_rollback: bool = False
+) -> Forecast:
+    """Returns the forecast of a live upgrade. With `keep_rollback` the former leader keeps the old version afterwards."""
     leader = reading.leader
-    parts = assign(cluster, reading)
-    new_primary = parts.new_primary or "A standby"
-    clone_duration = show_duration(max(1.0, reading.size / _BYTES_PER_SECOND))
-    size = f"{show_bytes(reading.size)}, about {clone_duration} each at 100 MB/s"
-    others = [member for member in standbys(cluster) if member.name != parts.new_primary]
-    cloned_later = sorted({*(() if keep else (leader,)), *(member.name for member in others)} - set(parts.copies))
+    new_primary, copies = assign(cluster, reading)
+    clone_cost = _show_clone_cost(reading)
+    other_standbys = [member for member in standbys(cluster) if member.name != new_primary]
+
+    # Up to the handover.
     steps = [
-        f"{new_primary} gets PostgreSQL {reading.to} and catches up by logical replication, while {leader} serves.",
-        *(
-            ()
-            if _any_eligible(others)
-            else (f"Until it is promoted no member can take over from {leader}: for a minute, or some.",)
-        ),
-        *((f"Its data are copied to {', '.join(parts.copies)}, beside the old ones: {size}.",) if parts.copies else ()),
+        f"{new_primary or 'A standby'} gets PostgreSQL {reading.to} and catches up by logical replication, "
+        f"while {leader} serves."
+    ]
+    if not _any_eligible(other_standbys):
+        steps.append(f"Until it is promoted no member can take over from {leader}: for a minute, or some.")
+    if copies:
+        steps.append(f"Its data are copied to {', '.join(copies)}, beside the old ones: {clone_cost}.")
+    steps += [
         "Rows and the schema are compared. Changed tables, functions or roles would stop the upgrade.",
         f"{leader} is shut down, and the new version becomes the leader.",
         "Clients must find the primary by target_session_attrs=read-write, or by a load balancer.",
-        rollback.describe_possibility(cluster, reading.running // 10000, keep),
+        rollback.describe_possibility(cluster, reading.running // 10000, keep_rollback),
         *pooler_steps(cluster),
     ]
-    if _any_eligible(member for member in others if member.name in parts.copies):
-        steps.append(
-            f"Some seconds later it has a standby, {' and '.join(parts.copies)}. Until then no member can take over."
-        )
-        steps += [f"The new data are copied to {', '.join(cloned_later)} afterwards."] if cloned_later else []
+
+    # After the handover.
+    future_standbys: set[str] = {member.name for member in other_standbys}
+    if not keep_rollback:
+        future_standbys.add(leader)
+    late_clones = sorted(future_standbys - set(copies))
+    late_copying = f"The new data are copied to {', '.join(late_clones)}"
+    if _any_eligible(member for member in other_standbys if member.name in copies):
+        steps.append(f"Some seconds later it has a standby, {' and '.join(copies)}. Until then no member can take over.")
+        if late_clones:
+            steps.append(f"{late_copying} afterwards.")
         loss = "No data will be lost, unless the new leader's host is lost in its first seconds."
     else:
-        copied = (
-            f"The new data are copied to {', '.join(cloned_later)}: {size}. Until the first is done no member can take over."
-        )
-        steps += [copied] if cloned_later else []
+        if late_clones:
+            steps.append(f"{late_copying}: {clone_cost}. Until the first is done no member can take over.")
         loss = LOSS_UNTIL_COPIED
-    strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    wait = WAIT_AS_SWITCHOVER + (" Commits will also wait until that standby confirms them." if strict else "")
-    problems = _problems(cluster, obstacles, Method.LIVE, parts.copies, parts.new_primary)
-    return Forecast("upgrade", tuple(steps), WritesWait(wait), loss, problems)
+
+    write_downtime = WAIT_AS_SWITCHOVER
+    if cluster.settings.synchronous and cluster.settings.synchronous_mode_strict:
+        write_downtime += " Commits will also wait until that standby confirms them."
+    problems = _problems(cluster, obstacles, Method.LIVE, copies, new_primary)
+    return Forecast("upgrade", tuple(steps), WritesWait(write_downtime), loss, problems)
 
 
 def _any_eligible(members: Iterable[Member]) -> bool:
@@ -185,14 +200,14 @@ def forecast_cancel(cluster: Cluster) -> Forecast:
 
 
 def describe_cancellation(cluster: Cluster) -> Iterator[str]:
-    """A line for each phase of a cancellation that has been reached."""
+    """Yields the lines about a cancellation, once it has ended the upgrade."""
     if not cluster.upgrade.open:
         yield f"{cluster.leader_name} no longer keeps changes for the other version."
         yield from _describe_standbys(cluster)
 
 
 def conclusion(cluster: Cluster) -> tuple[str, ...]:
-    """The last lines of an upgrade or a rollback: what the cluster runs, and what is left to do."""
+    """Returns the last lines of an upgrade or a rollback: what the cluster runs, and what is left to do."""
     plan = cluster.upgrade
     finish = f"`pgctl upgrade {cluster.scope} --finish`"
     backup = "Wait for the automatic full backup" if cluster.backup.first.repository else "Take a full backup"
@@ -205,7 +220,7 @@ def conclusion(cluster: Cluster) -> tuple[str, ...]:
         todo.append(f"Once all is well, {finish} removes the former version's files.")
     if not plan.is_rollback:
         todo.append(f"Before you remove the packages of PostgreSQL {plan.former}, set postgresql.bin_dir on every host.")
-    return (f"{cluster.scope} runs PostgreSQL {plan.to}. Left to do:", *(f"  - {each}" for each in todo))
+    return (f"{cluster.scope} runs PostgreSQL {plan.to}. Left to do:", *(f"  - {task}" for task in todo))
 
 
 def forecast_finish(cluster: Cluster, reports: Mapping[str, HostReport | str]) -> Forecast:
@@ -239,8 +254,11 @@ def not_yet_following(cluster: Cluster) -> set[str]:
     """Returns the members that do not follow the new version yet, as a standby or as a subscriber with the former one."""
     plan = cluster.upgrade
     not_streaming = {str(member.name) for member in standbys(cluster)} - streaming_standbys(cluster)
-    is_keeper_settled = plan.keeper and (plan.rollback_step == Step.FOLLOWING or plan.fault)
-    return not_streaming - {plan.keeper} if is_keeper_settled else not_streaming
+    # The member that keeps the former version never streams. It is awaited only until it follows, or has failed to.
+    has_keeper_reported = plan.rollback_step == Step.FOLLOWING or plan.fault != ""
+    if plan.keeper and has_keeper_reported:
+        return not_streaming - {plan.keeper}
+    return not_streaming
 
 
 def standbys(cluster: Cluster) -> tuple[Member, ...]:

@@ -24,39 +24,49 @@ _STREAMS_WITHIN = 15.0
 """Seconds in which a standby streams again after its primary was restarted."""
 
 
-def request_change(context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "") -> None:
-    """Sends the request to the agent of `to`, by default the leader's. Raises PgctlError if it refuses."""
-    if isinstance(body, Upgrade) and (
-        new_primary := body.first
-    ):  # if it does not stream in time, the leader's agent refuses
+def request_change(
+    context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, recipient: str = ""
+) -> None:
+    """Asks an agent to begin, roll back or cancel an upgrade. Raises PgctlError if it refuses.
+
+    `recipient` is the member whose agent is asked, by default the leader.
+    """
+    new_primary = body.first if isinstance(body, Upgrade) else None
+    if new_primary:
+        # The leader's agent refuses a new primary that does not stream, so give it some time after a restart.
         deadline = context.deadline(_STREAMS_WITHIN)
         context.read_until(
-            cluster.scope, deadline, lambda now: membership.is_streaming(now.member(new_primary)), _POLL_INTERVAL
+            cluster.scope, deadline, lambda current: membership.is_streaming(current.member(new_primary)), _POLL_INTERVAL
         )
-    result = _send_request(context, cluster, operation, body, to)
+    result = _send_request(context, cluster, operation, body, recipient)
     if result.outcome not in SUCCESSFUL and result.outcome is not RequestOutcome.UNKNOWN:
         verb = "cancel" if operation is operations.CANCEL else "begin"
-        raise PgctlError(f"{to or cluster.leader_name} did not {verb} the upgrade", detail=result.text)
+        raise PgctlError(f"{recipient or cluster.leader_name} did not {verb} the upgrade", detail=result.text)
 
 
 def read_blockers(
-    context: CommandContext, cluster: Cluster, operation: Operation[DryRun, str], to: str = ""
+    context: CommandContext, cluster: Cluster, operation: Operation[DryRun, str], recipient: str = ""
 ) -> tuple[str, ...]:
-    """Asks that agent what blocks a rollback or a cancellation."""
-    if cluster.member(to or cluster.leader_name or "") is None:
-        return (f"{to}, which has the former version, is unreachable" if to else "there is no leader",)
-    result = _send_request(context, cluster, operation, DryRun(True), to, 125.0)
+    """Returns what blocks a rollback or a cancellation, by a dry run on the agent of `recipient` or of the leader."""
+    if cluster.member(recipient or cluster.leader_name or "") is None:
+        return (f"{recipient}, which has the former version, is unreachable" if recipient else "there is no leader",)
+    result = _send_request(context, cluster, operation, DryRun(True), recipient, timeout=125.0)
     return () if result.outcome in SUCCESSFUL else (result.text,)
 
 
 def _send_request(
-    context: CommandContext, cluster: Cluster, operation: Operation[Q, str], body: Q, to: str = "", within: float = 30.0
+    context: CommandContext,
+    cluster: Cluster,
+    operation: Operation[Q, str],
+    body: Q,
+    recipient: str = "",
+    timeout: float = 30.0,
 ) -> MemberResult:
-    """Sends a request to the agent of `to`, by default the leader's. Raises PgctlError when there is none."""
-    member = cluster.member(to or cluster.leader_name or "")
+    """Sends a request to the agent of `recipient`, by default the leader's. Raises PgctlError if there is no such member."""
+    member = cluster.member(recipient or cluster.leader_name or "")
     if member is None:
         raise PgctlError("there is no leader, so nothing was changed", hint="`pgctl list` shows the members.")
-    return member_operations.call(context, member, operation, body, within)
+    return member_operations.call(context, member, operation, body, timeout)
 
 
 def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
@@ -64,10 +74,10 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
     requested = cluster.upgrade
     context.sent_requests.append(f"the upgrade, which continues; `{_resume_command(cluster.scope, requested)}` follows it")
     context.withdrawal_hint = f"Until the other version takes over, `pgctl upgrade {cluster.scope} --cancel` withdraws it."
-    started = context.clock.now()
+    started_at = context.clock.now()
     deadline = context.deadline(LONGEST)
-    post_upgrade_done = requested.is_rollback
-    monitor = ClusterMonitor(context, cluster, started, lambda current: _phases(current, requested))
+    post_upgrade_done = requested.is_rollback  # a rollback needs no new statistics and no updates of extensions
+    monitor = ClusterMonitor(context, cluster, started_at, lambda current: _phases(current, requested))
     warnings: list[str] = []
     while True:
         current = monitor.read()
@@ -83,16 +93,16 @@ def follow(context: CommandContext, cluster: Cluster, login: Login) -> ExitCode:
         if plan.step == Step.DONE and not post_upgrade_done:
             post_upgrade_done = True
             for line in post_upgrade.run(current, login, warnings.append, extensions=not plan.keeper):
-                context.print_message(f"{context.clock.now() - started:6.1f}s  {line}")
+                context.print_message(f"{context.clock.now() - started_at:6.1f}s  {line}")
             continue
-        missing = major.not_yet_following(current)
-        if plan.step == Step.DONE and not missing:
+        awaited_members = major.not_yet_following(current)
+        if plan.step == Step.DONE and not awaited_members:
             context.print_message(*major.conclusion(current))
             for line in warnings:
                 context.warn(line)
             return outcome.confirm(context, current)
         if context.clock.now() >= deadline:
-            context.warn(f"stopped waiting for: {', '.join(sorted(missing)) or plan.step}")
+            context.warn(f"stopped waiting for: {', '.join(sorted(awaited_members)) or plan.step}")
             return ExitCode.UNKNOWN
         context.wait_for_change(current, context.time_left(deadline, _POLL_INTERVAL))
 
@@ -103,29 +113,31 @@ def _show_progress(monitor: ClusterMonitor) -> None:
     context = monitor.context
     if current.upgrade.open and not current.upgrade.fault and (line := upgrade_status.progress(current)) is not None:
         phases = [(member.name, member.upgrade.phase) for member in current.members if member.upgrade]
-        monitor.print(f"  {line}", f"{phases} {(context.clock.now() - monitor.started) // _PROGRESS_EVERY}")
+        interval_number = (context.clock.now() - monitor.started) // _PROGRESS_EVERY
+        key = f"{phases} {interval_number}"  # the monitor prints one line for each key
+        monitor.print(f"  {line}", key)
         context.print_status(f"           {line}")
 
 
 def follow_cancellation(context: CommandContext, before: Cluster) -> ExitCode:
     """Waits until all members follow the leader again. Raises PgctlError if the switchover came first."""
-    cancelled = before.upgrade
+    cancelled_plan = before.upgrade
     context.sent_requests.append("the cancellation, which continues")
 
-    def undone(current: Cluster) -> bool:
+    def is_undone(current: Cluster) -> bool:
         return not current.upgrade.open and not major.not_yet_following(current)
 
     monitor = ClusterMonitor(context, before, context.clock.now(), major.describe_cancellation)
     deadline = context.deadline(LONGEST)
-    while not undone(current := monitor.read()):
+    while not is_undone(current := monitor.read()):
         if context.clock.now() >= deadline:
             context.warn(
                 f"stopped waiting for: {', '.join(sorted(major.not_yet_following(current))) or current.upgrade.step}"
             )
             return ExitCode.UNKNOWN
         context.wait_for_change(current, context.time_left(deadline, _POLL_INTERVAL))
-    if current.upgrade.handed_over and current.upgrade.to == cancelled.to:
-        raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled.to}")
+    if current.upgrade.handed_over and current.upgrade.to == cancelled_plan.to:
+        raise PgctlError(f"the cancellation came too late: {before.scope} runs PostgreSQL {cancelled_plan.to}")
     context.print_message(f"{before.scope} runs as before.")
     return outcome.confirm(context, current)
 
@@ -136,10 +148,11 @@ def _phases(current: Cluster, requested: UpgradePlan) -> Iterable[str]:
 
 
 def _resume_command(scope: str, requested: UpgradePlan) -> str:
-    which = (
-        "--back" if requested.is_rollback else f"--to {requested.to}{' --in-place' if requested.method == IN_PLACE else ''}"
-    )
-    return f"pgctl upgrade {scope} {which}"
+    """Returns the command that follows this upgrade or rollback again after an interruption."""
+    if requested.is_rollback:
+        return f"pgctl upgrade {scope} --back"
+    in_place = " --in-place" if requested.method == IN_PLACE else ""
+    return f"pgctl upgrade {scope} --to {requested.to}{in_place}"
 
 
 def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[MemberResult]:
@@ -147,13 +160,14 @@ def finish(context: CommandContext, cluster: Cluster, login: Login) -> list[Memb
     if cluster.upgrade.keeper and cluster.upgrade.step == Step.DONE:
         cluster = _end_rollback(context, cluster)
     plan = cluster.upgrade
-    if plan.step == Step.DONE and plan.rollback_step and not plan.is_rollback:  # also if the rollback was given up already
+    # Extensions are not updated while a rollback is possible. So do it now, also if the rollback was given up earlier.
+    if plan.step == Step.DONE and plan.rollback_step and not plan.is_rollback:
         for line in post_upgrade.run(cluster, login, context.warn, statistics=False):
             context.print_message(line)
     results = member_operations.send(context, cluster.members, operations.FINISH, None)
     return [
-        each.with_sentence_if(RequestOutcome.DONE, f"The upgrade is finished on {each.member}: {each.text}.")
-        for each in results
+        result.with_sentence_if(RequestOutcome.DONE, f"The upgrade is finished on {result.member}: {result.text}.")
+        for result in results
     ]
 
 
@@ -166,15 +180,15 @@ def _end_rollback(context: CommandContext, cluster: Cluster) -> Cluster:
     context.sent_requests.append(f"giving up the rollback: {plan.keeper} gets PostgreSQL {plan.to} all the same")
     context.print_message(f"{plan.keeper} is cloned from {cluster.leader_name}, and becomes a standby.")
 
-    def follows(current: Cluster) -> bool:
+    def is_keeper_a_standby(current: Cluster) -> bool:
         return (
             current.upgrade.to > 0 and current.upgrade.keeper == "" and plan.keeper not in major.not_yet_following(current)
         )
 
-    ended = context.read_until(cluster.scope, context.deadline(LONGEST), follows, _POLL_INTERVAL)
-    if not follows(ended):
+    latest = context.read_until(cluster.scope, context.deadline(LONGEST), is_keeper_a_standby, _POLL_INTERVAL)
+    if not is_keeper_a_standby(latest):
         raise PgctlError(
             f"{plan.keeper} is not a standby yet", hint="`pgctl list` shows why; then run the same command again."
         )
     context.sent_requests.clear()
-    return ended
+    return latest

@@ -1,4 +1,7 @@
-"""The procedure of a minor upgrade. It plans again before each step, because the leader may change meanwhile."""
+"""This module runs a minor upgrade as a rolling restart, in which each restart of a member is a *turn*.
+
+It plans again before each turn, because the leader may change meanwhile.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -20,7 +23,7 @@ from pgctl.upgrade.cli.minor import InstalledSoftware
 from pgctl.upgrade.outdated import AgentRelease
 
 _STREAMS_WITHIN = 120.0
-"""Seconds for a standby that has started to stream again, and to catch up."""
+"""A restarted standby has so many seconds to stream again and to catch up."""
 
 
 def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware, login: Login) -> list[MemberResult]:
@@ -36,29 +39,37 @@ def run(context: CommandContext, cluster: Cluster, installed: InstalledSoftware,
     turns = runner.run(lambda seen, turns: next_step(installed, login, seen, turns), report)
     if turns:
         context.print_message(*agents.describe(installed.agents))
-    return _merge_results_by_member([each.result for each in turns])
+    return _merge_results_by_member([turn.result for turn in turns])
 
 
 def next_step(installed: InstalledSoftware, login: Login, seen: Observation, turns: Sequence[Turn]) -> Step[Turn] | None:
-    """Returns the next restart. New binaries get one of their own before the agent's, for that checks whether they start."""
+    """Returns the step that restarts the next member, or None after the last one or after a failure.
+
+    If both the server and the agent of a member are outdated, the server is restarted first and by itself, because that
+    restart checks whether the new binaries start.
+    """
     plan = minor.make_plan(seen.picture, installed)
-    if not plan.members or any(each.result.outcome not in SUCCESSFUL for each in turns):
+    if not plan.members or any(turn.result.outcome not in SUCCESSFUL for turn in turns):
         return None
     member = plan.members[0]
-    common = (member, RestartOptions(switchover=True), turns, plan.names[1:], plan.blockers)
+    options = RestartOptions(switchover=True)
+    later_members = plan.names[1:]
     if member.name == seen.keys.leader_name:
-        return UpgradeLeader(*common)
+        return UpgradeLeader(member, options, turns, later_members, blockers=plan.blockers)
     if member.name in installed.outdated_servers:
-        return UpgradeStandby(*common)
-    return UpgradeAgent(*common, agent=installed.agents[member.name], login=login)
+        return UpgradeStandby(member, options, turns, later_members, blockers=plan.blockers)
+    return UpgradeAgent(
+        member, options, turns, later_members, blockers=plan.blockers, agent=installed.agents[member.name], login=login
+    )
 
 
 @dataclass(frozen=True)
 class _UpgradeStep(RestartServer):
-    """No member restarts while the plan has `blockers`, and none is restarted twice for the same reason."""
+    """This is the base of the steps. It restarts no member while the plan has `blockers`, and none twice for one reason."""
 
     blockers: Sequence[str] = ()
     max_earlier_turns: ClassVar[int] = 0
+    """A member that has had more turns than this, and is still outdated, counts as failed."""
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         name = self.member.name
@@ -69,14 +80,15 @@ class _UpgradeStep(RestartServer):
             return wait
         if self.blockers:
             return Turn.skipped(name, "; ".join(self.blockers))
-        if sum(each.result.member == name for each in self.earlier) > self.max_earlier_turns:
+        earlier_turns = [turn for turn in self.earlier if turn.result.member == name]
+        if len(earlier_turns) > self.max_earlier_turns:
             return Turn(MemberResult(name, RequestOutcome.FAILED, "it restarted, and still runs the former binaries"))
         return super().precondition(seen)
 
 
 @dataclass(frozen=True)
 class UpgradeLeader(_UpgradeStep, RestartBySwitchover):
-    """The leader first becomes a standby. Its agent restarts only after that."""
+    """The step restarts the leader's server as a standby, by a switchover. Its agent restarts in a later step."""
 
 
 @dataclass(frozen=True)
@@ -88,9 +100,9 @@ class UpgradeStandby(_UpgradeStep):
         turn = super().end(seen, request)
         if not isinstance(turn, Turn) or turn.result.outcome is not RequestOutcome.DONE:
             return turn
-        if (missing := _why_not_healthy(seen, name)) is not None:
-            return _wait_for_health(seen, missing) or Turn(
-                MemberResult(name, RequestOutcome.FAILED, f"restarted, but {missing}")
+        if (problem := _why_not_healthy(seen, name)) is not None:
+            return _wait_for_health(seen, problem) or Turn(
+                MemberResult(name, RequestOutcome.FAILED, f"restarted, but {problem}")
             )
         text = "restarted, and streams again" if seen.picture.members[name].streams else "restarted"
         return Turn(MemberResult(name, RequestOutcome.DONE, text, sentence=f"The server on {name} was {text}."))
@@ -103,6 +115,7 @@ class UpgradeAgent(_UpgradeStep):
     agent: AgentRelease = field(kw_only=True)
     login: Login = field(kw_only=True)
     max_earlier_turns: ClassVar[int] = 1
+    """The member's server may have had a turn already."""
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         refusal = agents.request_restart(context, seen.keys, self.member, self.agent, self.login)
@@ -117,39 +130,40 @@ class UpgradeAgent(_UpgradeStep):
         if answer.outcome not in SUCCESSFUL:
             return Turn(answer)
         status = seen.answer(name)
-        missing = _why_not_healthy(seen, name)
+        problem = _why_not_healthy(seen, name)
         if outdated.agent_release(status).running in (self.agent.running, ""):
-            missing = (
+            problem = (
                 f"its agent still runs pgctl {self.agent.running}" if status.answered else "its agent has not come back"
             )
-        if missing is not None:
-            text = f"{missing}. On its host: journalctl -u {agent_advice.unit(seen.keys, name)}"
-            return _wait_for_health(seen, missing) or Turn(MemberResult(name, RequestOutcome.FAILED, text))
+        if problem is not None:
+            text = f"{problem}. On its host: journalctl -u {agent_advice.unit(seen.keys, name)}"
+            return _wait_for_health(seen, problem) or Turn(MemberResult(name, RequestOutcome.FAILED, text))
         sentence = f"The agent on {name} runs the installed release now."
         return Turn(MemberResult(name, RequestOutcome.DONE, "its agent runs the installed release", sentence=sentence))
 
 
 def _why_not_healthy(seen: Observation, name: str) -> str | None:
     """Returns why the next member may not restart yet: some member has a problem, or this one does not stream."""
-    by_keys = pictures.draw(seen.keys)  # the leader's agent goes by these
-    if problems := minor.health_problems(seen.picture) or minor.health_problems(by_keys):
+    picture_from_dcs = pictures.draw(seen.keys)  # the leader's agent judges by the member keys alone
+    if problems := minor.health_problems(seen.picture) or minor.health_problems(picture_from_dcs):
         return "; ".join(problems)
-    shown = seen.picture.members.get(name)
-    is_back = seen.answer(name).answered and shown is not None and (shown.streams or not shown.expected.is_to_stream)
+    member = seen.picture.members.get(name)
+    is_back = seen.answer(name).answered and member is not None and (member.streams or not member.expected.is_to_stream)
     return None if is_back else f"{name} does not stream"
 
 
-def _wait_for_health(seen: Observation, missing: str) -> Wait | None:
-    return seen.wait("health", missing, _STREAMS_WITHIN, distances=outcome.replay_lags(seen))
+def _wait_for_health(seen: Observation, problem: str) -> Wait | None:
+    """Returns the wait for the problem to end, or None once the time for that is over."""
+    return seen.wait("health", problem, _STREAMS_WITHIN, distances=outcome.replay_lags(seen))
 
 
 def _merge_results_by_member(results: Sequence[MemberResult]) -> list[MemberResult]:
-    """Joins the restart of a member's agent to that of its server."""
-    joined: list[MemberResult] = []
+    """Returns the results, with the restart of a member's agent merged into the preceding restart of its server."""
+    merged: list[MemberResult] = []
     for result in results:
-        if result.outcome is RequestOutcome.DONE and joined and joined[-1].member == result.member:
-            server = joined.pop()
-            sentence = f"{member_operations.describe(server)} {result.sentence}"
-            result = result._replace(text=f"{server.text}; {result.text}", sentence=sentence)
-        joined.append(result)
-    return joined
+        if result.outcome is RequestOutcome.DONE and merged and merged[-1].member == result.member:
+            server_result = merged.pop()
+            sentence = f"{member_operations.describe(server_result)} {result.sentence}"
+            result = result._replace(text=f"{server_result.text}; {result.text}", sentence=sentence)
+        merged.append(result)
+    return merged

@@ -21,39 +21,47 @@ _ANALYZE_STAGES = (
 )
 """Rough statistics for all tables come first, because queries can take very long without any."""
 _KEEPS_STATISTICS_SINCE = 18
+"""From this version on pg_upgrade carries the statistics over, so the last stage is enough."""
 
 
 def run(
-    cluster: Cluster, login: Login, left_over: Callable[[str], None], *, extensions: bool = True, statistics: bool = True
+    cluster: Cluster, login: Login, warn: Callable[[str], None], *, extensions: bool = True, statistics: bool = True
 ) -> Iterator[str]:
-    """Updates and analyzes every database, and yields a line for each step. `left_over` gets what a failure leaves to do.
+    """Updates the extensions and analyzes the tables of every database, and yields a line for each step.
 
-    `extensions=False` keeps their versions, because a former major version that follows does not have the new ones.
+    After an SQL error it calls `warn` with what the operator has left to do. With `extensions=False` the extensions keep
+    their versions, because a former major version that follows for a rollback does not have the new ones.
     """
     connect = read.leader_connector(cluster, login)
     try:
         with connect("postgres") as session:
-            names = [str(row[0]) for row in session.run(_DATABASES).rows]
+            databases = [str(row[0]) for row in session.run(_DATABASES).rows]
             ((major,),) = session.run(_VERSION).rows
-        for name in names if extensions else ():
-            yield from _update_extensions(connect, name)
-        stages = _ANALYZE_STAGES[-1:] if int(str(major)) >= _KEEPS_STATISTICS_SINCE else _ANALYZE_STAGES
-        for quality, settings in stages if statistics else ():
-            for name in names:
-                with connect(name) as session:
-                    session.run(settings)
-                    session.run("ANALYZE")
-            yield f"ANALYZE has gathered {quality} statistics for the planner."
+        if extensions:
+            for database in databases:
+                yield from _update_extensions(connect, database)
+        if statistics:
+            yield from _analyze_in_stages(connect, databases, int(str(major)))
     except SqlError as error:
         todo = "Run `vacuumdb --all --analyze-in-stages`" if statistics else "Run ALTER EXTENSION ... UPDATE"
-        left_over(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
+        warn(f"{'extensions and statistics' if statistics else 'extensions'} are left to you: {error}. {todo}.")
 
 
-def _update_extensions(connect: Callable[[str], Session], name: str) -> Iterator[str]:
-    with connect(name) as session:
+def _analyze_in_stages(connect: Callable[[str], Session], databases: list[str], major: int) -> Iterator[str]:
+    stages = _ANALYZE_STAGES[-1:] if major >= _KEEPS_STATISTICS_SINCE else _ANALYZE_STAGES
+    for quality, settings in stages:
+        for database in databases:
+            with connect(database) as session:
+                session.run(settings)
+                session.run("ANALYZE")
+        yield f"ANALYZE has gathered {quality} statistics for the planner."
+
+
+def _update_extensions(connect: Callable[[str], Session], database: str) -> Iterator[str]:
+    with connect(database) as session:
         for (extension,) in session.run(_OLD_EXTENSIONS).rows:
             try:
                 session.run(f"ALTER EXTENSION {quoted(str(extension))} UPDATE")
-                yield f"The extension {extension} in the database {name} was updated."
+                yield f"The extension {extension} in the database {database} was updated."
             except SqlError as error:
-                yield f"The extension {extension} in the database {name} could not be updated: {error}"
+                yield f"The extension {extension} in the database {database} could not be updated: {error}"

@@ -1,4 +1,8 @@
-"""Says who uses the pooler, and turns on the behaviours of the proxies that have waited for the operator's consent."""
+"""This module handles the proxies (HAProxy, PgBouncer, keepalived) during `pgctl upgrade`.
+
+It reports who connects through the pooler, and which proxies are outdated. It also turns on new *behaviours*: changes of the
+proxies that clients can notice, and that therefore wait for the operator's consent.
+"""
 
 from collections.abc import Sequence
 
@@ -21,27 +25,27 @@ _ANSWER_WITHIN = 5.0
 
 
 def describe_pooler_users(context: CommandContext, cluster: Cluster) -> tuple[str, ...]:
-    """Asks each pooler for its databases and roles, and returns what their owners must know."""
+    """Returns a warning about transaction pooling, followed by the databases and roles that use the poolers."""
     proxy = cluster.settings.proxy
     if proxy is None or not proxy.pooler:
         return ()
     login = session.agent_login(context, _CONSOLE)
     users: set[tuple[str, str]] = set()
-    unknown = []
+    error_lines = []
     for name, address in proxy.hosts.items():
         try:
             users |= read_pooler_users(address, POOLER_PORT, login)
         except SqlError as error:
-            unknown.append(f"  unknown for the pooler of {name}: {error.message.rpartition('failed: ')[2]}")
-    if unknown and not login.username:
-        unknown.append("  The poolers answer this command only as root on a member's host.")
-    listed = [*(f'  database "{database}", role "{role}"' for database, role in sorted(users)), *unknown]
+            error_lines.append(f"  unknown for the pooler of {name}: {error.message.rpartition('failed: ')[2]}")
+    if error_lines and not login.username:
+        error_lines.append("  The poolers answer this command only as root on a member's host.")
+    user_lines = [*(f'  database "{database}", role "{role}"' for database, role in sorted(users)), *error_lines]
     return (
         f"Through the pooler (port {POOLER_PORT}) a session loses its isolation level, role, search_path, advisory locks "
         "and temporary tables without an error, which can change results. Unless an application is made for transaction "
         f"pooling, give it the string that `pgctl dsn --for DRIVER` prints (port {WRITE_PORT}).",
-        "These use the pooler now, or did recently:" if listed else "No application uses the pooler now.",
-        *listed,
+        "These use the pooler now, or did recently:" if user_lines else "No application uses the pooler now.",
+        *user_lines,
     )
 
 
@@ -59,20 +63,20 @@ def read_pooler_users(host: str, port: int, login: Login) -> set[tuple[str, str]
     for row in answer.rows:
         pool = dict(zip(answer.columns, row, strict=True))
         # PgBouncer looks up passwords as the superuser, in a pool of each database.
-        is_own = pool["user"] == login.username and not (pool["cl_active"] or pool["cl_waiting"])
-        if pool["database"] != _CONSOLE and not is_own:
+        is_password_lookup = pool["user"] == login.username and not (pool["cl_active"] or pool["cl_waiting"])
+        if pool["database"] != _CONSOLE and not is_password_lookup:
             users.add((str(pool["database"]), str(pool["user"])))
     return users
 
 
 def describe_changes(changes: Sequence[Behaviour]) -> tuple[str, ...]:
-    return tuple(f"{each.setting}: {each.effect}" for each in changes)
+    return tuple(f"{change.setting}: {change.effect}" for change in changes)
 
 
 def ask_consent(context: CommandContext, changes: Sequence[Behaviour], *, force: bool) -> bool:
     """Names the changes, and returns whether to make them. Without a yes the rest of the upgrade continues."""
     context.print_message("This release has changes to the proxies that clients can notice:")
-    context.warn(*describe_changes(changes))  # which --quiet does not hide
+    context.warn(*describe_changes(changes))  # as a warning, so that --quiet does not hide it
     try:
         if not force:
             prompt.confirm("Change the proxies?")
@@ -88,7 +92,7 @@ def ask_consent(context: CommandContext, changes: Sequence[Behaviour], *, force:
 def turn_on(context: CommandContext, scope: str, changes: Sequence[Behaviour]) -> None:
     """Changes the settings, and waits until the hosts' proxies have followed. Raises PgctlError."""
     cluster = context.read_cluster(scope)
-    names = [each.setting for each in changes]
+    names = [change.setting for change in changes]
     settings_operations.change(context, cluster, dict.fromkeys(names, True), "a change of the proxies")
     context.print_message(f"The cluster's settings have {show_list(names)} turned on now.")
     proxy_members.wait_for_behaviours(context, cluster, names)

@@ -27,20 +27,31 @@ def read_for_checks(context: CommandContext, cluster: Cluster, to: int, login: L
     connect = leader_connector(cluster, login)
     leader = str(cluster.leader_name)
     with _connect_to_default_database(connect, leader) as session:
-        running, wal_level, size, names, closed = session.run(catalogs.SERVER, _QUERY_TIMEOUT).rows[0]
-        rows = session.run(catalogs.LIMITS, _QUERY_TIMEOUT).rows
-    major = int(str(running)) // 10000
+        version, wal_level, size, open_databases, closed_databases = session.run(catalogs.SERVER, _QUERY_TIMEOUT).rows[0]
+        limit_rows = session.run(catalogs.LIMITS, _QUERY_TIMEOUT).rows
+    running_version = int(str(version))
+    major = running_version // 10000
     if to <= major:
         raise UsageError(f"{cluster.scope} runs PostgreSQL {major}", hint=f"Give a later version, such as --to {major + 1}.")
-    databases = tuple(_read_database(connect, name, major) for name in _as_strings(names))
-    slots = _external_physical_slots(cluster, databases)
-    limits = {str(name): (int(str(value)), int(str(taken))) for name, value, taken in rows}
+    databases = tuple(_read_database(connect, name, major) for name in _as_strings(open_databases))
+    limits = {str(name): (int(str(value)), int(str(in_use))) for name, value, in_use in limit_rows}
     return Reading(
-        cluster.scope, to, leader, int(str(running)), str(wal_level), int(str(size)), databases, _as_strings(closed), slots,
-        read_hosts(context, cluster, to), _kept_slots(cluster, databases), limits, bool(cluster.pod_namespace),
-        json_values.fields(cluster.settings.postgresql.get("parameters")),
-        cluster.settings.pair.partner if cluster.settings.pair else "",
-    )  # fmt: skip
+        scope=cluster.scope,
+        to=to,
+        leader=leader,
+        running=running_version,
+        wal_level=str(wal_level),
+        size=int(str(size)),
+        databases=databases,
+        closed_databases=_as_strings(closed_databases),
+        external_slots=_external_physical_slots(cluster, databases),
+        hosts=read_hosts(context, cluster, to),
+        kept_slots=_kept_slots(cluster, databases),
+        limits=limits,
+        in_pods=bool(cluster.pod_namespace),
+        parameters=json_values.fields(cluster.settings.postgresql.get("parameters")),
+        partner=cluster.settings.pair.partner if cluster.settings.pair else "",
+    )
 
 
 def leader_connector(cluster: Cluster, login: Login) -> Callable[[str], Session]:
@@ -52,21 +63,22 @@ def leader_connector(cluster: Cluster, login: Login) -> Callable[[str], Session]
 
 def _external_physical_slots(cluster: Cluster, databases: Sequence[Database]) -> tuple[str, ...]:
     """Returns the leader's physical slots that belong to no current or former member."""
-    logical = {row.name for database in databases for row in database.rows("logical-slot")}
-    known = {*logical, *cluster.status.retain_slots, *(slot_name(member.name) for member in cluster.members)}
-    return tuple(sorted(cluster.status.slots.keys() - known))
+    logical_slots = {row.name for database in databases for row in database.rows("logical-slot")}
+    known_slots = {*logical_slots, *cluster.status.retain_slots, *(slot_name(member.name) for member in cluster.members)}
+    return tuple(sorted(cluster.status.slots.keys() - known_slots))
 
 
 def _kept_slots(cluster: Cluster, databases: Sequence[Database]) -> frozenset[str]:
-    """Logical slots that are in `slots` or `ignore_slots`, or are failover slots."""
-    found = set(cluster.settings.slots)
+    """Returns the slots that the agents do not drop: those in the settings `slots` or `ignore_slots`, and failover slots."""
+    slot_names = set(cluster.settings.slots)
     for database in databases:
         for name, detail in database.rows("logical-slot"):
-            plugin, *more = detail.split(", ")
-            own = {"name": name, "type": "logical", "database": database.name, "plugin": plugin}
-            ignored = any(matcher and matcher.items() <= own.items() for matcher in cluster.settings.ignore_slots)
-            found |= {name} if ignored or "failover" in more else set()
-    return frozenset(found)
+            plugin, *flags = detail.split(", ")  # as in "pgoutput, in use, failover"
+            properties = {"name": name, "type": "logical", "database": database.name, "plugin": plugin}
+            is_ignored = any(matcher and matcher.items() <= properties.items() for matcher in cluster.settings.ignore_slots)
+            if is_ignored or "failover" in flags:
+                slot_names.add(name)
+    return frozenset(slot_names)
 
 
 def _as_strings(value: object) -> tuple[str, ...]:
@@ -86,17 +98,18 @@ def _connect_to_default_database(connect: Callable[[str], Session], leader: str)
 
 
 def _read_database(connect: Callable[[str], Session], name: str, major: int) -> Database:
-    found: dict[str, tuple[Row, ...]] = {}
+    """Runs the checks' queries in one database. After an error the result has the rows so far, and the error."""
+    rows_by_query: dict[str, tuple[Row, ...]] = {}
     try:
         with connect(name) as session:
             session.run("SET search_path = pg_catalog", _QUERY_TIMEOUT)
             for query, sql in catalogs.QUERIES.items():
                 if major >= catalogs.SINCE.get(query, 0):
                     rows = session.run(sql, _QUERY_TIMEOUT).rows
-                    found[query] = tuple(Row(str(first), str(second or "")) for first, second in rows)
+                    rows_by_query[query] = tuple(Row(str(object_name), str(detail or "")) for object_name, detail in rows)
     except SqlError as error:
-        return Database(name, found, error.message)
-    return Database(name, found)
+        return Database(name, rows_by_query, error.message)
+    return Database(name, rows_by_query)
 
 
 def read_hosts(
@@ -104,7 +117,7 @@ def read_hosts(
 ) -> Mapping[str, HostReport | str]:
     """Returns each member's report on version `to`, by default the running one, or the reason why it gave none."""
     members = sorted(
-        (each for each in membership.with_silent(cluster) if each.name not in excluded), key=lambda member: member.name
+        (member for member in membership.with_silent(cluster) if member.name not in excluded), key=lambda member: member.name
     )
     results = member_operations.send(context, members, operations.CHECK_HOST, CheckHost(to))
     return {result.member: _report_or_reason(result) for result in results}
@@ -113,6 +126,7 @@ def read_hosts(
 def _report_or_reason(result: member_operations.MemberResult) -> HostReport | str:
     if result.status == 501:
         return "it runs Patroni, or an older pgctl"
-    if result.status == 500:  # agents of earlier releases import this code late, from the package that has replaced theirs
+    if result.status == 500:
+        # An agent of an earlier release imports the code for its report only now, and fails if an update has replaced it.
         return f"{result.text}. If it still runs an earlier release than is installed, restart it: pgctl upgrade"
     return result.read(operations.CHECK_HOST) or result.text or str(result.outcome)

@@ -1,4 +1,4 @@
-"""The input of the upgrade checks. Values only."""
+"""`Reading` is the input of the checks before a major upgrade. `read` fills it, and nothing here does I/O."""
 
 import shlex
 from collections.abc import Collection, Mapping
@@ -17,11 +17,13 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Database:
-    """`found` holds the rows of each query by its name. `problem` says why the database could not be read."""
+    """This is what was read in one database."""
 
     name: str
     rows_by_query: Mapping[str, tuple[Row, ...]]
+    """The rows of each query, by its name in `catalogs.QUERIES`."""
     problem: str = ""
+    """Why the database could not be read completely; empty if it could."""
 
     def rows(self, query: str) -> tuple[Row, ...]:
         return self.rows_by_query.get(query, ())
@@ -33,6 +35,7 @@ class Reading:
 
     scope: str
     to: int
+    """The major version to upgrade to."""
     leader: str
     running: int
     """The leader's version, as server_version_num."""
@@ -50,20 +53,21 @@ class Reading:
     limits: Mapping[str, tuple[int, int]] = field(default_factory=dict)
     """Parameter → its value, and how much of it is in use."""
     in_pods: bool = False
+    """Whether the members run in pods of Kubernetes."""
     parameters: Mapping[str, object] = field(default_factory=dict)
+    """The server's parameters in the cluster's settings."""
     partner: str = ""
     """The name of the standby cluster, if this cluster is paired with one."""
-    """The server's parameters in the cluster's settings."""
 
     @property
     def hosts_with_binaries(self) -> Mapping[str, HostReport]:
-        """The members that have the new version's binaries."""
+        """The reports of the members that have the new version's binaries."""
         return {name: host for name, host in self.hosts.items() if isinstance(host, HostReport) and host.bin_dir}
 
-    def command(self, name: str, *words: str) -> str:
+    def command(self, name: str, *arguments: str) -> str:
         """Returns a command for this cluster, quoted for a shell, such as `pgctl restart prod --pending`."""
-        return shlex.join(("pgctl", name, self.scope, *words))
+        return shlex.join(("pgctl", name, self.scope, *arguments))
 
     def query_command(self, database: str, sql: str) -> str:
-        """The command that runs this on the leader."""
+        """Returns the `pgctl query` command that runs this SQL on the leader."""
         return self.command("query", "-d", database, "-c", sql)

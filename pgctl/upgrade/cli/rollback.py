@@ -1,4 +1,7 @@
-"""Describes the rollback of a live upgrade: whether it stays possible, and what it would do. Pure."""
+"""This module words what `pgctl upgrade` prints about the rollback of a live upgrade. It is pure.
+
+A rollback is possible while the former leader, the plan's `keeper`, runs the former version as a subscriber of the new one.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 
@@ -11,25 +14,31 @@ from pgctl.upgrade.rules import assignment
 
 WAIT_AS_SWITCHOVER = "Writes will pause for about as long as in a switchover."
 LOSS_UNTIL_COPIED = "No data will be lost, unless the new leader's host is lost before a standby has copied its data."
+_NO_ROLLBACK_MEMBER = "no member keeps a former major version that follows"
 
 
-def should_keep(cluster: Cluster, asked: bool | None) -> bool:
-    """Whether to keep a rollback possible. The default is yes if the new leader would still have an eligible standby."""
-    able = [member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover]
-    return len(able) > 1 if asked is None else asked
+def should_keep(cluster: Cluster, requested: bool | None) -> bool:
+    """Returns whether to keep a rollback possible. `requested` is the operator's choice, or None without one.
+
+    The default is yes if the new leader would still have an eligible standby.
+    """
+    eligible_standbys = [
+        member for member in cluster.members if member.name != cluster.leader_name and not member.tags.nofailover
+    ]
+    return len(eligible_standbys) > 1 if requested is None else requested
 
 
-def describe_possibility(cluster: Cluster, former: int, keep: bool) -> str:
+def describe_possibility(cluster: Cluster, former_major: int, keep_rollback: bool) -> str:
     """Returns the sentence about the rollback in an upgrade's forecast."""
     leader = cluster.leader_name
-    again = f"pgctl upgrade {cluster.scope}"
-    if not keep:
-        more = " --way-back would allow one, and no member could take over meanwhile." if len(cluster.members) == 2 else ""
-        return f"After that there is no rollback.{more}"
-    alone = " Until then no member can take over from the new leader." if len(cluster.members) == 2 else ""
+    command = f"pgctl upgrade {cluster.scope}"
+    if not keep_rollback:
+        hint = " --way-back would allow one, and no member could take over meanwhile." if len(cluster.members) == 2 else ""
+        return f"After that there is no rollback.{hint}"
+    warning = " Until then no member can take over from the new leader." if len(cluster.members) == 2 else ""
     return (
-        f"{leader} keeps PostgreSQL {former}, read-only, and follows: `{again} --back` rolls back to it with "
-        f"everything written since, until `{again} --finish` makes it a standby.{alone}"
+        f"{leader} keeps PostgreSQL {former_major}, read-only, and follows: `{command} --back` rolls back to it with "
+        f"everything written since, until `{command} --finish` makes it a standby.{warning}"
     )
 
 
@@ -46,31 +55,45 @@ def members_with_space(reports: Mapping[str, HostReport | str]) -> tuple[str, ..
     return tuple(name for name, host in reports.items() if isinstance(host, HostReport) and host.can_copy(host.size))
 
 
-def forecast(cluster: Cluster, have_space: Collection[str] = ()) -> Forecast:
-    """Returns the forecast of a rollback. `have_space` are the members that have disk space for another copy."""
+def forecast(cluster: Cluster, with_space: Collection[str] = ()) -> Forecast:
+    """Returns the forecast of a rollback. `with_space` are the members that have disk space for another copy."""
     plan = cluster.upgrade
     leader = cluster.leader_name or ""
-    copies = assignment.standbys_able_to_clone(cluster, (leader, plan.keeper), have_space)
-    others = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
-    late = f"Its data are copied to {', '.join(others)}"
-    steps = (
-        *((f"The data of {plan.keeper} are copied to {', '.join(copies)}, beside the present ones.",) if copies else ()),
+    copies = assignment.standbys_able_to_clone(cluster, (leader, plan.keeper), with_space)
+    steps = _rollback_steps(cluster, copies) if plan.keeper else ()
+    problems = []
+    is_keeper_following = plan.keeper != "" and plan.rollback_step == Step.FOLLOWING
+    if not is_keeper_following:
+        problems.append(cluster_view.rollback_state(cluster) or _NO_ROLLBACK_MEMBER)
+    if blocker := assignment.strict_mode_blocker(cluster, copies, plan.keeper):
+        problems.append(blocker)
+    return Forecast("return", steps, WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, tuple(problems))
+
+
+def _rollback_steps(cluster: Cluster, copies: Collection[str]) -> tuple[str, ...]:
+    """Returns the sentences of the forecast. `copies` are the standbys that clone the keeper before the handover."""
+    plan = cluster.upgrade
+    leader = cluster.leader_name or ""
+    steps = []
+    if copies:
+        steps.append(f"The data of {plan.keeper} are copied to {', '.join(copies)}, beside the present ones.")
+    steps += [
         "Rows and the schema are compared. Changed tables, functions or roles, and large objects would stop it.",
         f"{leader} is shut down, and {plan.keeper} is promoted with PostgreSQL {plan.former} and everything written since.",
         *pooler_steps(cluster),
-        f"Some seconds later it has a standby, {' and '.join(copies)}. Until then none can take over. {late} afterwards."
-        if copies
-        else f"{late}. Until the first is done no member can take over.",
-        "Unlogged tables are empty afterwards.",
-        f"After that there is no way to PostgreSQL {plan.to} but another upgrade.",
-    )
-    missing = (
-        None
-        if plan.keeper and plan.rollback_step == Step.FOLLOWING
-        else cluster_view.rollback_state(cluster) or _NO_ROLLBACK_MEMBER
-    )
-    problems = tuple(filter(None, (missing, assignment.strict_mode_blocker(cluster, copies, plan.keeper))))
-    return Forecast("return", steps if plan.keeper else (), WritesWait(WAIT_AS_SWITCHOVER), LOSS_UNTIL_COPIED, problems)
+    ]
+    late_clones = sorted({str(member.name) for member in cluster.members} - {plan.keeper, *copies})
+    late_copying = f"Its data are copied to {', '.join(late_clones)}"
+    if copies:
+        steps.append(
+            f"Some seconds later it has a standby, {' and '.join(copies)}. Until then none can take over. "
+            f"{late_copying} afterwards."
+        )
+    else:
+        steps.append(f"{late_copying}. Until the first is done no member can take over.")
+    steps.append("Unlogged tables are empty afterwards.")
+    steps.append(f"After that there is no way to PostgreSQL {plan.to} but another upgrade.")
+    return tuple(steps)
 
 
 def forecast_fallback(cluster: Cluster) -> Forecast:
@@ -85,6 +108,3 @@ def forecast_fallback(cluster: Cluster) -> Forecast:
     return Forecast(
         "return", steps, WritesWait(f"Writes will resume when {plan.leader} is promoted."), f"The cluster loses {loss}."
     )
-
-
-_NO_ROLLBACK_MEMBER = "no member keeps a former major version that follows"

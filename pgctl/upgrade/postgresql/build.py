@@ -1,7 +1,10 @@
-"""Turns a standby into the first server of a later major version. It has all data up to where its subscriptions begin.
+"""This module turns a standby into the first server of a later major version, for a live upgrade.
 
-Files in the data directory hold what later steps need to know, and are carried over to the new version. Source: PostgreSQL
-17, 19.5.6 Recovery Target, and pg_createsubscriber.
+The standby is recovered up to a chosen WAL position, promoted, and upgraded by pg_upgrade. Its subscriptions later begin at
+that same position, so it gets every change exactly once.
+
+Two files in the data directory record that position and the schema for the later steps, and are copied to the new version's
+directory. Source: PostgreSQL 17, 19.5.6 Recovery Target, and pg_createsubscriber.
 """
 
 import json
@@ -25,33 +28,41 @@ from pgctl.upgrade.postgresql.publisher import SubscriptionStart
 from pgctl.upgrade.postgresql.sessions import Connect
 
 SCHEMA_FILE = "pgctl.definitions.json"
+"""This file in the data directory holds a digest of each object of the serving server's schema."""
 
 
-def upgrade_standby(instance: Instance, conf: ServerConfig, serving: Connect, major: int, until: Instant) -> None:
-    """Upgrades the data of a stopped standby whose configuration is `conf`. Leaves the server stopped.
+def upgrade_standby(instance: Instance, conf: ServerConfig, connect_primary: Connect, major: int, until: Instant) -> None:
+    """Upgrades the data of a stopped standby to version `major`, and leaves the server stopped.
 
-    May be repeated, also after a crash of the agent. Raises ServerError; then the data are still the old version's.
+    `conf` is the standby's configuration, and `connect_primary` opens sessions on the serving server. The call may be
+    repeated, also after a crash of the agent. Raises ServerError; the data are then still the old version's.
     """
     upgrade = DataUpgrade(replace(instance, options=replace(instance.options, use_unix_socket=True)))
     directories.clean_up(instance)
     if files.known_major(instance.data_dir) == major:
         return
     if (instance.data_dir / "standby.signal").exists():
-        record_start(instance, publisher.choose_start(serving, until), controldata.identifier(instance))
-    published = read_start(instance)
-    with _promoted_in_private(instance, conf, published.position, until) as connect:
-        publisher.drop_unpublished(connect, published, until)
+        record_start(instance, publisher.choose_start(connect_primary, until), controldata.identifier(instance))
+    subscription_start = read_start(instance)
+    with _promoted_in_private(instance, conf, subscription_start.position, until) as connect:
+        publisher.drop_unpublished(connect, subscription_start, until)
         subscriber.drop_inherited(connect, until)
         record_schema(instance, definitions.read_all(sessions.in_each_database(connect, until), until))
         if not column_marks.is_supported_by(programs.with_major(instance, major)):
             column_marks.remove_from_catalogs(connect, until)
         upgrade.prepare(major, until)
-    directories.remove_former_data(upgrade.upgrade(0, until))  # the leader still has the old data
+    old_data_dir = upgrade.upgrade(timeline=0, until=until)
+    directories.remove_former_data(old_data_dir)  # the leader still has the old data
 
 
-def record_start(instance: Instance, published: SubscriptionStart, source_identifier: str) -> None:
-    """Records where the local data end, and the system identifier of the server to follow. Raises ServerError."""
-    files.write(instance.data_dir / directories.SUBSCRIPTION_START_FILE, json.dumps((*published, source_identifier)), 0o600)
+def record_start(instance: Instance, subscription_start: SubscriptionStart, source_identifier: str) -> None:
+    """Writes into the data directory where the subscriptions begin, and the system identifier of the server to follow.
+
+    Raises ServerError.
+    """
+    files.write(
+        instance.data_dir / directories.SUBSCRIPTION_START_FILE, json.dumps((*subscription_start, source_identifier)), 0o600
+    )
 
 
 def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
@@ -60,7 +71,7 @@ def record_schema(instance: Instance, schema: dict[str, Definitions]) -> None:
 
 
 def read_start(instance: Instance) -> SubscriptionStart:
-    """Returns where the local data end, and the subscriptions begin. Raises ServerError if no upgrade has made them."""
+    """Returns where the subscriptions begin, as `record_start` has written it. Raises ServerError if the file is missing."""
     text = files.read_versioned(instance.data_dir / directories.SUBSCRIPTION_START_FILE)
     if text is None:
         raise ServerError("it is not known where the data here end")
@@ -76,11 +87,11 @@ def read_schema(instance: Instance) -> RecordedSchema:
 
 @contextmanager
 def _promoted_in_private(instance: Instance, conf: ServerConfig, position: Lsn, until: Instant) -> Iterator[Connect]:
-    """Recovers the stopped standby up to `position`, and promotes it. Yields a way to open sessions, then stops it.
+    """Recovers the stopped standby up to `position`, promotes it, and yields a function that opens sessions on it.
 
-    The server is closed to clients, archives no WAL, and runs no subscription. Transactions that are open at the position
-    are missing; logical replication delivers them later. Raises ServerError, also if the standby is already beyond the
-    position.
+    The server is stopped again afterwards. Meanwhile it is closed to clients, archives no WAL, and runs no subscription.
+    Transactions that are open at the position are missing; logical replication delivers them later. Raises ServerError, also
+    if the standby is already beyond the position.
     """
     postmasters.stop(instance, deadline=until)
     with trial.socket_directory() as directory:
@@ -94,6 +105,7 @@ def _promoted_in_private(instance: Instance, conf: ServerConfig, position: Lsn, 
 
 
 def _private_parameters(directory: str, position: Lsn) -> dict[str, str]:
+    """Returns the parameters that end recovery at `position`, and let only a socket in `directory` reach the server."""
     other_targets = ("recovery_target", "recovery_target_name", "recovery_target_time", "recovery_target_xid")
     return {
         **dict.fromkeys(other_targets, ""),

@@ -1,8 +1,9 @@
-"""The column option `pg_attver`, which pg_upgrade can only carry over to versions that know it.
+"""This module handles the column option `pg_attver`, the *mark*. pg_upgrade carries it over only to versions that know it.
 
-PostgreSQL sets it on each new column from 15.20, 17.12 and the minor releases of the same date on. Reading composite values
-depends on it, so it is never removed from a serving server. If the later major version does not know it, pg_upgrade fails
-halfway. In that case it is removed from a copy, which is not read before it is upgraded.
+PostgreSQL sets the mark on each new column from 15.20, 17.12 and the minor releases of the same date on. If the later major
+version does not know the mark, pg_upgrade fails halfway. Reading composite values depends on the mark, so pgctl never
+removes it from a server that clients use. A live upgrade removes it from the standby's copy of the data, which nobody reads
+before it is upgraded.
 """
 
 import re
@@ -24,10 +25,11 @@ _REMOVE_MARKS = f"""UPDATE pg_attribute
 SET attoptions = nullif(ARRAY(SELECT o FROM unnest(attoptions) o WHERE NOT starts_with(o, '{_MARK}=')), '{{}}')
 WHERE {_MARKED}"""
 _SET_MARK_CLAUSE = re.compile(rf"SET \([^()]*{_MARK}=[^()]*\)".encode())
+"""Matches the end of a statement in a dump that sets the mark, such as `SET (pg_attver=1)`."""
 
 
 def is_supported_by(new: Instance) -> bool:
-    """Whether these binaries know the option, judged by its name in the postgres binary. Raises ServerError."""
+    """Returns whether these binaries know the mark, which is so if `postgres` contains its name. Raises ServerError."""
     path = Path(programs.directory(new), new.program("postgres"))
     with explained(f'could not read "{path}"'):
         return _MARK.encode() in path.read_bytes()
@@ -41,15 +43,15 @@ def databases_with_unknown_marks(new: Instance, connect: Connect, until: Instant
 
 
 def remove_from_catalogs(connect: Connect, until: Instant) -> None:
-    """Removes the mark from every column of a copy. Raises ServerError."""
+    """Removes the mark from every column in every database. Use it only on a copy of the data. Raises ServerError."""
     for _, conn in sessions.in_each_database(connect, until):
         conn.rows(_REMOVE_MARKS, None, until)
 
 
 def remove_from_dump(path: Path) -> None:
-    """Turns the statements that set the mark into ones without an effect. Raises ServerError.
+    """Replaces each clause in the dump that sets the mark by one without an effect. Raises ServerError.
 
-    A schema in the custom format is not compressed, and stays readable if each statement keeps its length.
+    A schema-only dump in the custom format is not compressed, so it stays readable if each statement keeps its length.
     """
     with explained(f'could not change "{path}"', kind=ServerError):
-        path.write_bytes(_SET_MARK_CLAUSE.sub(lambda found: b"RESET (x)".ljust(len(found[0])), path.read_bytes()))
+        path.write_bytes(_SET_MARK_CLAUSE.sub(lambda match: b"RESET (x)".ljust(len(match[0])), path.read_bytes()))

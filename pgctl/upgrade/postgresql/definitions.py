@@ -1,9 +1,11 @@
-"""Detects schema changes since the copy for the new version was made. Logical replication does not carry them over.
+"""This module detects schema changes during a live upgrade, because logical replication does not replicate DDL.
 
-Before its upgrade the copy has the serving server's version, so their catalogs are compared row by row. The comparison skips
-what maintenance changes, such as statistics and file numbers, and what `unreplicated` copies. Each row counts for the object
-that owns it, such as a column for its table. Temporary objects are ignored. So are built-in objects, except those that can
-be granted or altered.
+Before the standby's copy of the data is upgraded, it still has the serving server's version. At that time pgctl records a
+digest of each object's rows in the system catalogs. Later it computes the same digests on the serving server, and compares
+them. Each row counts for the object that *owns* it: a column's row, for example, counts for its table.
+
+The digests skip what maintenance changes, such as statistics and file numbers, and what `unreplicated` copies. Temporary
+objects are ignored. So are built-in objects, except those that can be granted or altered.
 
 Digests are kept in a file for as long as a rollback is possible, and pgctl may be updated meanwhile. So any change to what
 they cover needs a new `VERSION`, and the digests of earlier versions must remain computable.
@@ -31,26 +33,32 @@ Definitions = Mapping[str, str]
 
 VERSION = 2
 _EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
-"""Version → the columns that its digests cover, although `without` names them."""
+"""Version of the digests → the columns that it covers, although they are among the `ignored_columns` now."""
 
 
 class RecordedSchema(NamedTuple):
-    """The schema in a file, and the versions that their digests may have."""
+    """This is a schema as it was read from a file."""
 
     databases: dict[str, Definitions]
+    """The objects of each database. The key "" holds the global objects: roles, databases and tablespaces."""
     versions: tuple[int, ...]
+    """The versions that the digests may have. There are several if the file does not name one."""
 
 
 class _Catalog(NamedTuple):
-    """A catalog `x`. `owner` and `key` give the class and OID of a row's object; `without` lists ignored columns."""
+    """This says how the rows of one system catalog enter the digests. In its SQL fragments the catalog is called `x`."""
 
     catalog: str
     owner_class: str = ""
+    """The catalog of the object that owns a row, as a name or an expression. Empty if each row is an object itself."""
     owner_oid: str = "oid"
+    """The column or expression with the OID of that object."""
     ignored_columns: str = ""
+    """The columns that the digest leaves out, separated by spaces."""
     builtin_condition: str = ""
     """The condition under which a row of a built-in object counts too."""
     condition: str = "true"
+    """The condition that every row must meet to count."""
 
 
 _CONSTRAINT_OWNER = "CASE WHEN x.conrelid <> 0 THEN 'pg_class'::regclass ELSE 'pg_type'::regclass END"
@@ -61,6 +69,8 @@ _STANDALONE_CATALOGS = (
 )  # fmt: skip
 _ALTERABLE_CATALOGS = ("pg_extension", "pg_language", "pg_namespace")
 """Catalogs in which the rows that come with PostgreSQL can be altered too, such as that of the schema public."""
+# Catalogs that only some versions have, such as pg_publication_namespace, are left out: an upgrade needs no publications
+# but its own.
 _DATABASE_CATALOGS = (
     _Catalog(
         "pg_class",
@@ -72,21 +82,21 @@ _DATABASE_CATALOGS = (
         "pg_attribute",
         "pg_class",
         "attrelid",
-        "atthasmissing attmissingval",
+        ignored_columns="atthasmissing attmissingval",
         builtin_condition="x.attacl IS NOT NULL",
-        condition="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # a rebuilt index has others than a new one
+        condition="x.attrelid NOT IN (SELECT indexrelid FROM pg_index)",  # REINDEX changes these rows of an index
     ),
     _Catalog("pg_attrdef", "pg_class", "adrelid"),
-    _Catalog("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", "conindid"),
+    _Catalog("pg_constraint", _CONSTRAINT_OWNER, "x.conrelid::bigint + x.contypid::bigint", ignored_columns="conindid"),
     _Catalog("pg_foreign_table", "pg_class", "ftrelid"),
-    _Catalog("pg_index", "pg_class", "indexrelid", "indexrelid indcheckxmin"),
+    _Catalog("pg_index", "pg_class", "indexrelid", ignored_columns="indexrelid indcheckxmin"),
     _Catalog("pg_inherits", "pg_class", "inhrelid"),
     _Catalog("pg_partitioned_table", "pg_class", "partrelid"),
     _Catalog("pg_policy", "pg_class", "polrelid"),
     _Catalog("pg_rewrite", "pg_class", "ev_class"),
     _Catalog("pg_sequence", "pg_class", "seqrelid"),
     _Catalog("pg_statistic_ext", "pg_class", "stxrelid"),
-    _Catalog("pg_trigger", "pg_class", "tgrelid", "tgconstrindid"),
+    _Catalog("pg_trigger", "pg_class", "tgrelid", ignored_columns="tgconstrindid"),
     _Catalog("pg_type", builtin_condition="x.typacl IS NOT NULL"),
     _Catalog("pg_enum", "pg_type", "enumtypid"),
     _Catalog("pg_range", "pg_type", "rngtypid"),
@@ -95,7 +105,7 @@ _DATABASE_CATALOGS = (
     _Catalog("pg_amop", "pg_opfamily", "amopfamily"),
     _Catalog("pg_amproc", "pg_opfamily", "amprocfamily"),
     *map(_Catalog, _STANDALONE_CATALOGS),
-    *(_Catalog(each, builtin_condition="true") for each in _ALTERABLE_CATALOGS),
+    *(_Catalog(catalog, builtin_condition="true") for catalog in _ALTERABLE_CATALOGS),
     _Catalog("pg_ts_config_map", "pg_ts_config", "mapcfg"),
     _Catalog("pg_publication", condition=f"x.pubname <> '{PUBLICATION}'"),
     _Catalog(
@@ -118,50 +128,63 @@ _SHARED_CATALOGS = (
         builtin_condition="true",
     ),
 )
-"""Not pg_publication_namespace and the like, which only some versions have: an upgrade needs no publications but its own."""
+"""These hold the global objects."""
 
 _DIGESTS = """
 SELECT concat_ws(' ', o.type, o.identity), digest
 FROM (SELECT class, object, md5(string_agg(row, '' ORDER BY catalog, row)) AS digest FROM ({parts}) p GROUP BY 1, 2) d,
      pg_identify_object(class, object, 0) o
 WHERE o.identity IS NOT NULL AND concat(o.schema, o.identity) !~ '^"?pg_(toast|temp)'"""
-"""An object that is dropped meanwhile has no identity."""
+"""Returns each object's name and digest. It skips an object that is dropped meanwhile, whose identity is NULL."""
 
 
-def _row_digests_query(part: _Catalog, version: int) -> str:
+def _row_digests_query(source: _Catalog, version: int) -> str:
     """Returns the query for the digest of each row of one catalog, with the object that owns the row."""
-    owner = part.owner_class if "x." in part.owner_class else f"'{part.owner_class or part.catalog}'::regclass"
-    key = part.owner_oid if "x." in part.owner_oid else f"x.{part.owner_oid}"
-    where = f"{key}::bigint >= {_FIRST_USER_OID}" + (f" OR {part.builtin_condition}" if part.builtin_condition else "")
-    left_out = "{" + ",".join(("oid", *sorted(set(part.ignored_columns.split()) - _EXTRA_COLUMNS_BY_VERSION[version]))) + "}"
+    owner_class = source.owner_class
+    if not _is_expression(owner_class):
+        owner_class = f"'{owner_class or source.catalog}'::regclass"
+    owner_oid = source.owner_oid if _is_expression(source.owner_oid) else f"x.{source.owner_oid}"
+    is_relevant = f"{owner_oid}::bigint >= {_FIRST_USER_OID}"
+    if source.builtin_condition:
+        is_relevant += f" OR {source.builtin_condition}"
+    ignored_columns = sorted(set(source.ignored_columns.split()) - _EXTRA_COLUMNS_BY_VERSION[version])
+    ignored_array = "{" + ",".join(("oid", *ignored_columns)) + "}"
     return (
-        f"SELECT '{part.catalog}' AS catalog, ({owner})::oid AS class, ({key})::bigint::oid AS object, "
-        f"md5((to_jsonb(x) - '{left_out}'::text[])::text) AS row FROM {part.catalog} x WHERE ({where}) AND {part.condition}"
+        f"SELECT '{source.catalog}' AS catalog, ({owner_class})::oid AS class, ({owner_oid})::bigint::oid AS object, "
+        f"md5((to_jsonb(x) - '{ignored_array}'::text[])::text) AS row FROM {source.catalog} x "
+        f"WHERE ({is_relevant}) AND {source.condition}"
     )
 
 
-def _object_digests_query(parts: Iterable[_Catalog], version: int) -> str:
-    return _DIGESTS.format(parts=" UNION ALL ".join(_row_digests_query(part, version) for part in parts))
+def _is_expression(fragment: str) -> bool:
+    """Returns whether the fragment is an SQL expression over the catalog `x`, and not a bare name."""
+    return "x." in fragment
+
+
+def _object_digests_query(sources: Iterable[_Catalog], version: int) -> str:
+    return _DIGESTS.format(parts=" UNION ALL ".join(_row_digests_query(source, version) for source in sources))
 
 
 _STAMP = "SELECT " + ", ".join(
     f"(SELECT (count(*), sum(xmin::text::bigint))::text FROM {catalog})"
-    for catalog in sorted({part.catalog for part in (*_DATABASE_CATALOGS, *_SHARED_CATALOGS)})
+    for catalog in sorted({source.catalog for source in (*_DATABASE_CATALOGS, *_SHARED_CATALOGS)})
 )
 
 
 def read_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
-    """The schema of a database. Raises ServerError."""
+    """Returns the digests of the objects in the session's database. Raises ServerError."""
     return dict(conn.rows(_object_digests_query(_DATABASE_CATALOGS, version), None, until))
 
 
 def read_globals(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
-    """The schema of roles, databases and tablespaces. Raises ServerError."""
+    """Returns the digests of the roles, databases and tablespaces. Raises ServerError."""
     return dict(conn.rows(_object_digests_query(_SHARED_CATALOGS, version), None, until))
 
 
 def read_all(sessions: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
-    """The schema of each database, and under "" that of the whole cluster. Raises ServerError."""
+    """Returns the digests of each database's objects, and under the key "" those of the global objects. Raises
+    ServerError.
+    """
     schemas: dict[str, Definitions] = {}
     for name, conn in sessions:
         schemas[name] = read_database(conn, until, version)
@@ -171,18 +194,20 @@ def read_all(sessions: Iterable[tuple[str, Connection]], until: Instant, version
 
 
 def dumps(databases: Mapping[str, Definitions]) -> str:
-    """The text of a file with this schema."""
+    """Returns the text of a file that records this schema."""
     return file_versions.dumps(databases, VERSION)
 
 
 def loads(path: object, text: str) -> RecordedSchema:
-    """The schema in the text of a file. Raises ServerError if a later release wrote it."""
+    """Parses the text that `dumps` has made. Raises ServerError, which names `path`, if a later release wrote it."""
     file_versions.check_text(path, text, VERSION)
     databases: dict[str, Definitions] = json.loads(text)
-    named = tuple(
-        version for version in _EXTRA_COLUMNS_BY_VERSION if databases.pop(file_versions.key(version), None) is not None
-    )
-    return RecordedSchema(databases, named or (2, 1))  # both were written before the file named its version
+    named_versions = []
+    for version in _EXTRA_COLUMNS_BY_VERSION:
+        if databases.pop(file_versions.key(version), None) is not None:
+            named_versions.append(version)
+    # Releases wrote both of these versions before the file began to name its version.
+    return RecordedSchema(databases, versions=tuple(named_versions) or (2, 1))
 
 
 def read_stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
@@ -194,34 +219,39 @@ def read_stamp(conn: Connection, until: Instant) -> tuple[object, ...]:
 
 
 def changed_objects(before: Definitions, now: Definitions) -> tuple[str, ...]:
-    """The objects that were created, altered or dropped in between."""
+    """Returns the names of the objects that were created, altered or dropped between the two readings."""
     return tuple(sorted(name for name in before.keys() | now.keys() if before.get(name) != now.get(name)))
 
 
 def require_unchanged(
     recorded: RecordedSchema,
-    sessions: Callable[[], Iterable[tuple[str, Connection]]],
+    open_sessions: Callable[[], Iterable[tuple[str, Connection]]],
     until: Instant,
     hint: str = REQUEST_AGAIN,
 ) -> None:
-    """Raises ServerError with the objects whose definitions in the databases of `sessions` differ from the recorded ones."""
-    differences = []
+    """Raises ServerError, which names the changed objects, if a server's schema differs from the recorded one.
+
+    `open_sessions` yields each database of that server with a session. It is called once for each version of the digests.
+    """
+    changes_by_version = []
     for version in recorded.versions:
-        differences.append(_changes_in_all_databases(recorded.databases, read_all(sessions(), until, version)))
-        if not differences[-1]:
+        changes = _changes_in_all_databases(recorded.databases, read_all(open_sessions(), until, version))
+        if not changes:
             return
-    fewest = min(differences, key=len)  # by the wrong version every table and role differs
-    more = f", and {len(fewest) - _MAX_NAMED} more" if len(fewest) > _MAX_NAMED else ""
+        changes_by_version.append(changes)
+    # With the wrong version every table and role differs, so the shortest list is the true one.
+    changes = min(changes_by_version, key=len)
+    more = f", and {len(changes) - _MAX_NAMED} more" if len(changes) > _MAX_NAMED else ""
     raise ServerError(
         "the schema has changed, and the other version does not have the changes",
-        detail=", ".join(fewest[:_MAX_NAMED]) + more,
+        detail=", ".join(changes[:_MAX_NAMED]) + more,
         hint=hint,
     )
 
 
-def _changes_in_all_databases(known: dict[str, Definitions], now: dict[str, Definitions]) -> list[str]:
+def _changes_in_all_databases(before: dict[str, Definitions], now: dict[str, Definitions]) -> list[str]:
     return [
-        f"{each} in {database}" if database else each
-        for database in sorted(known | now)
-        for each in changed_objects(known.get(database, {}), now.get(database, {}))
+        f"{name} in {database}" if database else name
+        for database in sorted(before | now)
+        for name in changed_objects(before.get(database, {}), now.get(database, {}))
     ]

@@ -1,13 +1,16 @@
-"""The directories of an upgrade, and their repair after a crash.
+"""This module manages the directories of a major upgrade, and repairs them after a crash.
 
-Invariant: at every instant the data directory, or what `clean_up` makes of it, holds all of the old version or all of the new
-one.
+The new version's data are made in the *work directory*, `<data_dir>.upgrade`. *Marks* are small files there that record how
+far the upgrade has come.
 
-Proof. The new data are made in `<data_dir>.upgrade`, on the same file system. pg_upgrade renames the old pg_control and
-links the old files. No server writes to those files before the new version accepts connections, which happens only after it
-is in place. Until then, renaming pg_control back restores the old version. Two renames put the new version in place: first
-the old directory is renamed, which is the point of no return, and then the new one. Between them there is no data directory.
-A mark, written once all new data are on disk, tells `clean_up` to do the second rename.
+Invariant. At every instant the data directory, or what `clean_up` makes of it, holds all of the old version or all of the
+new one.
+
+Proof. The work directory is on the same file system as the data. pg_upgrade renames the old pg_control and links the old
+files. No server writes to those files before the new version accepts connections, which happens only after it is in place.
+Until then, renaming pg_control back restores the old version. Two renames put the new version in place: first the old
+directory is renamed, which is the point of no return, and then the new one. Between them there is no data directory. A mark,
+written once all new data are on disk, tells `clean_up` to do the second rename.
 """
 
 import json
@@ -34,13 +37,13 @@ BEGUN_MARK = "begun"
 _COMPLETE_MARK = "complete"
 """The mark that all new data are on disk."""
 COPY_MARK = "copy"
-"""The mark of a copy of the new version's server, which this member has not switched to yet."""
+"""The mark that the work directory holds a clone of the new version's server, to which this standby has yet to switch."""
 _UNFINISHED = "unfinished"
-"""The text of that mark until the copy is complete. Then it is the system identifier."""
+"""The text of `COPY_MARK` until the clone is complete. From then on its text is the clone's system identifier."""
 OLD_SERVER_FILE = "like.json"
 """A file in the upgrade's directory with what pg_upgrade needs to know about the stopped server."""
 SUBSCRIPTION_START_FILE = "pgctl.upgrade.json"
-"""A file in data made by a live upgrade: where their subscriptions begin, and the previous system identifier."""
+"""A file in a subscriber's data directory: where its subscriptions begin, and the publisher's system identifier."""
 
 
 def work_dir(data_dir: Path) -> Path:
@@ -78,8 +81,8 @@ def require_replaceable(data_dir: Path, major: int) -> None:
 def why_not_replaceable(data_dir: Path, major: int | None) -> str | None:
     """Returns why data of version `major` (None: of any version) could not replace the current data, or None."""
     resolved_dir = data_dir.resolve()
-    wal = resolved_dir / "pg_wal"
-    for path in dict.fromkeys((resolved_dir, wal, wal.resolve())):
+    wal_dir = resolved_dir / "pg_wal"
+    for path in dict.fromkeys((resolved_dir, wal_dir, wal_dir.resolve())):
         if os.path.ismount(path):
             return f'"{path}" is a volume of its own, and cannot be renamed'
         if not os.access(path.parent, os.W_OK):
@@ -89,8 +92,8 @@ def why_not_replaceable(data_dir: Path, major: int | None) -> str | None:
             return f'the tablespace "{path}" lies in the data directory'
         if major is None:
             return "it has tablespaces"  # any version may have left files there
-        if found := sorted(path.glob(f"PG_{major}_*")):
-            return f'there are files of PostgreSQL {major} already: "{found[0]}"'
+        if existing_dirs := sorted(path.glob(f"PG_{major}_*")):
+            return f'there are files of PostgreSQL {major} already: "{existing_dirs[0]}"'
     return None
 
 
@@ -101,35 +104,43 @@ def tablespaces(resolved_dir: Path) -> list[Path]:
 
 def new_wal_dir(data_dir: Path, major: int) -> Path | None:
     """Returns the directory for the new version's WAL, beside the present one; None if WAL is in the data directory."""
-    present = remove_data.linked_wal(data_dir)
-    return None if present is None else present.with_name(f"{re.sub(r'[.]pg[0-9]+$', '', present.name)}.pg{major}")
+    wal_dir = remove_data.linked_wal(data_dir)
+    if wal_dir is None:
+        return None
+    base_name = re.sub(r"[.]pg[0-9]+$", "", wal_dir.name)  # drops the suffix of an earlier upgrade, as in wal.pg16
+    return wal_dir.with_name(f"{base_name}.pg{major}")
 
 
 def prepared_identifier(data_dir: Path) -> str:
-    """The system identifier of prepared data of the new version; empty if there are none."""
+    """Returns the system identifier of the prepared, empty data directory; empty if there is none, or pg_upgrade has
+    begun.
+    """
     return "" if (work_dir(data_dir) / BEGUN_MARK).exists() else _read_mark(data_dir, PREPARED_MARK)
 
 
 def begin_copy(data_dir: Path) -> None:
-    """Makes a place for a copy of another server's data. Raises ServerError, and OSError."""
+    """Creates the empty directories for a clone of the new version's server. Raises ServerError, and OSError."""
     work = work_dir(data_dir)
-    wal = remove_data.linked_wal(data_dir)
+    wal_dir = remove_data.linked_wal(data_dir)
     work.mkdir(mode=0o700)
     write_mark(data_dir, COPY_MARK, _UNFINISHED)
     new_data_dir(data_dir).mkdir(mode=0o700)
-    if wal is not None:
-        beside = wal.with_name(f"{wal.name}.upgrade")
-        beside.mkdir(mode=0o700, exist_ok=True)
-        remove_data.remember_wal(new_data_dir(data_dir), beside)
+    if wal_dir is not None:
+        copy_wal_dir = wal_dir.with_name(f"{wal_dir.name}.upgrade")
+        copy_wal_dir.mkdir(mode=0o700, exist_ok=True)
+        remove_data.remember_wal(new_data_dir(data_dir), copy_wal_dir)
 
 
 def copy_identifier(data_dir: Path) -> str:
-    """The system identifier of the copy, or "unfinished"; empty if there is no copy."""
+    """Returns the system identifier of the clone, or "unfinished" while it is incomplete; empty if there is no clone."""
     return _read_mark(data_dir, COPY_MARK)
 
 
 def former_identifier(data_dir: Path) -> str:
-    """The system identifier before a live upgrade; empty if no live upgrade made these data, or if it is unknown."""
+    """Returns the system identifier of the server that these data were to follow in a live upgrade; empty if unknown.
+
+    For upgraded data that is the identifier which they had before.
+    """
     try:
         return str(json.loads((data_dir / SUBSCRIPTION_START_FILE).read_text("utf-8"))[-1])
     except (OSError, ValueError, LookupError, TypeError):
@@ -141,25 +152,26 @@ def former_identifier(data_dir: Path) -> str:
 
 def sync_new_data(instance: Instance) -> None:
     """Makes all of the new version's data durable, and waits for no other file system. Raises ServerError."""
-    new = new_data_dir(instance.data_dir)
-    places = {new, (new / "pg_wal").resolve(), *tablespaces(instance.data_dir.resolve())}
-    done = instance.run_script(["sync", "--file-system", *map(str, places)], None)
-    done.require("the new version's data could not be written to disk")
+    new_dir = new_data_dir(instance.data_dir)
+    paths = {new_dir, (new_dir / "pg_wal").resolve(), *tablespaces(instance.data_dir.resolve())}
+    result = instance.run_script(["sync", "--file-system", *map(str, paths)], None)
+    result.require("the new version's data could not be written to disk")
 
 
 def swap_in_new_data(data_dir: Path, now: Wall) -> Path:
-    """Replaces the present data by the new version's, which are durable; returns where the old ones are kept. Raises
-    ServerError.
+    """Replaces the present data by the new version's, and returns where the old ones are kept. Raises ServerError.
+
+    Call `sync_new_data` first.
     """
     resolved_dir = data_dir.resolve()
     work = work_dir(data_dir)
-    kept_at = files.sibling_path(resolved_dir, files.dated_suffix(f"pg{files.known_major(resolved_dir)}", now))
+    old_data_dir = files.sibling_path(resolved_dir, files.dated_suffix(f"pg{files.known_major(resolved_dir)}", now))
     with files.writing(resolved_dir.parent):
         write_mark(data_dir, _COMPLETE_MARK)
-        resolved_dir.rename(kept_at)
+        resolved_dir.rename(old_data_dir)
         files.sync_directory(resolved_dir.parent)
         _move_new_data_in(resolved_dir, work)
-    return kept_at
+    return old_data_dir
 
 
 def _move_new_data_in(resolved_dir: Path, work: Path) -> None:
@@ -172,26 +184,33 @@ def _move_new_data_in(resolved_dir: Path, work: Path) -> None:
 
 
 def clean_up(instance: Instance, *, keep_copy: bool = False) -> str:
-    """Cleans up after an interrupted upgrade. Returns the data's major version if pg_upgrade had begun, else an empty text.
+    """Completes or undoes an interrupted upgrade, so that the data directory holds one whole version. Raises ServerError.
 
-    Call it only while no upgrade is under way. With `keep_copy` a live upgrade may be. Raises ServerError.
+    Returns the major version of those data if pg_upgrade had begun, and else an empty string. Call it only while no upgrade
+    is under way. With `keep_copy` a live upgrade may be under way: its clone stays, unless the switch to it has begun.
     """
     resolved_dir = instance.data_dir.resolve()
     work = work_dir(instance.data_dir)
-    if not work.is_dir() or (keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE_MARK).exists()):
+    if not work.is_dir():
+        return ""
+    if keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE_MARK).exists():
         return ""
     for name in (PREPARED_MARK, BEGUN_MARK, _COMPLETE_MARK, COPY_MARK, OLD_SERVER_FILE):
-        files.read_versioned(work / name)  # what a later release has begun is not for this one to repair
-    begun = (work / BEGUN_MARK).exists()
+        files.read_versioned(
+            work / name
+        )  # raises if a later release of pgctl wrote the file, whose work this one must not touch
+    has_begun = (work / BEGUN_MARK).exists()
     with files.writing(resolved_dir.parent):
-        if begun:
+        if has_begun:
             _kill_pg_upgrade(instance, work)
-        if (work / _COMPLETE_MARK).exists() and (work / "data").is_dir() and not (resolved_dir / "PG_VERSION").exists():
+        has_complete_new_data = (work / _COMPLETE_MARK).exists() and (work / "data").is_dir()
+        is_between_renames = has_complete_new_data and not (resolved_dir / "PG_VERSION").exists()
+        if is_between_renames:
             _move_new_data_in(resolved_dir, work)
         else:
             _restore_pg_control(resolved_dir)
             discard_new_data(instance.data_dir)
-    if not begun:
+    if not has_begun:
         return ""
     major = str(files.known_major(resolved_dir))
     log.warning("an upgrade was cut short: the data are those of PostgreSQL %s, and whole", major)
@@ -202,7 +221,8 @@ def _kill_pg_upgrade(instance: Instance, work: Path) -> None:
     """Ends pg_upgrade, which outlives a killed agent, and the servers that it started."""
     leftovers.end_all_in(instance, work)
     postmaster = postmasters.find(instance)
-    if postmaster is not None and " -b " in os_processes.title(postmaster.pid):  # as pg_upgrade alone starts it
+    # Only pg_upgrade starts a server with -b, in binary upgrade mode.
+    if postmaster is not None and " -b " in os_processes.title(postmaster.pid):
         postmasters.kill_tree(instance, postmaster)
 
 
@@ -218,14 +238,14 @@ def _restore_pg_control(resolved_dir: Path) -> None:
 def discard_new_data(data_dir: Path) -> None:
     """Removes prepared data of the new version. Raises OSError."""
     work = work_dir(data_dir)
-    new = new_data_dir(data_dir)
-    staging.discard(new, tablespaces(data_dir.resolve()))
-    if (new / "PG_VERSION").exists():
-        major = files.known_major(new)
-        remove_data.remove_linked_files(new)
-        for path in tablespaces(data_dir.resolve()):
-            for own in path.glob(f"PG_{major}_*"):
-                shutil.rmtree(own)
+    new_dir = new_data_dir(data_dir)
+    staging.discard(new_dir, tablespaces(data_dir.resolve()))
+    if (new_dir / "PG_VERSION").exists():
+        major = files.known_major(new_dir)
+        remove_data.remove_linked_files(new_dir)
+        for tablespace in tablespaces(data_dir.resolve()):
+            for version_dir in tablespace.glob(f"PG_{major}_*"):
+                shutil.rmtree(version_dir)
     if work.exists():
         shutil.rmtree(work)
 
@@ -239,12 +259,12 @@ def former_data_dirs(data_dir: Path) -> list[Path]:
 
 
 def remove_former_data(path: Path) -> None:
-    """Removes a former version's data, with their files elsewhere. Raises ServerError."""
+    """Removes a former version's data directory, with its WAL and tablespace files elsewhere. Raises ServerError."""
     try:
         remove_data.remove_linked_files(path)
-        moved = [place for _, place in remove_data.linked_directories(path) if place.name.endswith(path.suffix)]
-        for place in moved:  # a tablespace's files, which were set aside with the data
-            place.rmdir()
+        set_aside_dirs = [target for _, target in remove_data.linked_directories(path) if target.name.endswith(path.suffix)]
+        for target in set_aside_dirs:  # a tablespace's files, which were set aside with the data
+            target.rmdir()
         shutil.rmtree(path)
     except OSError as error:
         raise ServerError(f'could not remove "{error.filename}"', detail=error.strerror or str(error)) from error
@@ -255,11 +275,14 @@ def remove_former_data(path: Path) -> None:
 _NOT_COPIED = re.compile(
     r"\..*|(pg_)?log|.*\.(pid|signal|unfinished|old)|backup_label.*|tablespace_map.*|current_logfiles|core.*"
 )
-"""Files that describe only the old server."""
+"""Matches what belongs only to the old server, such as `log`, `postmaster.pid`, `standby.signal` and hidden files."""
 
 
 def copy_extra_files(old: Path, new: Path) -> None:
-    """Copies the operator's files and pgctl's own: configuration, certificates, the copy of the settings. Raises OSError."""
+    """Copies the files that pg_upgrade leaves behind from the `old` data directory to the `new` one. Raises OSError.
+
+    These are the operator's files and pgctl's own: configuration, certificates, the copy of the settings.
+    """
     for entry in _extra_files(old, new):
         target = new / entry.name
         if entry.is_dir(follow_symlinks=False):
@@ -274,7 +297,8 @@ def _extra_files(old: Path, new: Path) -> Iterator["os.DirEntry[str]"]:
     made_by_initdb = set(os.listdir(new))
     with os.scandir(old) as entries:
         for entry in entries:
-            if not _NOT_COPIED.fullmatch(entry.name) and (
-                entry.name not in made_by_initdb or entry.name.endswith((".conf", ".opts"))
-            ):
+            if _NOT_COPIED.fullmatch(entry.name):
+                continue
+            is_configuration = entry.name.endswith((".conf", ".opts"))
+            if is_configuration or entry.name not in made_by_initdb:
                 yield entry

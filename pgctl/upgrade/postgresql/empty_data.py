@@ -16,22 +16,27 @@ SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_encoding_to_char(encodi
        current_setting('data_checksums') = 'on'
 FROM pg_database WHERE datname = 'template0'"""
 _SLOT_SETTINGS = "SELECT name, setting FROM pg_settings WHERE name IN ('wal_level', 'max_replication_slots')"
-"""What pg_upgrade asks for before it carries over logical slots and subscriptions."""
+"""pg_upgrade checks these parameters of the new server before it carries over logical slots and subscriptions."""
 _CHECKSUMS_BY_DEFAULT_SINCE = 18
 _LIMITS_ORIGINS_SINCE = 18
 
 
 def make(
-    new: Instance, major: int, settings: Mapping[str, str], conn: Connection, until: Instant, more: Sequence[str] = ()
+    new: Instance,
+    major: int,
+    settings: Mapping[str, str],
+    conn: Connection,
+    until: Instant,
+    extra_options: Sequence[str] = (),
 ) -> str:
-    """Creates the data directory of `new`, with its binaries. Returns the bootstrap superuser. Raises ServerError.
+    """Runs initdb for the data directory of `new`, and returns the name of the bootstrap superuser. Raises ServerError.
 
-    `conn` is a session on the current server. `settings` are those that the new server needs for the data, such as
-    libraries. `more` are options of initdb.
+    `conn` is a session on the current server, whose encoding, locale and checksums the new directory gets. `settings` are
+    the parameters that the new server needs for the data, such as libraries. `extra_options` are passed to initdb.
     """
     owner, *options = _owner_and_options(conn, major, until)
     new.run(
-        ["initdb", f"--pgdata={new.data_dir}", f"--username={owner}", "--auth=trust", "--no-sync", *options, *more],
+        ["initdb", f"--pgdata={new.data_dir}", f"--username={owner}", "--auth=trust", "--no-sync", *options, *extra_options],
         until,
         cancelled=new.cancelled,
         cwd=new.data_dir.parent,

@@ -1,8 +1,11 @@
-"""Compares the serving server with the other version's, and hands the cluster over to that.
+"""This module does the *handover*: the switchover from the serving primary to its subscriber of another major version.
 
-The long steps run while clients write: comparing the schema of all databases and the rows of all tables. Once writes
-have stopped, it waits for the last change, and `unreplicated` copies the rest. Only the tables that kept differing are then
-compared again. While clients write, each table and each advance of the replication renews the deadline.
+The long steps run while clients still write. `Handover.compare` compares the schema of all databases and the rows of all
+tables, and `wait_for_low_lag` lets the subscriber catch up. During these steps each table, and each advance of the
+replication, renews the deadline.
+
+Once writes have stopped, `transfer_last_changes` waits for the last commit, and copies what logical replication omits. It
+compares only those tables again that differed in every earlier comparison.
 """
 
 from collections.abc import Callable, Mapping
@@ -24,10 +27,11 @@ from pgctl.upgrade.postgresql.rows import Table
 
 _POLL_INTERVAL = Seconds(0.005)
 _COMPARISONS = 5
+"""So many times are differing tables compared while clients write. A table that matches once is not compared again."""
 _ACCEPTABLE_LAG = 1.0
-"""Seconds of lag at which clients may be stopped."""
+"""Writes are stopped only once the subscriber catches up within so many seconds."""
 _CATCH_UP_ATTEMPTS = 30
-"""How often the other version may catch up without reaching that lag."""
+"""The handover is given up if catching up takes longer than that so many times."""
 _UNREPLICATED_KINDS = tuple(kind for kind in OBJECT_KINDS if kind.may_appear_meanwhile)
 _WOULD_BE_LOST = "which would be lost"
 _MAX_PREPARED_AGE = 60
@@ -40,25 +44,32 @@ _WAL_END_AND_IDENTIFIER = "SELECT pg_current_wal_insert_lsn(), (SELECT system_id
 
 @dataclass
 class Handover:
-    """`serving` has a session in each database. `following` has one in each published database of the other version."""
+    """This holds the sessions of one handover, and what its earlier steps have found."""
 
     clock: Clock
     serving: Mapping[str, Connection]
+    """A session in each database of the primary that clients use."""
     following: Mapping[str, Connection]
+    """A session in each published database of the subscriber, which has the other major version."""
     is_rollback: bool = False
     """Whether this is the rollback to the former version."""
     cancelled: Cancelled = never
     report: Report = lambda _: None
     _conf_loaded_at: object = None
-    """When the serving server last read its configuration."""
+    """When the serving server last read its configuration. A later value shows that it has begun to refuse writes."""
     _schema_stamps: dict[str, tuple[object, ...]] = field(default_factory=dict)
+    """The stamp of each database's catalogs at the last comparison. While it is the same, the schema is too."""
     _view_stamps: unreplicated.ViewStamps = field(default_factory=dict)
-    """The materialized views, as they were when their content was carried over."""
+    """The stamps that the materialized views had when the subscriber's copies were refreshed."""
     _tables_to_compare: dict[str, tuple[Table, ...]] = field(default_factory=dict)
-    """Tables that have differed every time, by database: clients write to them all the time."""
+    """The tables of each database that have differed in every comparison so far, as clients keep writing to them."""
 
     def compare(self, until: Instant) -> None:
-        """Compares while clients write. Raises ServerError if the schemas differ."""
+        """Compares the schema and the rows of both servers while clients write.
+
+        Raises ServerError if the schemas differ, or the row counts of a large table. Other tables that differ are only
+        noted.
+        """
         deadline = sessions.renewable_deadline(self.clock, until)
         meter = Meter(self.clock, self.report)
         self._wait_for_same_objects(deadline())
@@ -82,15 +93,15 @@ class Handover:
         for _ in range(_CATCH_UP_ATTEMPTS):
             if self._read_schema_stamps(deadline()) != self._schema_stamps:
                 self._wait_for_same_objects(deadline())
-            begun = self.clock.now()
+            started_at = self.clock.now()
             self._wait_for_changes(deadline, Meter(self.clock, self.report))
-            if self.clock.now() - begun < _ACCEPTABLE_LAG:
+            if self.clock.now() - started_at < _ACCEPTABLE_LAG:
                 self._conf_loaded_at = _conf_load_time(next(iter(self.serving.values())), deadline())
                 return
         raise ServerError("the other version does not keep up with the writes", hint="Try again when there are fewer.")
 
     def require_ready(self, until: Instant) -> None:
-        """Checks what can be checked without any change. Raises ServerError."""
+        """Raises ServerError unless the subscriber has the same objects, and all its apply workers run. Changes nothing."""
         self._wait_for_same_objects(until)
         (following_session, *_) = self.following.values()
         if len(subscriber.apply_workers(following_session, until)) < len(self.following):
@@ -125,12 +136,15 @@ class Handover:
             raise ServerError("the rows of the two versions differ", detail=f"in {tables}")
 
     def drop_subscriptions(self, until: Instant) -> None:
-        """Ends the subscriptions, once the server is stopped. Raises ServerError."""
+        """Drops the subscriptions on the other version, once the serving server is stopped. Raises ServerError."""
         for session in self.following.values():
             subscriber.unsubscribe(session, until)
 
     def read_rollback_start(self, until: Instant) -> tuple[SubscriptionStart, str]:
-        """Returns the end of the new version's WAL with the published databases, and its system identifier."""
+        """Returns where the subscriptions for a rollback begin, and the new version's system identifier.
+
+        They begin at the present end of the new version's WAL.
+        """
         (following_session, *_) = self.following.values()
         position, identifier = following_session.row(_WAL_END_AND_IDENTIFIER, None, until)
         return SubscriptionStart(lsns.parse(position), tuple(self.following)), str(identifier)
@@ -141,13 +155,15 @@ class Handover:
     def _require_same_schema(self, until: Instant) -> None:
         """Raises ServerError if the serving server's schema differs from the one that the other version has recorded."""
         (following_session, *_) = self.following.values()
-        known = definitions.loads(
+        recorded_schema = definitions.loads(
             build.SCHEMA_FILE, following_session.row("SELECT pg_read_file(%s)", [build.SCHEMA_FILE], until)[0]
         )
         hint = _ROLLBACK_HINT if self.is_rollback else definitions.REQUEST_AGAIN
-        definitions.require_unchanged(known, self.serving.items, until, hint)
+        definitions.require_unchanged(recorded_schema, self.serving.items, until, hint)
 
     def _wait_for_same_objects(self, until: Instant) -> None:
+        """Repeats `require_same_objects` for some seconds until it passes, and notes the stamps of the catalogs."""
+
         def check() -> None:
             self._schema_stamps = self._read_schema_stamps(until)
             self.require_same_objects(until)
@@ -155,43 +171,49 @@ class Handover:
         sessions.retry(self.clock, check)
 
     def _require_same_row_counts(self, until: Instant, meter: Meter) -> None:
-        """Compares the numbers of rows in large tables."""
+        """Raises ServerError if a large table has different numbers of rows on the two servers."""
         deadline = sessions.renewable_deadline(self.clock, until)
-        caught_up = partial(self._wait_for_changes, deadline)
-        tables = [(name, table) for name, of_database in self._tables_to_compare.items() for table in of_database]
-        meter.begin("comparing", tables=len(tables), size=sum(table.bytes for _, table in tables))
-        for name, table in tables:
+        wait_for_changes = partial(self._wait_for_changes, deadline)
+        all_tables = [(database, table) for database, tables in self._tables_to_compare.items() for table in tables]
+        meter.begin("comparing", tables=len(all_tables), size=sum(table.bytes for _, table in all_tables))
+        for database, table in all_tables:
+            serving_session = self.serving[database]
+            following_session = self.following[database]
             counts_agree = partial(
-                rows.row_counts_agree, self.serving[name], self.following[name], table, self.clock, caught_up, deadline()
+                rows.row_counts_agree, serving_session, following_session, table, self.clock, wait_for_changes, deadline()
             )
             if table.is_large and not any(counts_agree() for _ in range(_COUNT_ATTEMPTS)):
-                raise ServerError("the numbers of rows of the two versions differ", detail=f"in {table.name} of {name}")
+                detail = f"in {table.name} of {database}"
+                raise ServerError("the numbers of rows of the two versions differ", detail=detail)
             meter.count_table(table.bytes)
 
     def _differing_tables(self, until: Instant) -> dict[str, tuple[Table, ...]]:
         differing_by_database = {
-            name: rows.differing_tables(self.serving[name], self.following[name], of_database, until)
-            for name, of_database in self._tables_to_compare.items()
+            database: rows.differing_tables(self.serving[database], self.following[database], tables, until)
+            for database, tables in self._tables_to_compare.items()
         }
-        return {name: tables for name, tables in differing_by_database.items() if tables}
+        return {database: tables for database, tables in differing_by_database.items() if tables}
 
     def _wait_for_changes(self, deadline: Callable[[], Instant], meter: Meter | None = None) -> None:
-        """Waits until the new version has all that is committed by now. Its own agent reports if it has stopped."""
+        """Waits until the subscriber has all that is committed by now. Each advance renews the deadline.
+
+        This does not watch the apply workers: the subscriber's own agent reports if they have stopped.
+        """
         (serving_session, *_) = self.serving.values()
         meter = meter or Meter(self.clock)
         until = deadline()
-        goal: Lsn = publisher.flush_wal(serving_session, until)
+        goal_lsn: Lsn = publisher.flush_wal(serving_session, until)
         start_lsn = publisher.confirmed_lsn(serving_session, until) or 0
-        reached = start_lsn
-        meter.begin("catching up", size=max(0, goal - start_lsn))
-        while reached < goal:
+        reached_lsn = start_lsn
+        meter.begin("catching up", size=max(0, goal_lsn - start_lsn))
+        while reached_lsn < goal_lsn:
             if self.cancelled() or self.clock.now() > until:
                 raise ServerError("the other version did not get all changes in time", hint="Read its server log.")
-            meter.set_bytes_done(reached - start_lsn)
+            meter.set_bytes_done(reached_lsn - start_lsn)
             self.clock.sleep(_POLL_INTERVAL)
-            confirmed = publisher.confirmed_lsn(serving_session, until) or 0
-            if confirmed > reached:
-                reached = confirmed
+            confirmed_lsn = publisher.confirmed_lsn(serving_session, until) or 0
+            if confirmed_lsn > reached_lsn:
+                reached_lsn = confirmed_lsn
                 until = deadline()
 
 

@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -25,6 +24,10 @@ _PLUGINS_OF_SLOTS = (
     "SELECT DISTINCT plugin FROM pg_replication_slots WHERE slot_type = 'logical' AND NOT temporary ORDER BY 1"
 )
 _DEFAULT_VERSION = re.compile(r"^\s*default_version\s*=\s*'([^']*)'", re.MULTILINE)
+"""Matches a line such as `default_version = '1.8'` in the control file of an extension."""
+
+_PGBACKREST_PROGRAM = r"[\w./-]*\bpgbackrest(?=\s.*\barchive-push\b)"
+"""Matches the program in an archive_command such as `/usr/bin/pgbackrest --stanza=prod archive-push %p`."""
 
 
 def inspect_host(instance: Instance, pid: int, major: int | None, until: Instant) -> HostReport:
@@ -34,81 +37,108 @@ def inspect_host(instance: Instance, pid: int, major: int | None, until: Instant
     """
     old = instance.with_programs(programs.directory(instance))
     with connection.local(instance, "upgrade", until) as conn:
-        ((running, is_standby, size),) = conn.rows(_VERSION_ROLE_AND_SIZE, None, until)
-        wanted = major or running // 10000
-        room = files.disk_space(instance.data_dir)
-        data_dir = instance.data_dir
-        kept = tuple(map(str, directories.former_data_dirs(data_dir)))
-        why_not_replaceable = directories.why_not_replaceable(data_dir, major)
-        base_report = HostReport(free=room.free if room else 0, kept=kept, fixed=why_not_replaceable or "", size=size)
-        if wanted == running // 10000:
-            restart = _report_for_restart(old, running, pid, base_report, until)
-            return replace(restart, rejected=_rejected_plugins(old, conn, until)) if restart.restart_changes else restart
-        looked_in = programs.candidate_directories(old.section.bin_dir, running // 10000, wanted)
-        binaries = programs.find(old, looked_in, wanted, until)
+        ((running_version, is_standby, size),) = conn.rows(_VERSION_ROLE_AND_SIZE, None, until)
+        running_major = running_version // 10000
+        target_major = major or running_major
+        base_report = _report_on_disk(instance.data_dir, major, size)
+        if target_major == running_major:
+            restart_report = _report_for_restart(old, running_version, pid, base_report, until)
+            if not restart_report.restart_changes:
+                return restart_report
+            return replace(restart_report, rejected=_rejected_plugins(old, conn, until))
+        searched_dirs = programs.candidate_directories(old.section.bin_dir, running_major, target_major)
+        binaries = programs.find(old, searched_dirs, target_major, until)
         if binaries is None:
-            return replace(base_report, looked_in=looked_in)
+            return replace(base_report, looked_in=searched_dirs)
         new, version = binaries
         settings: dict[str, str] = dict(conn.rows(_CONFIGURED_SETTINGS, None, until))
         rejected = (*_rejected_parameters(new, settings, until), *_rejected_plugins(new, conn, until))
         preload = _usable_preload_libraries(settings, rejected)
-        marked = (
-            ()
-            if is_standby
-            else column_marks.databases_with_unknown_marks(new, sessions.connect_local(instance, until), until)
-        )
+        marked_databases: tuple[str, ...] = ()
+        if not is_standby:
+            marked_databases = column_marks.databases_with_unknown_marks(new, sessions.connect_local(instance, until), until)
         full_report = replace(
-            base_report, bin_dir=new.section.bin_dir, version=version, looked_in=looked_in, restart_changes=True,
-            extensions=_default_extension_versions(new, until), rejected=rejected, marked=marked,
+            base_report,
+            bin_dir=new.section.bin_dir,
+            version=version,
+            looked_in=searched_dirs,
+            restart_changes=True,
+            extensions=_default_extension_versions(new, until),
+            rejected=rejected,
+            marked=marked_databases,
             pgbackrest=_pgbackrest_version(old, settings, until),
-        )  # fmt: skip
-        return full_report if is_standby else trial.add_trial_results(full_report, old, new, wanted, preload, conn, until)
+        )
+        if is_standby:
+            return full_report
+        return trial.add_trial_results(full_report, old, new, target_major, preload, conn, until)
 
 
-def _report_for_restart(instance: Instance, running: int, pid: int, base_report: HostReport, until: Instant) -> HostReport:
-    """The report on the binaries that a restart would use."""
+def _report_on_disk(data_dir: Path, major: int | None, size: int) -> HostReport:
+    """Returns a report with only what concerns the disk: free space, former data, and whether the data can be replaced."""
+    disk_space = files.disk_space(data_dir)
+    former_dirs = tuple(map(str, directories.former_data_dirs(data_dir)))
+    why_not_replaceable = directories.why_not_replaceable(data_dir, major)
+    free_bytes = disk_space.free if disk_space else 0
+    return HostReport(free=free_bytes, kept=former_dirs, fixed=why_not_replaceable or "", size=size)
+
+
+def _report_for_restart(
+    instance: Instance, running_version: int, pid: int, base_report: HostReport, until: Instant
+) -> HostReport:
+    """Returns the report on the binaries that a restart of the server would use."""
     bin_dir = instance.section.bin_dir
     version = programs.version_of(instance, until)
-    if version // 10000 != running // 10000:
+    if version // 10000 != running_version // 10000:
         return replace(base_report, looked_in=(bin_dir,) if bin_dir else ())
-    changes = version != running or not programs.is_running(Path(instance.program("postgres")), pid)
-    return replace(base_report, bin_dir=bin_dir, version=version, looked_in=(bin_dir,), restart_changes=changes)
+    has_other_binaries = version != running_version or not programs.is_running(Path(instance.program("postgres")), pid)
+    return replace(base_report, bin_dir=bin_dir, version=version, looked_in=(bin_dir,), restart_changes=has_other_binaries)
 
 
 def _pgbackrest_version(instance: Instance, settings: Mapping[str, str], until: Instant) -> str:
-    """The version of the pgBackRest that archive_command calls; empty if it calls none, or that does not say."""
-    called = re.search(r"[\w./-]*\bpgbackrest(?=\s.*\barchive-push\b)", settings.get("archive_command", ""))
-    with suppress(ServerError):
-        output = " ".join(instance.run_script([called[0], "version"], until).lines) if called else ""
-        return output.removeprefix("pgBackRest ") if output.startswith("pgBackRest ") else ""
-    return ""
+    """Returns the version of the pgBackRest that archive_command calls; empty if it calls none, or that is unknown."""
+    program = re.search(_PGBACKREST_PROGRAM, settings.get("archive_command", ""))
+    if program is None:
+        return ""
+    try:
+        output = " ".join(instance.run_script([program[0], "version"], until).lines)
+    except ServerError:
+        return ""
+    return output.removeprefix("pgBackRest ") if output.startswith("pgBackRest ") else ""
 
 
 def _rejected_parameters(new: Instance, settings: Mapping[str, str], until: Instant) -> tuple[RejectedParameter, ...]:
-    """The parameters in the running server's files that the new version would reject."""
+    """Returns the parameters in the running server's files that the new version would reject."""
     libraries = parameter_check.missing_libraries(replace(new, options=Options(parameters=settings)), until)
     return (*parameter_check.check_section(new, settings, until), *libraries)
 
 
 def _rejected_plugins(new: Instance, conn: Connection, until: Instant) -> tuple[RejectedParameter, ...]:
-    """Rejects the plugin setting if these binaries would not load a local slot's plugin. The reason lists those plugins."""
-    used = [str(plugin) for (plugin,) in conn.rows(_PLUGINS_OF_SLOTS, None, until)]
-    trusted = parameter_check.effective_value(new, PLUGINS, until) if set(used) - set(TRUSTED_PLUGINS) else None
-    missing = [plugin for plugin in used if trusted is not None and plugin not in re.split(r'[\s,"]+', trusted)]
-    return (RejectedParameter(PLUGINS, trusted or "", ", ".join(missing)),) if missing else ()
+    """Returns `output_plugin_libraries` as rejected if these binaries would not load the plugin of a local logical slot.
+
+    The reason of the rejection is the list of those plugins.
+    """
+    used_plugins = [str(plugin) for (plugin,) in conn.rows(_PLUGINS_OF_SLOTS, None, until)]
+    if set(used_plugins) <= set(TRUSTED_PLUGINS):
+        return ()
+    setting = parameter_check.effective_value(new, PLUGINS, until)
+    if setting is None:
+        return ()
+    allowed_plugins = re.split(r'[\s,"]+', setting)  # a list with commas, whose items may be quoted
+    missing_plugins = [plugin for plugin in used_plugins if plugin not in allowed_plugins]
+    return (RejectedParameter(PLUGINS, setting, ", ".join(missing_plugins)),) if missing_plugins else ()
 
 
 def _usable_preload_libraries(settings: Mapping[str, str], rejected: Iterable[RejectedParameter]) -> str:
-    """shared_preload_libraries, without those that the new version does not have."""
+    """Returns shared_preload_libraries without the libraries that the new version does not have."""
     name = "shared_preload_libraries"
-    return next((each.used for each in rejected if each.name == name), settings.get(name, ""))
+    return next((parameter.used for parameter in rejected if parameter.name == name), settings.get(name, ""))
 
 
 def _default_extension_versions(new: Instance, until: Instant) -> Mapping[str, str]:
-    """The default version of each extension that the new version has. Raises ServerError."""
-    done = new.run(["pg_config", "--sharedir"], until)
-    if not done.ok or not done.lines:
-        raise ServerError("pg_config does not say where extensions are", detail=done.quote)
-    controls = Path(done.lines[-1], "extension").glob("*.control")
-    read = {path.stem: _DEFAULT_VERSION.search(files.read_text(path) or "") for path in controls}
-    return {name: match[1] if match else "" for name, match in sorted(read.items())}
+    """Returns the default version of each extension that the new version has. Raises ServerError."""
+    result = new.run(["pg_config", "--sharedir"], until)
+    if not result.ok or not result.lines:
+        raise ServerError("pg_config does not say where extensions are", detail=result.quote)
+    control_files = Path(result.lines[-1], "extension").glob("*.control")
+    matches = {path.stem: _DEFAULT_VERSION.search(files.read_text(path) or "") for path in control_files}
+    return {name: match[1] if match else "" for name, match in sorted(matches.items())}

@@ -31,10 +31,11 @@ from pgctl.upgrade.postgresql import column_marks, directories, empty_data, sess
 log = logging.getLogger(__name__)
 
 _PRELOAD = "shared_preload_libraries"
+"""The new version needs the same libraries to restore the schema."""
 _LOCKS = "max_locks_per_transaction"
-"""Both versions need the present values of these two parameters. pg_dump locks every table at once."""
+"""Both versions need the present value of this parameter, because pg_dump locks every table at once."""
 _OLD_SERVER_SETTINGS = {"archive_mode": "off", "synchronous_standby_names": "", "fsync": "on"}
-"""For the old server while pg_upgrade reads it: nothing may delay it."""
+"""The old server runs with these while pg_upgrade reads it, so that it waits for no archive and no standby."""
 _RECREATE_SLOTS_WITHIN = 60.0
 _SLOTS = "SELECT database, slot_name, plugin, two_phase, failover FROM pg_replication_slots WHERE slot_type = 'logical'"
 _DROP_SLOT = "SELECT pg_drop_replication_slot(%s)"
@@ -50,10 +51,10 @@ class DataUpgrade:
     instance: Instance
 
     def prepare(self, major: int, until: Instant) -> str:
-        """Makes an empty data directory of that version beside the present one, and lets pg_upgrade check both. Returns its
-        system identifier.
+        """Makes an empty data directory of version `major` beside the present one, and returns its system identifier.
 
-        The server keeps running. Raises NotBegun if the upgrade is impossible; then nothing has changed.
+        `pg_upgrade --check` then checks both directories. The server keeps running. Raises NotBegun if the upgrade is
+        impossible; then nothing has changed.
         """
         instance = self.instance
         directories.require_replaceable(instance.data_dir, major)
@@ -72,18 +73,21 @@ class DataUpgrade:
     def _prepare(self, new: Instance, major: int, until: Instant) -> str:
         instance = self.instance
         old = instance.with_programs(programs.directory(instance))
-        wal = directories.new_wal_dir(instance.data_dir, major)
-        if marked := column_marks.databases_with_unknown_marks(new, sessions.connect_local(instance, until), until):
-            detail = f"in {', '.join(marked)}"
+        wal_dir = directories.new_wal_dir(instance.data_dir, major)
+        if marked_databases := column_marks.databases_with_unknown_marks(
+            new, sessions.connect_local(instance, until), until
+        ):
+            detail = f"in {', '.join(marked_databases)}"
             raise ServerError(
                 f"PostgreSQL {major} does not know the mark of row types", detail=detail, hint=column_marks.HINT
             )
         with connection.local(instance, "upgrade", until) as conn:
             settings = {name: str(conn.row(f"SHOW {name}", None, until)[0]) for name in (_PRELOAD, _LOCKS)}
-            if trusted := parameter_check.effective_value(programs.with_major(instance, major), PLUGINS, until):
-                settings[PLUGINS] = trusted  # without it the new version would not load the plugins of slots
-            initdb_options = [f"--waldir={wal}"] if wal else []
-            initdb_options += ["--allow-group-access"] if instance.data_dir.stat().st_mode & stat.S_IRGRP else []
+            if trusted_plugins := parameter_check.effective_value(programs.with_major(instance, major), PLUGINS, until):
+                settings[PLUGINS] = trusted_plugins  # without it the new version would not load the plugins of slots
+            initdb_options = [f"--waldir={wal_dir}"] if wal_dir else []
+            if instance.data_dir.stat().st_mode & stat.S_IRGRP:
+                initdb_options.append("--allow-group-access")
             owner = empty_data.make(new, major, settings, conn, until, initdb_options)
         try:
             trial.require_socket(old)
@@ -100,9 +104,10 @@ class DataUpgrade:
         return control.system_identifier
 
     def upgrade(self, timeline: int, until: Instant | None) -> Path:
-        """Upgrades the data of a cleanly stopped server to the prepared version, on the new `timeline`.
+        """Upgrades the data of a cleanly stopped server to the prepared version, and returns where the old data are kept.
 
-        Returns where the old data are kept. Raises ServerError; the old data are then in place and complete.
+        The new version begins on `timeline`, or on the one after the old version's if that is later. Raises ServerError; the
+        old data are then in place and complete.
         """
         instance = self.instance
         if not directories.prepared_identifier(instance.data_dir):
@@ -112,10 +117,10 @@ class DataUpgrade:
             raise NotBegun("only the data of a primary that was shut down cleanly can be upgraded")
         try:
             with files.writing(instance.data_dir):
-                begun = instance.clock.now()
+                started_at = instance.clock.now()
                 directories.write_mark(instance.data_dir, directories.BEGUN_MARK)
                 new = self._run_pg_upgrade(until)
-                log.info("pg_upgrade done  took=%s", show_duration(instance.clock.now() - begun, compact=True))
+                log.info("pg_upgrade done  took=%s", show_duration(instance.clock.now() - started_at, compact=True))
                 self._continue_timeline(new, control, max(timeline, control.last_timeline + 1), until)
                 _recreate_logical_slots(new)
                 directories.copy_extra_files(instance.data_dir.resolve(), new.data_dir)
@@ -126,28 +131,25 @@ class DataUpgrade:
             raise
 
     def _run_pg_upgrade(self, until: Instant | None) -> Instance:
-        """Runs pg_upgrade. Returns the instance with the new data in its final place."""
+        """Runs pg_upgrade, and returns the instance with the new data, which are still in the work directory."""
         instance = self.instance
-        work = directories.work_dir(self.instance.data_dir)
-        old_server = json.loads(files.read_versioned(work / directories.OLD_SERVER_FILE) or "{}")
-        major = files.known_major(work / "data")
+        work_dir = directories.work_dir(instance.data_dir)
+        old_server = json.loads(files.read_versioned(work_dir / directories.OLD_SERVER_FILE) or "{}")
+        major = files.known_major(work_dir / "data")
         old = instance.with_programs(programs.directory(instance))
-        new = programs.with_major(instance, major).at(work / "data")
-        hba = work / "pg_hba.conf"
-        files.write(hba, "local all all trust\n", 0o600)  # by a socket that other users cannot reach
-        settings = {**_OLD_SERVER_SETTINGS, _LOCKS: old_server["locks"], "hba_file": str(hba)}
+        new = programs.with_major(instance, major).at(work_dir / "data")
+        hba_file = work_dir / "pg_hba.conf"
+        files.write(hba_file, "local all all trust\n", 0o600)  # safe, as other users cannot reach the socket
+        settings = {**_OLD_SERVER_SETTINGS, _LOCKS: old_server["locks"], "hba_file": str(hba_file)}
         settings["config_file"] = str(paths.main(instance))
-        options = [
-            "--link",
-            f"--old-options={' '.join(f'-c {name}={shlex.quote(value)}' for name, value in settings.items())}",
-            f"--jobs={min(_MAX_JOBS, os.cpu_count() or 1)}",
-            *(("--no-sync",) if major >= _NO_SYNC_SINCE else ()),  # `directories.sync_new_data` does it, in one go
-        ]
-        done = trial.run_pg_upgrade(old, new, old_server["owner"], options, until, {})
-        if not done.ok:
-            raise ServerError(
-                "pg_upgrade failed", detail=trial.explain_failure(done.lines, work).replace("\n", "; ") or done.quote
-            )
+        old_options = " ".join(f"-c {name}={shlex.quote(value)}" for name, value in settings.items())
+        options = ["--link", f"--old-options={old_options}", f"--jobs={min(_MAX_JOBS, os.cpu_count() or 1)}"]
+        if major >= _NO_SYNC_SINCE:
+            options.append("--no-sync")  # `directories.sync_new_data` syncs everything at once afterwards
+        result = trial.run_pg_upgrade(old, new, old_server["owner"], options, until, variables={})
+        if not result.ok:
+            explanation = trial.explain_failure(result.lines, work_dir).replace("\n", "; ")
+            raise ServerError("pg_upgrade failed", detail=explanation or result.quote)
         return new
 
     def begin_timeline(self, timeline: int, until: Instant) -> None:
@@ -159,19 +161,21 @@ class DataUpgrade:
         self._continue_timeline(new, control, timeline, until)
 
     def _continue_timeline(self, new: Instance, control: ControlData, timeline: int, until: Instant | None) -> None:
-        """Gives the new data a later timeline than the old ones.
+        """Moves the data of `new` to `timeline`, and writes its history file. `control` describes the old data.
 
         pg_upgrade starts at timeline 1 again, so the new WAL would collide with the old version's in the archive.
         """
-        wal = new.wal_dir
-        last = max(segments.names_in(wal))
-        new.run(["pg_resetwal", "-l", f"{timeline:08X}{last[8:]}", str(new.data_dir)], until).require("pg_resetwal failed")
-        former = control.last_timeline
-        name = f"{timeline:08X}.history"
-        ancestors = files.read_text(self.instance.wal_dir / f"{former:08X}.history") or ""
-        end = f"{former}\t{lsns.show(control.checkpoint_lsn)}\t{resets.UPGRADED} {files.known_major(new.data_dir)}\n"
-        files.write(wal / name, ancestors + end, files.default_file_mode(new.data_dir))
-        (wal / "archive_status" / f"{name}.ready").touch(mode=0o600)
+        wal_dir = new.wal_dir
+        last_segment = max(segments.names_in(wal_dir))
+        first_segment = f"{timeline:08X}{last_segment[8:]}"  # the first 8 digits of a segment's name are its timeline
+        new.run(["pg_resetwal", "-l", first_segment, str(new.data_dir)], until).require("pg_resetwal failed")
+        old_timeline = control.last_timeline
+        history_name = f"{timeline:08X}.history"
+        old_history = files.read_text(self.instance.wal_dir / f"{old_timeline:08X}.history") or ""
+        switch_point = lsns.show(control.checkpoint_lsn)
+        new_entry = f"{old_timeline}\t{switch_point}\t{resets.UPGRADED} {files.known_major(new.data_dir)}\n"
+        files.write(wal_dir / history_name, old_history + new_entry, files.default_file_mode(new.data_dir))
+        (wal_dir / "archive_status" / f"{history_name}.ready").touch(mode=0o600)
 
     def remove_former(self) -> list[Path]:
         """Removes the former versions' data, and what was prepared for an upgrade that was given up. Raises ServerError.

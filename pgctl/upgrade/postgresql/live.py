@@ -1,7 +1,10 @@
 """`LiveUpgrade` has the steps of a live upgrade, which the agents call as jobs. Each step can be repeated.
 
-The serving server publishes its changes, and later hands over. One standby becomes the first server of the new version, and
-subscribes. The other standbys clone that one, and switch to their copies.
+The *serving* server, which is the old version's primary, publishes its changes, and later hands over. One standby becomes
+the first server of the new version, and *follows* the serving one as a logical subscriber. The other standbys clone the new
+version's server into a *copy* beside their own data, and change over to that after the handover.
+
+For a rollback the roles are reversed: the former primary then follows the new version.
 """
 
 from collections.abc import Iterator
@@ -29,11 +32,12 @@ _TO_ANALYZE = f"SELECT oid::regclass::text FROM pg_class c WHERE relkind IN ('r'
 _WORKERS_WITHIN = 20.0
 _POLL_INTERVAL = Seconds(0.1)
 _WORKERS_STEADY_FOR = 1.0
+"""The apply workers count as working once the same processes have run for so many seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class LiveUpgrade:
-    """The steps on the server of this host."""
+    """This runs the steps of a live upgrade on the server of this host. `report` is called with their progress."""
 
     instance: Instance
     report: Report = lambda _: None
@@ -53,19 +57,19 @@ class LiveUpgrade:
 
     def follow(self, source: Upstream, until: Instant) -> None:
         """Subscribes the running new version to the serving server, and runs ANALYZE. Raises ServerError."""
-        published = build.read_start(self.instance)
+        subscription_start = build.read_start(self.instance)
         connect_local = self._connect_local(until)
-        serving = partial(sessions.in_each_database, self._connect_remote(source, until), until)
+        serving_sessions = partial(sessions.in_each_database, self._connect_remote(source, until), until)
         recorded_schema = build.read_schema(self.instance)
-        sessions.retry(self.instance.clock, partial(definitions.require_unchanged, recorded_schema, serving, until))
-        subscriber.subscribe(connect_local, partial(self._conninfo, source, until), published, until)
-        self._wait_for_workers(len(published.databases), until)
+        sessions.retry(self.instance.clock, partial(definitions.require_unchanged, recorded_schema, serving_sessions, until))
+        subscriber.subscribe(connect_local, partial(self._conninfo, source, until), subscription_start, until)
+        self._wait_for_workers(len(subscription_start.databases), until)
         self._analyze(until)
 
     def watch(self, until: Instant) -> None:
-        """Watches the running server that follows, until the job is cancelled or the server ends. `until` is for the login.
+        """Watches the apply workers of the local subscriber until the job is cancelled or the server ends.
 
-        Raises ServerError if it no longer follows.
+        `until` limits only the login. Raises ServerError if replication has stopped.
         """
         with self._connect_local(until)("") as conn:
             watcher = Watch(self.instance, conn)
@@ -92,21 +96,24 @@ class LiveUpgrade:
 
     def follow_for_rollback(self, source: Upstream, until: Instant) -> None:
         """Subscribes the running former version to the new one, and drops its own slots. Raises ServerError."""
-        published = build.read_start(self.instance)
+        subscription_start = build.read_start(self.instance)
         connect_local = self._connect_local(until)
         publisher.unpublish(connect_local, until)
         with connect_local("") as conn:
             publisher.drop_physical_slots(conn, until)
-        subscriber.subscribe(connect_local, partial(self._conninfo, source, until), published, until)
-        self._wait_for_workers(len(published.databases), until)
+        subscriber.subscribe(connect_local, partial(self._conninfo, source, until), subscription_start, until)
+        self._wait_for_workers(len(subscription_start.databases), until)
 
-    def empty_unlogged(self, former: Upstream, until: Instant) -> None:
+    def empty_unlogged(self, former_server: Upstream, until: Instant) -> None:
         """Empties the unlogged tables of the former version, before a rollback. Raises ServerError."""
-        for _, conn in sessions.in_each_database(self._connect_remote(former, until), until):
+        for _, conn in sessions.in_each_database(self._connect_remote(former_server, until), until):
             unreplicated.empty_unlogged(conn, until)
 
     def detach(self, until: Instant) -> None:
-        """Makes the running former version independent of a primary that is lost. Raises ServerError."""
+        """Makes the running former version independent of the lost primary that it has followed. Raises ServerError.
+
+        Logical replication has not updated its sequences and unlogged tables, so those are advanced and emptied first.
+        """
         connect_local = self._connect_local(until)
         publisher.unpublish(connect_local, until)
         with connect_local("") as conn:
@@ -118,9 +125,9 @@ class LiveUpgrade:
         for _, conn in sessions.in_each_database(connect_local, until):
             subscriber.unsubscribe(conn, until)
 
-    def check_rollback(self, former: Upstream, until: Instant) -> None:
+    def check_rollback(self, former_server: Upstream, until: Instant) -> None:
         """Checks that the former version follows, and has the same schema. Changes nothing. Raises ServerError."""
-        with self.handover(former, until, is_rollback=True) as handover:
+        with self.handover(former_server, until, is_rollback=True) as handover:
             handover.require_ready(until)
 
     @contextmanager
@@ -130,11 +137,18 @@ class LiveUpgrade:
         connect_remote = self._connect_remote(new_primary, until)
         with ExitStack() as stack:
             serving = {name: stack.enter_context(connect_local(name)) for name in sessions.databases(connect_local, until)}
-            published = [name for name, session in serving.items() if publisher.is_published(session, name, until)]
-            if not published:
+            published_databases = [name for name, session in serving.items() if publisher.is_published(session, name, until)]
+            if not published_databases:
                 raise ServerError("the slots for the other version are gone", hint="Request the upgrade again.")
-            following = {name: stack.enter_context(connect_remote(name)) for name in published}
-            yield Handover(self.instance.clock, serving, following, is_rollback, self.instance.cancelled, self.report)
+            following = {name: stack.enter_context(connect_remote(name)) for name in published_databases}
+            yield Handover(
+                self.instance.clock,
+                serving,
+                following,
+                is_rollback=is_rollback,
+                cancelled=self.instance.cancelled,
+                report=self.report,
+            )
 
     # --- on the other standbys ----------------------------------------------------------------------------------------
 
@@ -150,13 +164,13 @@ class LiveUpgrade:
         directories.require_replaceable(data_dir, major)
         directories.clean_up(instance)
         with self._connect_remote(source, until)("") as conn:
-            needed = int(conn.row(_TOTAL_SIZE, None, until)[0])
-            room = files.disk_space(data_dir)
-        if room is not None and room.free < needed:  # a full disk would stop the running server
-            detail = f"the copy takes {show_bytes(needed)}, and {show_bytes(room.free)} are left"
+            needed_bytes = int(conn.row(_TOTAL_SIZE, None, until)[0])
+            disk_space = files.disk_space(data_dir)
+        if disk_space is not None and disk_space.free < needed_bytes:  # a full disk would stop the running server
+            detail = f"the copy takes {show_bytes(needed_bytes)}, and {show_bytes(disk_space.free)} are left"
             raise NotBegun("there is not enough disk space for a copy of the new version's data", detail=detail)
         meter = self._meter()
-        meter.begin("cloning", size=needed)
+        meter.begin("cloning", size=needed_bytes)
         new = replace(
             programs.with_major(instance, major).at(directories.new_data_dir(data_dir)), progress=meter.read_basebackup_line
         )
@@ -174,8 +188,9 @@ class LiveUpgrade:
         return identifier
 
     def change_over(self) -> str:
-        """Replaces the stopped server's data by the copy; returns where they are kept. Raises ServerError; then the copy is
-        gone, or in place.
+        """Replaces the stopped server's data by the copy, and returns where the old data are kept.
+
+        Raises ServerError; the copy is then either removed, or completely in place.
         """
         try:
             leftovers.end_orphans(self.instance)
@@ -213,18 +228,18 @@ class LiveUpgrade:
         deadline = sessions.renewable_deadline(self.instance.clock, until)
         connect_local = self._connect_local(until)
         meter = self._meter()
-        tables = {
+        tables_by_database = {
             name: conn.rows(_TO_ANALYZE, None, until) for name, conn in sessions.in_each_database(connect_local, until)
         }
-        meter.begin("analyzing", tables=sum(map(len, tables.values())))
-        with connect_local("") as watched:
-            watcher = Watch(self.instance, watched)
-            for database, names in tables.items():
+        meter.begin("analyzing", tables=sum(map(len, tables_by_database.values())))
+        with connect_local("") as watch_session:
+            watcher = Watch(self.instance, watch_session)
+            for database, tables in tables_by_database.items():
                 with self._connect_local(deadline())(database) as conn:
-                    for (table,) in names:
+                    for (table,) in tables:
                         conn.rows(f"ANALYZE {table}", None, deadline(), meanwhile=watcher.poll)
                         watcher.poll()
-                        meter.count_table(0)
+                        meter.count_table(size=0)
 
     def _meter(self) -> Meter:
         return Meter(self.instance.clock, self.report)

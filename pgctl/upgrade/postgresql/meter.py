@@ -13,12 +13,12 @@ Report = Callable[[UpgradeProgress], None]
 _REPORT_INTERVAL = 2.0
 """Seconds between two reports: each is a write to the DCS."""
 _BASEBACKUP_PROGRESS = re.compile(r"(\d+)/(\d+) ")
-"""The beginning of pg_basebackup's progress in every language, in kB."""
+"""Matches the start of pg_basebackup's progress line in every language: kB done and in total, as in `512/2048 kB`."""
 
 
 @dataclass
 class Meter:
-    """Measures one phase after another."""
+    """This measures the progress of one phase after another, such as "cloning", and passes it to `report`."""
 
     clock: Clock
     report: Report = lambda _: None
@@ -34,24 +34,28 @@ class Meter:
         self.report(self._progress)
 
     def count_table(self, size: int) -> None:
+        """Notes that one more table, of `size` bytes, is done."""
         self._progress = self._progress._replace(tables=self._progress.tables + 1)
         self.set_bytes_done(self._progress.bytes + size)
 
     def read_basebackup_line(self, line: str) -> None:
         """Notes the progress that a line of pg_basebackup's output shows."""
-        if found := _BASEBACKUP_PROGRESS.match(line):
-            self._progress = self._progress._replace(bytes_total=int(found[2]) * 1024)
-            self.set_bytes_done(int(found[1]) * 1024)
+        if match := _BASEBACKUP_PROGRESS.match(line):
+            self._progress = self._progress._replace(bytes_total=int(match[2]) * 1024)
+            self.set_bytes_done(int(match[1]) * 1024)
 
     def set_bytes_done(self, size: int) -> None:
-        """Notes that so many bytes are done."""
+        """Notes that `size` bytes of the phase are done, and reports the progress if a report is due."""
         now = self.clock.now()
         progress = self._progress._replace(bytes=size)
-        done, total = (
-            (progress.bytes, progress.bytes_total) if progress.bytes_total else (progress.tables, progress.tables_total)
-        )
-        left = math.ceil((now - self._begun_at) * max(0, total - done) / done) if done > 0 else 0
-        self._progress = progress._replace(seconds_left=left)
+        if progress.bytes_total:
+            done = progress.bytes
+            total = progress.bytes_total
+        else:
+            done = progress.tables
+            total = progress.tables_total
+        seconds_left = math.ceil((now - self._begun_at) * max(0, total - done) / done) if done > 0 else 0
+        self._progress = progress._replace(seconds_left=seconds_left)
         if now >= self._reported_at + _REPORT_INTERVAL:
             self._reported_at = now
             self.report(self._progress)

@@ -36,6 +36,7 @@ _END_CLIENTS = """SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND NOT starts_with(application_name, 'pgctl ')"""
 _PHYSICAL_SLOTS = "SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
 _TABLES_AND_IDENTITY = f"SELECT {QUALIFIED_NAME}, c.relreplident = 'f' OR {HAS_KEY} {USER_TABLES.format('p')}"
+"""Returns each permanent table, and whether it has a usable replica identity."""
 _UNPUBLISHED_TABLES = f"""SELECT {QUALIFIED_NAME} {USER_TABLES.format("p")} AND NOT EXISTS (
   SELECT FROM pg_publication p LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
   WHERE p.pubname = '{PUBLICATION}' AND (p.puballtables OR r.prrelid IS NOT NULL))"""
@@ -50,7 +51,7 @@ _OPEN_TRANSACTIONS = tuple(kind for kind in OBJECT_KINDS if kind.id in ("open-tr
 
 
 class SubscriptionStart(NamedTuple):
-    """The position where the other server has to begin, and the databases that it has to subscribe to."""
+    """This is the WAL position at which the subscriber's subscriptions begin, and the databases that need one."""
 
     position: Lsn
     databases: tuple[str, ...]
@@ -68,16 +69,22 @@ def publish(connect: Connect, clock: Clock, until: Instant) -> None:
     open transactions.
     """
     unpublish(connect, until)
-    published = False
-    for name in (*sessions.databases(connect, until), ""):
-        with connect(name) as conn:
-            # The default database comes once more at the end, and is published then if no database has data.
-            needs_publication = bool(conn.rows(HAS_DATA, None, until)) if name else not published
-            if needs_publication:
-                conn.rows(f"SET statement_timeout = '{_STATEMENT_TIMEOUT}s'", None, until)
-                _create_publication(conn, clock, until)
-                _create_slot(conn, str(conn.row("SELECT current_database()", None, until)[0]), connect, until)
-                published = True
+    is_any_published = False
+    for database in sessions.databases(connect, until):
+        with connect(database) as conn:
+            if conn.rows(HAS_DATA, None, until):
+                _publish_database(conn, connect, clock, until)
+                is_any_published = True
+    with connect("") as conn:  # the default database
+        if not is_any_published:
+            _publish_database(conn, connect, clock, until)
+
+
+def _publish_database(conn: Connection, connect: Connect, clock: Clock, until: Instant) -> None:
+    conn.rows(f"SET statement_timeout = '{_STATEMENT_TIMEOUT}s'", None, until)
+    _create_publication(conn, clock, until)
+    database = str(conn.row("SELECT current_database()", None, until)[0])
+    _create_slot(conn, database, connect, until)
 
 
 def choose_start(connect: Connect, until: Instant) -> SubscriptionStart:
@@ -113,10 +120,13 @@ def drop_physical_slots(conn: Connection, until: Instant) -> None:
         _drop_slot(conn, str(slot), until)
 
 
-def drop_unpublished(connect: Connect, published: SubscriptionStart, until: Instant) -> None:
-    """Drops a copy's tables that were made after the publication, as no change would reach them. Raises ServerError."""
+def drop_unpublished(connect: Connect, subscription_start: SubscriptionStart, until: Instant) -> None:
+    """Drops the tables that were created after the publication, as no change would reach them. Raises ServerError.
+
+    `connect` opens sessions on the promoted standby, which is about to be upgraded.
+    """
     for name, conn in sessions.in_each_database(connect, until):
-        is_done_already = name in published.databases and not conn.rows(_PUBLICATION_EXISTS, None, until)
+        is_done_already = name in subscription_start.databases and not conn.rows(_PUBLICATION_EXISTS, None, until)
         if is_done_already:  # an earlier attempt has dropped the publication, after the tables
             continue
         for (table,) in conn.rows(_UNPUBLISHED_TABLES, None, until):
@@ -124,7 +134,7 @@ def drop_unpublished(connect: Connect, published: SubscriptionStart, until: Inst
 
 
 def terminate_clients(conn: Connection, until: Instant) -> None:
-    """Ends every session except those of agents, and waits for that: one may still commit. Raises ServerError."""
+    """Terminates all sessions but pgctl's, and waits until they are gone: until then one may commit. Raises ServerError."""
     pids = [pid for pid, _ in conn.rows(_END_CLIENTS, None, until)]
     while pids and conn.rows(_LIVE_SESSIONS, [pids], until):
         conn.rows("SELECT pg_sleep(0.002)", None, until)
@@ -132,29 +142,36 @@ def terminate_clients(conn: Connection, until: Instant) -> None:
 
 def confirmed_lsn(conn: Connection, until: Instant) -> Lsn | None:
     """Returns the position up to which the subscriber has flushed all commits; None without a slot. Raises ServerError."""
-    ((found,),) = conn.rows(_CONFIRMED_LSN, [SLOT_PREFIX], until)
-    return lsns.parse(found) if found else None
+    ((lsn_text,),) = conn.rows(_CONFIRMED_LSN, [SLOT_PREFIX], until)
+    return lsns.parse(lsn_text) if lsn_text else None
 
 
 def _create_publication(conn: Connection, clock: Clock, until: Instant) -> None:
-    """Adds one table in each transaction, so that it cannot deadlock with a client."""
+    """Creates the publication of the session's database. Raises ServerError if a table has no replica identity.
+
+    Each table is added in a transaction of its own, which cannot deadlock with a client.
+    """
     conn.rows(f"CREATE PUBLICATION {PUBLICATION}", None, until)
-    tables: dict[str, bool] = dict(conn.rows(_TABLES_AND_IDENTITY, None, until))
-    for table in filter(tables.get, tables):
+    has_identity: dict[str, bool] = dict(conn.rows(_TABLES_AND_IDENTITY, None, until))
+    publishable_tables = [table for table in has_identity if has_identity[table]]
+    keyless_tables = {table for table in has_identity if not has_identity[table]}
+    for table in publishable_tables:
         try:
-            with ignoring_sqlstates(_UNDEFINED_TABLE):
+            with ignoring_sqlstates(_UNDEFINED_TABLE):  # a client has dropped the table meanwhile
                 conn.rows(f"ALTER PUBLICATION {PUBLICATION} ADD TABLE ONLY {table}", None, until)
         except QueryFailed as error:
             hint = "If DDL or VACUUM holds a lock on it, try again after that."
             raise ServerError(f"the table {table} could not be published", detail=str(error), hint=hint) from error
-    if keyless := {table for table, identified in tables.items() if not identified}:
-        sessions.retry(clock, partial(_require_dropped, conn, keyless, until))
+    if keyless_tables:  # they may be staging tables, which the application soon drops
+        sessions.retry(clock, partial(_require_dropped, conn, keyless_tables, until))
 
 
-def _require_dropped(conn: Connection, keyless: set[str], until: Instant) -> None:
+def _require_dropped(conn: Connection, keyless_tables: set[str], until: Instant) -> None:
     """Raises ServerError if one of these tables without a replica identity still exists, and is not published."""
-    if left := sorted(keyless & {str(table) for (table,) in conn.rows(_UNPUBLISHED_TABLES, None, until)}):
-        raise ServerError("tables have no replica identity", detail=show_names(left), hint="Run `pgctl upgrade --check`.")
+    if remaining := sorted(keyless_tables & {str(table) for (table,) in conn.rows(_UNPUBLISHED_TABLES, None, until)}):
+        raise ServerError(
+            "tables have no replica identity", detail=show_names(remaining), hint="Run `pgctl upgrade --check`."
+        )
 
 
 def _create_slot(conn: Connection, database: str, connect: Connect, until: Instant) -> None:
@@ -173,7 +190,7 @@ def _create_slot(conn: Connection, database: str, connect: Connect, until: Insta
 
 
 def _drop_slot(conn: Connection, slot: str, until: Instant) -> None:
-    """Tries until `until`, as the slot's consumer may reconnect at once."""
+    """Terminates the slot's consumer and drops the slot. It retries until the deadline, as the consumer may reconnect."""
     while True:
         with ignoring_sqlstates(_OBJECT_IN_USE):
             conn.rows(_END_CONSUMER, [slot], until)

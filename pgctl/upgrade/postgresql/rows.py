@@ -1,8 +1,10 @@
-"""Compares a table on two servers: a small one in full, a large one by its latest rows and its row count.
+"""This module compares a table on two servers: a small one in full, a large one by its latest rows and its row count.
 
-Counting a large table takes long, and clients would have to wait. So it is counted while they still write. The subscriber
-lags then, so the counts may differ by the number of rows written meanwhile. The statistics that give it come late, so it
-may include those of the moments before.
+`serving` is a session on the primary that clients use, and `following` one on its subscriber.
+
+Counting a large table takes too long for clients to wait, so it is counted while they still write. The two counts may then
+differ by the number of rows that were inserted or deleted in between. That number comes from the cumulative statistics.
+Sessions report those with a delay, so it may also include the writes of the moments before.
 """
 
 from collections.abc import Callable
@@ -19,7 +21,7 @@ _STATISTICS_DELAY = 2.0
 """Seconds until the statistics include all writes, as sessions report them with a delay."""
 _POLL_INTERVAL = Seconds(0.1)
 DIGEST = "SELECT count(*), sum(hashtextextended(ROW(t.*)::text, 0)) FROM {} t"
-"""A bare `t` would mean the column, in a table that has one of that name."""
+"""Returns a digest of all rows of a relation. It says `ROW(t.*)`, as a bare `t` would mean a column of that name."""
 
 _TABLES = """
 SELECT c.oid::regclass::text, pg_relation_size(c.oid),
@@ -37,11 +39,12 @@ SELECT CASE WHEN current_setting('track_counts')::bool
 
 
 class Table(NamedTuple):
-    """`latest` is the ORDER BY list for a sample of the latest rows; empty without a primary key."""
+    """This is a table to compare, with its size."""
 
     name: str
     bytes: int
     latest_first: str
+    """The ORDER BY list that sorts the table by its primary key, descending; empty without a primary key."""
 
     @property
     def is_large(self) -> bool:
@@ -51,7 +54,7 @@ class Table(NamedTuple):
 
 def tables(conn: Connection, until: Instant) -> tuple[Table, ...]:
     """Returns all tables whose changes are replicated. Raises ServerError."""
-    return tuple(Table(name, size, latest or "") for name, size, latest in conn.rows(_TABLES, None, until))
+    return tuple(Table(name, size, latest_first or "") for name, size, latest_first in conn.rows(_TABLES, None, until))
 
 
 def digest(conn: Connection, table: Table, until: Instant) -> tuple[object, ...]:
@@ -59,12 +62,12 @@ def digest(conn: Connection, table: Table, until: Instant) -> tuple[object, ...]
 
     Of a large table it covers only the latest rows, and none if the table has no primary key.
     """
-    rows = f"ONLY {table.name}"
+    relation = f"ONLY {table.name}"
     if table.is_large:
         if not table.latest_first:
             return ()
-        rows = f"(SELECT * FROM {rows} ORDER BY {table.latest_first} LIMIT {_SAMPLE_ROWS})"
-    return conn.row(DIGEST.format(rows), None, until)
+        relation = f"(SELECT * FROM {relation} ORDER BY {table.latest_first} LIMIT {_SAMPLE_ROWS})"
+    return conn.row(DIGEST.format(relation), None, until)
 
 
 def row_counts_agree(
@@ -79,14 +82,14 @@ def row_counts_agree(
 
     Reads the whole table. `wait_for_changes` returns once `following` has all that is committed by then. Raises ServerError.
     """
-    before = _rows_written(serving, table, until)
-    if before is None:
+    written_before = _rows_written(serving, table, until)
+    if written_before is None:  # without statistics any difference may be due to writes
         return True
-    count = _count_rows(serving, table, until)
+    serving_count = _count_rows(serving, table, until)
     wait_for_changes()
-    difference = abs(count - _count_rows(following, table, until))
+    difference = abs(serving_count - _count_rows(following, table, until))
     deadline = clock.now() + _STATISTICS_DELAY
-    while difference > (_rows_written(serving, table, until) or 0) - before:
+    while difference > (_rows_written(serving, table, until) or 0) - written_before:
         if clock.now() > deadline:
             return False
         clock.sleep(_POLL_INTERVAL)
@@ -99,8 +102,8 @@ def _count_rows(conn: Connection, table: Table, until: Instant) -> int:
 
 def _rows_written(conn: Connection, table: Table, until: Instant) -> int | None:
     """Returns how many rows clients have inserted and deleted so far; None if track_counts is off."""
-    found = conn.row(_ROWS_WRITTEN, [table.name], until)[0]
-    return None if found is None else int(found)
+    count = conn.row(_ROWS_WRITTEN, [table.name], until)[0]
+    return None if count is None else int(count)
 
 
 def differing_tables(

@@ -1,4 +1,7 @@
-"""Superuser sessions in each database of a server that takes part in an upgrade."""
+"""This module opens superuser sessions in the databases of a server that takes part in an upgrade.
+
+It also has the helpers for checks that run in such sessions.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack
@@ -55,13 +58,16 @@ def in_each_database(connect: Connect, until: Instant) -> Iterator[tuple[str, Co
 def require_no_objects(
     kinds: Iterable[ObjectKind], sessions: Iterable[tuple[str, Connection]], until: Instant, why: str, *, seconds: int = 0
 ) -> None:
-    """Raises ServerError if a database has an object of one of these kinds. Short-lived objects may last `seconds`."""
+    """Raises ServerError if a database has an object of one of these kinds. `why` ends the error's message.
+
+    Prepared transactions count only once they are `seconds` old.
+    """
     for database, session in sessions:
         for kind in kinds:
-            if found := [str(name) for name, _ in session.rows(kind.query(seconds), None, until)]:
-                remedy = kind.remedy.format(kind.fix(found[0]).statement)
+            if names := [str(name) for name, _ in session.rows(kind.query(seconds), None, until)]:
+                remedy = kind.remedy.format(kind.fix(names[0]).statement)
                 hint = f"{remedy[0].upper()}{remedy[1:]}. Then try again."
-                raise ServerError(f"{database} has {kind.description}, {why}", detail=show_names(found), hint=hint)
+                raise ServerError(f"{database} has {kind.description}, {why}", detail=show_names(names), hint=hint)
 
 
 def retry(clock: Clock, check: Callable[[], object]) -> None:

@@ -14,12 +14,11 @@ from pgctl.upgrade.postgresql import publisher, sessions
 from pgctl.upgrade.postgresql.publisher import SubscriptionStart
 from pgctl.upgrade.postgresql.sessions import Connect
 
-_SUBSCRIPTIONS = (
-    "SELECT subname FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
-)
+_IN_THIS_DATABASE = "FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
+_SUBSCRIPTIONS = f"SELECT subname {_IN_THIS_DATABASE}"
 _UPGRADE_SUBSCRIPTION = f"{_SUBSCRIPTIONS} AND subname = '{SUBSCRIPTION}'"
-_IS_ENABLED = _UPGRADE_SUBSCRIPTION.replace("subname FROM", "subenabled FROM")
-_SUBSCRIPTION_OID = _UPGRADE_SUBSCRIPTION.replace("subname FROM", "oid FROM")
+_IS_ENABLED = f"SELECT subenabled {_IN_THIS_DATABASE} AND subname = '{SUBSCRIPTION}'"
+_SUBSCRIPTION_OID = f"SELECT oid {_IN_THIS_DATABASE} AND subname = '{SUBSCRIPTION}'"
 _ADVANCE_ORIGIN = f"SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM ({_SUBSCRIPTION_OID}) s"
 _DROP_SLOTS = """SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 WHERE NOT temporary AND coalesce(database, current_database()) = current_database()"""
@@ -42,27 +41,31 @@ def drop_inherited(connect: Connect, until: Instant) -> None:
             conn.rows(f"ROLLBACK PREPARED {transaction}", None, until)
 
 
-def subscribe(connect: Connect, conninfo: Callable[[str], str], published: SubscriptionStart, until: Instant) -> None:
-    """Follows each published database from the position on.
+def subscribe(
+    connect: Connect, conninfo: Callable[[str], str], subscription_start: SubscriptionStart, until: Instant
+) -> None:
+    """Creates and enables a subscription in each published database, which begins at the given WAL position.
 
     May be repeated: a subscription then continues with the current connection string, whose password may be new. `conninfo`
     gives the connection string for a database. Raises ServerError.
     """
-    for name in published.databases:
-        with connect(name) as conn:
-            enabled = conn.rows(_IS_ENABLED, None, until)
-            conn.keep_unlogged(until)  # there is a password in it
-            if enabled:
-                conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} CONNECTION %s", [conninfo(name)], until)
+    for database in subscription_start.databases:
+        with connect(database) as conn:
+            enabled_rows = conn.rows(_IS_ENABLED, None, until)
+            conn.keep_unlogged(until)  # the connection string has a password, which the server must not log
+            is_subscribed = bool(enabled_rows)
+            is_enabled = enabled_rows == [(True,)]
+            if is_subscribed:
+                conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} CONNECTION %s", [conninfo(database)], until)
             else:
                 conn.rows(
                     f"CREATE SUBSCRIPTION {SUBSCRIPTION} CONNECTION %s PUBLICATION {publisher.PUBLICATION} "
                     "WITH (enabled = false, create_slot = false, copy_data = false, slot_name = %s)",
-                    [conninfo(name), publisher.slot_name(name)],
+                    [conninfo(database), publisher.slot_name(database)],
                     until,
                 )
-            if enabled != [(True,)]:
-                conn.rows(_ADVANCE_ORIGIN, [lsns.show(published.position)], until)
+            if not is_enabled:
+                conn.rows(_ADVANCE_ORIGIN, [lsns.show(subscription_start.position)], until)
                 conn.rows(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE", None, until)
 
 

@@ -1,8 +1,11 @@
-"""Tests an upgrade while the primary serves: runs `pg_upgrade --check`, and restores the schema into the new version.
+"""This module tests an upgrade while the primary serves: it runs `pg_upgrade --check`, and restores the schema as a trial.
 
-The second test finds DDL at which pg_upgrade would fail halfway. Both only read from the running server. The schema
-is dumped and restored as pg_upgrade does it, except for tablespaces and passwords. The target is an empty server on a socket
-that other users cannot reach. Source: PostgreSQL 18, pg_upgrade (dump.c, server.c).
+The restore finds DDL at which pg_upgrade would fail halfway. The schema is dumped and restored as pg_upgrade does it, except
+for tablespaces and passwords. Both tests only read from the running server.
+
+`old` is the running server. `new` has the binaries of the new version, and `empty` is a temporary, empty cluster of that
+version, on a socket that other users cannot reach. `owner` is the bootstrap superuser. Source: PostgreSQL 18, pg_upgrade
+(dump.c, server.c).
 """
 
 import logging
@@ -43,15 +46,17 @@ FROM pg_class WHERE relkind IN ('r', 'p')"""
 """pg_dump locks all tables of a database at once, which must leave enough locks for clients."""
 _IN_EVERY_CLUSTER = ("postgres", "template1")
 _TOC_ENTRY = re.compile(r"from TOC entry \d+; \d+ \d+ (.*) \S+$")
+"""Finds the object in a line such as `pg_restore: from TOC entry 215; 1259 16385 TABLE t postgres`."""
 _STATEMENT_ERROR = re.compile(r"(?:could not execute query: |^psql:.*)ERROR:  (.*)")
+"""Finds the server's message in a line in which pg_restore or psql reports a failed statement."""
 
 
 def add_trial_results(
     report: HostReport, old: Instance, new: Instance, major: int, preload: str, conn: Connection, until: Instant
 ) -> HostReport:
-    """Adds what pg_upgrade objects to, and what it would fail at. `conn` is a session on the running primary.
+    """Runs both tests, and returns the report with their results. `conn` is a session on the running primary.
 
-    `preload`: shared_preload_libraries, without which some libraries refuse to be loaded at all.
+    `preload` is the value of shared_preload_libraries, because some libraries cannot be loaded in any other way.
     """
     try:
         require_socket(old)
@@ -59,9 +64,8 @@ def add_trial_results(
             settings = {"shared_preload_libraries": preload} if preload else {}
             owner = empty_data.make(empty, major, settings, conn, until)
             report = replace(report, pg_upgrade=run_check(old, empty, owner, until))
-            restore_until = Instant(
-                until - _RESERVED_FOR_REPORT
-            )  # with very many tables, give up this test and keep the rest
+            # With very many tables the restore runs out of time. The other results must still be reported then.
+            restore_until = Instant(until - _RESERVED_FOR_REPORT)
             return replace(report, refused=rejected_ddl(old, empty, owner, conn, restore_until))
     except ServerError as error:
         return replace(report, not_run=error.failure)
@@ -80,19 +84,19 @@ def run_check(old: Instance, empty: Instance, owner: str, until: Instant) -> str
     """Runs `pg_upgrade --check`, and returns its errors. `empty`, a cluster of the new version, stays empty."""
     port = listening.read(old).port
     with login.files_for([("*", port)], old.section.superuser) as environment:
-        done = run_pg_upgrade(old, empty, owner, ["--check", f"--old-port={port}"], until, environment)
-    return "" if done.ok else explain_failure(done.lines, empty.data_dir.parent)
+        result = run_pg_upgrade(old, empty, owner, ["--check", f"--old-port={port}"], until, environment)
+    return "" if result.ok else explain_failure(result.lines, empty.data_dir.parent)
 
 
 def run_pg_upgrade(
-    old: Instance, new: Instance, owner: str, words: Sequence[str], until: Instant | None, variables: Mapping[str, str]
+    old: Instance, new: Instance, owner: str, options: Sequence[str], until: Instant | None, variables: Mapping[str, str]
 ) -> Finished:
     """Runs pg_upgrade from `old` to `new`, in the parent directory of the new data. Raises ServerError."""
-    programs = (f"--old-bindir={old.section.bin_dir}", f"--new-bindir={new.section.bin_dir}")
-    data = (f"--old-datadir={old.data_dir.resolve()}", f"--new-datadir={new.data_dir}")
-    with socket_directory() as sockets:
+    bin_dirs = (f"--old-bindir={old.section.bin_dir}", f"--new-bindir={new.section.bin_dir}")
+    data_dirs = (f"--old-datadir={old.data_dir.resolve()}", f"--new-datadir={new.data_dir}")
+    with socket_directory() as socket_dir:
         return new.run(
-            ["pg_upgrade", *programs, *data, f"--username={owner}", f"--socketdir={sockets}", *words],
+            ["pg_upgrade", *bin_dirs, *data_dirs, f"--username={owner}", f"--socketdir={socket_dir}", *options],
             until,
             variables={**variables, **_session_environment(old)},
             on_line=lambda line: log.debug("pg_upgrade: %s", line.strip()),
@@ -102,12 +106,12 @@ def run_pg_upgrade(
 
 
 def _session_environment(old: Instance) -> dict[str, str]:
-    """The environment in which the settings of a database or role do not hinder PostgreSQL's programs."""
+    """Returns the environment that keeps the settings of a database or role from hindering PostgreSQL's programs."""
     return {"PGOPTIONS": own_sessions.options(files.known_major(old.data_dir))}
 
 
 def socket_directory() -> tempfile.TemporaryDirectory[str]:
-    """A private temporary directory for sockets, whose paths are limited to 107 bytes."""
+    """Returns a private temporary directory with a short path, because the path of a socket is limited to 107 bytes."""
     return tempfile.TemporaryDirectory(prefix="pgctl-", ignore_cleanup_errors=True)
 
 
@@ -118,13 +122,13 @@ def private_server(instance: Instance, directory: str, port: int, until: Instant
     It runs without fsync, so sync its data afterwards. `directory` holds its socket and its log. Raises ServerError.
     """
     options = f"-p {port} {_PRIVATE_SERVER_OPTIONS.format(directory)}"
-    log = f"{directory}/server.log"
+    log_file = f"{directory}/server.log"
     try:
-        words = ["start", "--wait", f"--pgdata={instance.data_dir}", f"--log={log}", f"--options={options}"]
-        done = instance.run(["pg_ctl", *words], until, cancelled=instance.cancelled)
-        if not done.ok:
-            logged = (files.read_text(Path(log)) or "").splitlines()
-            raise ServerError("a private server did not start", detail=quoting.failure_summary(logged or done.lines))
+        arguments = ["start", "--wait", f"--pgdata={instance.data_dir}", f"--log={log_file}", f"--options={options}"]
+        result = instance.run(["pg_ctl", *arguments], until, cancelled=instance.cancelled)
+        if not result.ok:
+            log_lines = (files.read_text(Path(log_file)) or "").splitlines()
+            raise ServerError("a private server did not start", detail=quoting.failure_summary(log_lines or result.lines))
         yield
     finally:
         # Stop it even after a cancellation or the deadline.
@@ -145,25 +149,31 @@ def temporary_instance(new: Instance) -> Iterator[Instance]:
             postmasters.kill_tree(empty, postmasters.find(empty))
 
 
-def explain_failure(lines: Sequence[str], scratch: Path) -> str:
-    """Returns the output of pg_upgrade's last check, which is the failed one, with the content of each file that it names.
+def explain_failure(lines: Sequence[str], work_dir: Path) -> str:
+    """Returns why pg_upgrade has failed, from the `lines` of its output and from the files in `work_dir` that those name.
 
-    If a later step failed, returns the errors in that step's log instead.
+    If a step after the checks has failed, these are the errors in that step's log. Otherwise it is the output of the last
+    check, which is the failed one.
     """
-    logs = re.findall(rf'"({re.escape(str(scratch))}[^"]*\.log)"', "".join(lines))
-    if logs and (
-        errors := [line for line in (files.read_text(Path(logs[-1])) or "").splitlines() if _ERROR_LINE.search(line)]
-    ):
-        return "\n".join(errors[-_MAX_ERRORS:])
-    last_step = max((number for number, line in enumerate(lines) if line.startswith(("Checking", "Performing"))), default=0)
+    log_path = rf'"({re.escape(str(work_dir))}[^"]*\.log)"'  # as in: Consult the last few lines of "/dir/restore.log"
+    if log_files := re.findall(log_path, "".join(lines)):
+        log_lines = (files.read_text(Path(log_files[-1])) or "").splitlines()
+        if errors := [line for line in log_lines if _ERROR_LINE.search(line)]:
+            return "\n".join(errors[-_MAX_ERRORS:])
+    step_starts = [index for index, line in enumerate(lines) if line.startswith(("Checking", "Performing"))]
+    last_step_start = max(step_starts, default=0)
     explanation = []
-    for line in (" ".join(line.split()) for line in lines[last_step:]):
-        if line.startswith(str(scratch)):
-            listed = (files.read_text(Path(line)) or "").splitlines()
-            explanation += [" ".join(each.split()) for each in listed[:_MAX_LINES]]
+    for line in map(_squeeze_spaces, lines[last_step_start:]):
+        if line.startswith(str(work_dir)):  # the path of a file that lists the offending objects
+            objects = (files.read_text(Path(line)) or "").splitlines()
+            explanation += [_squeeze_spaces(name) for name in objects[:_MAX_LINES]]
         elif line and line != "Failure, exiting" and not line.endswith(" ok"):
             explanation.append(line)
     return "\n".join(explanation)
+
+
+def _squeeze_spaces(line: str) -> str:
+    return " ".join(line.split())
 
 
 @dataclass(slots=True)
@@ -172,7 +182,7 @@ class _RestoreErrors:
 
     entry: str
     refused: dict[str, str] = field(default_factory=dict)
-    """With the first reason for each."""
+    """Each object that could not be restored → the first error for it."""
 
     def read(self, line: str) -> None:
         if entry := _TOC_ENTRY.search(line):
@@ -190,47 +200,68 @@ def rejected_ddl(old: Instance, empty: Instance, owner: str, conn: Connection, u
 
     `conn` is a session on the running server. Raises ServerError if the schema could not be tried.
     """
-    scratch = empty.data_dir.parent
-    names = [str(name) for (name,) in conn.rows(sessions.DATABASES, None, until)]
+    scratch_dir = empty.data_dir.parent
+    databases = [str(database) for (database,) in conn.rows(sessions.DATABASES, None, until)]
     if conn.row(_TOO_MANY_TABLES, None, until)[0]:
         raise ServerError("there are too many tables to lock them while clients work", hint="Try the upgrade on a copy.")
-    source = listening.read(old)
-    dump = str(scratch / "definitions")
-    with login.files_for([("*", source.port)], old.section.superuser) as credentials:
-        on_old_server = {"PGHOST": str(source.socket_directory), "PGPORT": str(source.port), "PGUSER": owner, **credentials}
-        on_empty_server = {"PGHOST": str(scratch), "PGPORT": str(source.port), "PGUSER": owner, "PGDATABASE": "template1"}
+    old_address = listening.read(old)
+    dump_file = str(scratch_dir / "definitions")
+    with login.files_for([("*", old_address.port)], old.section.superuser) as credentials:
+        on_old_server = {
+            "PGHOST": str(old_address.socket_directory),
+            "PGPORT": str(old_address.port),
+            "PGUSER": owner,
+            **credentials,
+        }
+        on_empty_server = {
+            "PGHOST": str(scratch_dir),
+            "PGPORT": str(old_address.port),
+            "PGUSER": owner,
+            "PGDATABASE": "template1",
+        }
 
-        def call(variables: Mapping[str, str], program: str, *options: str, errors: _RestoreErrors | None = None) -> None:
-            done = empty.run(
+        def run_program(
+            variables: Mapping[str, str], program: str, *options: str, errors: _RestoreErrors | None = None
+        ) -> None:
+            result = empty.run(
                 [program, *options],
                 until,
                 variables={**variables, **_session_environment(old)},
                 on_line=errors.read if errors else run.ignore,
                 cancelled=empty.cancelled,
-                cwd=scratch,
+                cwd=scratch_dir,
             )
-            if not done.ok and not (errors and errors.refused):
-                raise ServerError(f"{program} failed", detail=done.quote)
+            has_rejected_ddl = errors is not None and bool(errors.refused)
+            if not result.ok and not has_rejected_ddl:
+                raise ServerError(f"{program} failed", detail=result.quote)
 
-        with private_server(empty, str(scratch), source.port, until):
-            options = ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={dump}")
+        with private_server(empty, str(scratch_dir), old_address.port, until):
+            options = ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={dump_file}")
             errors = _RestoreErrors("roles")
-            call(on_old_server, "pg_dumpall", "--roles-only", "--no-role-passwords", *options)
-            call(on_empty_server, "psql", "--no-psqlrc", "--quiet", f"--file={dump}", errors=errors)
+            run_program(on_old_server, "pg_dumpall", "--roles-only", "--no-role-passwords", *options)
+            run_program(on_empty_server, "psql", "--no-psqlrc", "--quiet", f"--file={dump_file}", errors=errors)
             rejected = [f"{entry}: {why}" for entry, why in errors.refused.items()]
-            for name in names:
-                errors = _RestoreErrors(f"DATABASE {name}")
-                call(
-                    on_old_server | {"PGDATABASE": name},
+            for database in databases:
+                errors = _RestoreErrors(f"DATABASE {database}")
+                run_program(
+                    on_old_server | {"PGDATABASE": database},
                     "pg_dump",
                     "--schema-only",
                     "--no-blobs",
                     "--format=custom",
                     *options,
                 )
-                column_marks.remove_from_dump(Path(dump))  # a check of their own says which method they prevent
-                create = ("--clean", "--create") if name in _IN_EVERY_CLUSTER else ("--create",)
-                maintenance = "postgres" if name == "template1" else "template1"
-                call(on_empty_server, "pg_restore", "--verbose", *create, f"--dbname={maintenance}", dump, errors=errors)
-                rejected += [f"{entry} in {name}: {why}" for entry, why in errors.refused.items()]
+                column_marks.remove_from_dump(Path(dump_file))  # a separate check reports the marks
+                create_options = ("--clean", "--create") if database in _IN_EVERY_CLUSTER else ("--create",)
+                maintenance_database = "postgres" if database == "template1" else "template1"
+                run_program(
+                    on_empty_server,
+                    "pg_restore",
+                    "--verbose",
+                    *create_options,
+                    f"--dbname={maintenance_database}",
+                    dump_file,
+                    errors=errors,
+                )
+                rejected += [f"{entry} in {database}: {why}" for entry, why in errors.refused.items()]
     return tuple(rejected[:_MAX_LINES])

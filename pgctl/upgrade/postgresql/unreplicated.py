@@ -1,7 +1,7 @@
-"""Copies what logical replication does not: passwords, transaction ids, sequences, and the content of materialized views.
+"""This module copies what logical replication omits: passwords, transaction ids, sequences, and materialized views.
 
-It serves both the upgrade and the rollback. `serving` holds a session for each database of the serving server, and
-`following` the same for the subscriber that will be the primary.
+It is used for both the upgrade and the rollback. `serving` holds a session in each database of the primary that clients use.
+`following` holds the same for the subscriber, which is about to become the primary.
 """
 
 from collections.abc import Mapping
@@ -16,36 +16,46 @@ from pgctl.upgrade.postgresql import rows
 from pgctl.upgrade.postgresql.rows import Table
 
 Sessions = Mapping[str, Connection]
+"""Database → a session in it."""
 
 
 class ViewStamp(NamedTuple):
-    """A value that changes with each refresh of a view, which makes a new file or, with CONCURRENTLY, changes rows."""
+    """This value changes with each refresh of a materialized view.
+
+    A plain refresh gives the view a new file. A refresh with CONCURRENTLY changes its rows instead.
+    """
 
     populated: bool
-    file: int
-    changes: int
-    rows: tuple[object, ...]
-    """A digest of a small view."""
+    filenode: int
+    rows_changed: int
+    digest: tuple[object, ...]
+    """The digest of the view's rows; empty if the view is large or not populated."""
 
 
 ViewStamps = Mapping[str, Mapping[str, ViewStamp]]
-"""The materialized views of each database."""
+"""Database → materialized view → its stamp."""
 
 
 def copy_while_writable(serving: Sessions, following: Sessions, until: Instant) -> ViewStamps:
-    """Does the slow part while clients still write. Pass its result to `copy_after_writes_stop`. Raises ServerError."""
+    """Does the slow part of the copying while clients still write. Raises ServerError.
+
+    Returns the stamps of the materialized views, by which `copy_after_writes_stop` finds those that were refreshed since.
+    """
     _copy_passwords(serving, following, until)
     views = _refresh_differing_views(serving, following, until)
     _advance_transaction_ids(serving, following, until)
     return views
 
 
-def copy_after_writes_stop(serving: Sessions, following: Sessions, until: Instant, views: ViewStamps) -> None:
-    """Carries over the rest, once writes have stopped and the following server has all rows. Raises ServerError."""
+def copy_after_writes_stop(serving: Sessions, following: Sessions, until: Instant, earlier_stamps: ViewStamps) -> None:
+    """Copies the sequences, and whatever has changed since `copy_while_writable`. Raises ServerError.
+
+    Call it once writes have stopped, and the following server has all rows.
+    """
     _copy_passwords(serving, following, until)
     for database, session in following.items():
         for name, stamp in _view_stamps(serving[database], until).items():
-            if views[database].get(name) != stamp:
+            if earlier_stamps[database].get(name) != stamp:
                 _refresh_view(session, name, stamp.populated, until)
     copy_sequences(serving, following, until)
     _advance_transaction_ids(serving, following, until)
@@ -55,32 +65,39 @@ _PASSWORDS = "SELECT rolname, rolpassword FROM pg_authid WHERE rolname !~ '^pg_'
 
 
 def _copy_passwords(serving: Sessions, following: Sessions, until: Instant) -> None:
-    """Copies the stored hashes. Other changes of roles are schema changes."""
+    """Copies the password hashes that differ. Any other change of a role counts as a schema change."""
     (source, *_) = serving.values()
     (target, *_) = following.values()
-    known: dict[str, str | None] = dict(target.rows(_PASSWORDS, None, until))
-    changed = {name: stored for name, stored in source.rows(_PASSWORDS, None, until) if known.get(name, stored) != stored}
-    if changed:
-        target.keep_unlogged(until)
-    for name, stored in changed.items():
-        target.rows(f"ALTER ROLE {quoted(name).replace('%', '%%')} PASSWORD %s", [stored], until)
+    target_hashes: dict[str, str | None] = dict(target.rows(_PASSWORDS, None, until))
+    changed_hashes = {
+        role: password_hash
+        for role, password_hash in source.rows(_PASSWORDS, None, until)
+        if role in target_hashes and target_hashes[role] != password_hash
+    }
+    if changed_hashes:
+        target.keep_unlogged(until)  # the hashes must not appear in the server log
+    for role, password_hash in changed_hashes.items():
+        target.rows(f"ALTER ROLE {quoted(role).replace('%', '%%')} PASSWORD %s", [password_hash], until)
 
 
 _NEXT_XID = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 _SPARE_XIDS = 1000
-"""Transaction ids for what the serving server does until it has stopped."""
+"""The serving server may use so many more transaction ids until it has stopped."""
 _XIDS_PER_STATEMENT = 100_000
 _CONSUME_XIDS = "DO $$ BEGIN FOR i IN 1..{} LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END $$"
 
 
 def _advance_transaction_ids(serving: Sessions, following: Sessions, until: Instant) -> None:
-    """Advances transaction ids past the serving server's, or programs that track changes by `xid8` would miss new ones."""
+    """Consumes transaction ids on the following server until it is ahead of the serving one.
+
+    Otherwise programs that track changes by `xid8` would miss the changes that follow the handover.
+    """
     (source, *_) = serving.values()
     (target, *_) = following.values()
-    goal = int(source.row(_NEXT_XID, None, until)[0]) + _SPARE_XIDS
+    goal_xid = int(source.row(_NEXT_XID, None, until)[0]) + _SPARE_XIDS
     target.rows("SET synchronous_commit = off", None, until)
-    while (missing := goal - int(target.row(_NEXT_XID, None, until)[0])) > 0:
-        target.rows(_CONSUME_XIDS.format(min(missing, _XIDS_PER_STATEMENT)), None, until)
+    while (missing_xids := goal_xid - int(target.row(_NEXT_XID, None, until)[0])) > 0:
+        target.rows(_CONSUME_XIDS.format(min(missing_xids, _XIDS_PER_STATEMENT)), None, until)
     target.rows("SET synchronous_commit = local", None, until)
 
 
@@ -96,8 +113,8 @@ def sequence_values(session: Connection, until: Instant) -> list[tuple[object, .
     """Returns the name, last_value and is_called of each sequence in the database."""
     names = session.rows(_SEQUENCES, None, until)
     values = list[tuple[object, ...]]()
-    for begin in range(0, len(names), _SEQUENCES_PER_QUERY):
-        batch = names[begin : begin + _SEQUENCES_PER_QUERY]
+    for offset in range(0, len(names), _SEQUENCES_PER_QUERY):
+        batch = names[offset : offset + _SEQUENCES_PER_QUERY]
         values += session.rows(
             " UNION ALL ".join(f"SELECT {literal}, last_value, is_called FROM {name}" for name, literal in batch),
             None,
@@ -122,8 +139,10 @@ FROM pg_sequence s JOIN (
 JOIN pg_attribute a ON (a.attrelid, a.attnum) = (u.relation, u.number) JOIN pg_class c ON c.oid = a.attrelid
 WHERE a.atttypid IN ('int2'::regtype, 'int4'::regtype, 'int8'::regtype) AND c.relkind IN ('r', 'p')
   AND c.relpersistence = 'p' AND NOT s.seqcycle"""
-_ADVANCE_SEQUENCE = """SELECT setval(seqrelid, used) FROM pg_sequence, {0} s, (SELECT {3}({2}) AS used FROM {1}) t
-WHERE seqrelid = %s::regclass AND used BETWEEN seqmin AND seqmax AND used {4} last_value"""
+"""Returns each sequence, the table and the integer column that use it, and whether the sequence ascends."""
+_ADVANCE_SEQUENCE = """SELECT setval(seqrelid, used) \
+FROM pg_sequence, {sequence} s, (SELECT {aggregate}({column}) AS used FROM {table}) t
+WHERE seqrelid = %s::regclass AND used BETWEEN seqmin AND seqmax AND used {comparison} last_value"""
 
 
 def advance_sequences(session: Connection, until: Instant) -> None:
@@ -131,7 +150,11 @@ def advance_sequences(session: Connection, until: Instant) -> None:
     for *names, ascending in session.rows(_COLUMNS_WITH_SEQUENCES, None, until):
         sequence, table, column = (name.replace("%", "%%") for name in names)
         aggregate, comparison = ("max", ">=") if ascending else ("min", "<=")
-        session.rows(_ADVANCE_SEQUENCE.format(sequence, table, column, aggregate, comparison), names[:1], until)
+        statement = _ADVANCE_SEQUENCE.format(
+            sequence=sequence, table=table, column=column, aggregate=aggregate, comparison=comparison
+        )
+        unescaped_sequence = names[0]
+        session.rows(statement, [unescaped_sequence], until)
 
 
 _UNLOGGED = f"SELECT string_agg('ONLY ' || c.oid::regclass, ', ') {USER_TABLES.format('u')}"
@@ -169,9 +192,9 @@ def _refresh_differing_views(serving: Sessions, following: Sessions, until: Inst
 
 def _view_stamps(conn: Connection, until: Instant) -> dict[str, ViewStamp]:
     stamps = {}
-    for name, size, populated, file, changes in conn.rows(_VIEWS, None, until):
-        content = rows.digest(conn, Table(name, size, ""), until) if populated else ()
-        stamps[str(name)] = ViewStamp(populated, file, changes, content)
+    for name, size, populated, filenode, rows_changed in conn.rows(_VIEWS, None, until):
+        digest = rows.digest(conn, Table(name, size, latest_first=""), until) if populated else ()
+        stamps[str(name)] = ViewStamp(populated, filenode, rows_changed, digest)
     return stamps
 
 
@@ -179,5 +202,7 @@ def _refresh_view(conn: Connection, name: str, populated: bool, until: Instant) 
     try:
         conn.rows(f"REFRESH MATERIALIZED VIEW {name} WITH {'' if populated else 'NO '}DATA", None, until)
     except ServerError as error:
-        what = f"the new content of the materialized view {name} could not be carried over"
-        raise ServerError(what, detail=str(error), hint="Do not refresh it during the upgrade; then try again.") from error
+        message = f"the new content of the materialized view {name} could not be carried over"
+        raise ServerError(
+            message, detail=str(error), hint="Do not refresh it during the upgrade; then try again."
+        ) from error

@@ -17,8 +17,9 @@ from pgctl.upgrade.objects import SUBSCRIPTION
 
 _POLL_INTERVAL = Seconds(1.0)
 _MAX_FAILED_POLLS = 10
+"""Replication counts as stopped once so many polls have found a database's apply worker missing or restarted."""
 _HEALTHY_AFTER = 3600.0
-"""Seconds that one worker must run to count as sound, if there is nothing for it to apply."""
+"""A worker with nothing to apply counts as healthy once the same process has run for so many seconds."""
 _ANSWER_WITHIN = Seconds(60.0)
 _WORKERS = f"""
 SELECT d.datname, w.pid, o.remote_lsn::text FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
@@ -31,29 +32,39 @@ WHERE backend_type = 'client backend' AND EXISTS (SELECT FROM pg_subscription WH
   AND NOT starts_with(application_name, 'pgctl ') AND (wait_event = 'SyncRep' OR pid IN (
     SELECT unnest(pg_blocking_pids(pid)) FROM pg_stat_activity WHERE wait_event_type = 'Lock'
       AND (starts_with(backend_type, 'logical replication') OR starts_with(application_name, 'pgctl '))))"""
-"""Ends clients that block the upgrade, as a standby ends those that block its replay, and those whose commit waits."""
+"""Terminates the clients that block an apply worker or pgctl, as a standby does with those that block its replay.
+
+It also terminates those that have written here. They are recognized by their commit, which waits for a synchronous standby
+that does not exist. Returns the role of each client, and whether it has written.
+"""
 
 
 class WorkerReading(NamedTuple):
-    """One database's apply worker. `strikes` counts the polls that missed it since a transaction was last applied."""
+    """This is what one poll has found of the apply worker of one database."""
 
     pid: int | None
+    """None while no worker runs."""
     applied_lsn: str | None
     since: float
+    """When this process was first seen."""
     failed_polls: int = 0
+    """So many polls have found the worker missing or restarted, since it was last healthy."""
 
-    def with_history(self, last: "WorkerReading") -> "WorkerReading":
-        """Returns this reading with the age and the strikes that follow from the `last` one."""
-        is_same_process = self.pid is not None and self.pid == last.pid
-        is_healthy = self.applied_lsn != last.applied_lsn or (is_same_process and self.since - last.since > _HEALTHY_AFTER)
-        since = last.since if is_same_process else self.since
-        strikes = last.failed_polls if is_same_process else last.failed_polls + 1
-        return self._replace(since=since, failed_polls=0 if is_healthy else strikes)
+    def with_history(self, previous: "WorkerReading") -> "WorkerReading":
+        """Returns this fresh reading with `since` and `failed_polls` continued from the `previous` one."""
+        is_same_process = self.pid is not None and self.pid == previous.pid
+        has_applied_more = self.applied_lsn != previous.applied_lsn
+        has_run_for_long = is_same_process and self.since - previous.since > _HEALTHY_AFTER
+        since = previous.since if is_same_process else self.since
+        if has_applied_more or has_run_for_long:
+            return self._replace(since=since, failed_polls=0)
+        failed_polls = previous.failed_polls if is_same_process else previous.failed_polls + 1
+        return self._replace(since=since, failed_polls=failed_polls)
 
 
 @dataclass
 class Watch:
-    """`conn` is a session on the server of `instance`."""
+    """This polls the subscriber of `instance` through the session `conn`, and remembers its apply workers between polls."""
 
     instance: Instance
     conn: Connection
@@ -69,14 +80,19 @@ class Watch:
         self._next_poll_at = now + _POLL_INTERVAL
         self._end_blocking_clients(until)
         readings = {
-            str(name): WorkerReading(pid, applied, now) for name, pid, applied in self.conn.rows(_WORKERS, None, until)
+            str(database): WorkerReading(pid, applied_lsn, now)
+            for database, pid, applied_lsn in self.conn.rows(_WORKERS, None, until)
         }
-        self._workers = {name: worker.with_history(self._workers.get(name, worker)) for name, worker in readings.items()}
-        if failing := [name for name, worker in self._workers.items() if worker.failed_polls >= _MAX_FAILED_POLLS]:
+        self._workers = {
+            database: worker.with_history(self._workers.get(database, worker)) for database, worker in readings.items()
+        }
+        if failing := [database for database, worker in self._workers.items() if worker.failed_polls >= _MAX_FAILED_POLLS]:
             raise replication_error(self.instance, f"logical replication has stopped in {', '.join(failing)}")
 
     def _end_blocking_clients(self, until: Instant) -> None:
-        if writers := sorted({str(role) for role, wrote, _ in self.conn.rows(_END_BLOCKING_CLIENTS, None, until) if wrote}):
+        """Terminates the clients that block replication or have written here. Raises ServerError for the latter."""
+        clients = self.conn.rows(_END_BLOCKING_CLIENTS, None, until)
+        if writers := sorted({str(role) for role, has_written, _ in clients if has_written}):
             raise ServerError(
                 "a client wrote to the server that only follows, and got no acknowledgement",
                 detail=f"as {', '.join(writers)}",
@@ -88,5 +104,5 @@ def replication_error(
     instance: Instance, message: str, hint: str = "The server log of the subscriber says why."
 ) -> ServerError:
     """Returns the error for failing apply workers. It quotes the server log if that says why, and else has `hint`."""
-    quoted = complaints.worker_error(Tail().read(instance))
-    return ServerError(message, detail=quoted) if quoted else ServerError(message, hint=hint)
+    logged_error = complaints.worker_error(Tail().read(instance))
+    return ServerError(message, detail=logged_error) if logged_error else ServerError(message, hint=hint)

@@ -1,46 +1,52 @@
-"""The members' parts in a live upgrade, as `pgctl` announces them and the leader's agent writes them into the plan. Pure."""
+"""This module decides which member does what in a live upgrade. It is pure.
+
+The command line uses it to announce the upgrade, and the leader's agent to write the plan.
+"""
 
 from collections.abc import Collection
 from typing import NamedTuple
 
 from pgctl.model.failover import sync_eligibility
-from pgctl.model.members.member import MemberName
+from pgctl.model.members.member import Member, MemberName
 from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 
 
 class Assignment(NamedTuple):
-    """`new_primary` gets the new version, and is the leader afterwards; `copies` clone it before the handover."""
+    """This says what the standbys do in a live upgrade."""
 
     new_primary: MemberName | None
+    """This standby gets the new version first, and is the leader afterwards. None if no standby is eligible."""
     copies: tuple[str, ...] = ()
+    """These standbys clone the new primary before the handover."""
 
 
 def assign(
-    cluster: Cluster, leader: str, with_space: Collection[str] = (), among: Collection[str] | None = None
+    cluster: Cluster, leader: str, with_space: Collection[str] = (), candidates: Collection[str] | None = None
 ) -> Assignment:
-    """Chooses the new primary, and the standbys that clone it. `with_space` have the disk space for a clone beside their
-    data.
+    """Chooses the new primary, and the standbys that clone it.
 
-    Only a member of `among` may be the new primary; None allows all. It must be eligible afterwards. One without that space
-    is preferred, because it needs none, and then one that no commit waits for. `new_primary` is None if no standby is
-    eligible.
+    `with_space` are the members that have the disk space for a clone beside their data. The new primary must be one of the
+    `candidates`, unless that is None, and must be eligible as a leader.
     """
     standbys = [member for member in cluster.members if member.name != leader and membership.is_streaming(member)]
-    allowed = [member for member in standbys if among is None or member.name in among]
+    allowed = [member for member in standbys if candidates is None or member.name in candidates]
     eligible = [member for member in allowed if not member.tags.nofailover and not member.problems]
     if not eligible:
         return Assignment(None)
-    new_primary = min(
-        eligible, key=lambda member: (member.name in with_space, cluster.sync.lists(member.name), member.name)
-    ).name
+
+    def rank(member: Member) -> tuple[bool, bool, str]:
+        """Prefers a member without space for a clone, as the new primary needs none; then one that is not synchronous."""
+        return member.name in with_space, cluster.sync.lists(member.name), member.name
+
+    new_primary = min(eligible, key=rank).name
     return Assignment(new_primary, standbys_able_to_clone(cluster, (leader, new_primary), with_space))
 
 
-def standbys_able_to_clone(cluster: Cluster, others: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
-    """Returns the streaming standbys with the disk space for a clone, except `others`: the present and the next leader."""
-    able = (member for member in cluster.members if member.name in with_space and member.name not in others)
-    return tuple(member.name for member in able if membership.is_streaming(member))
+def standbys_able_to_clone(cluster: Cluster, leaders: Collection[str], with_space: Collection[str]) -> tuple[str, ...]:
+    """Returns the streaming standbys with the disk space for a clone. `leaders`, the present and the next, are left out."""
+    candidates = (member for member in cluster.members if member.name in with_space and member.name not in leaders)
+    return tuple(member.name for member in candidates if membership.is_streaming(member))
 
 
 def strict_mode_blocker(cluster: Cluster, copies: Collection[str] = (), primary: str | None = None) -> str | None:
@@ -49,8 +55,8 @@ def strict_mode_blocker(cluster: Cluster, copies: Collection[str] = (), primary:
     In strict mode commits wait for a synchronous standby. `copies` are the members that have a clone before the handover.
     `primary` is the member that takes over, if any.
     """
-    strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
-    cloned = (member for member in cluster.members if member.name in copies)
-    if not strict or any(sync_eligibility.may_confirm(cluster, member, primary) for member in cloned):
+    is_strict = cluster.settings.synchronous and cluster.settings.synchronous_mode_strict
+    cloned_members = (member for member in cluster.members if member.name in copies)
+    if not is_strict or any(sync_eligibility.may_confirm(cluster, member, primary) for member in cloned_members):
         return None
     return "with synchronous_mode_strict writes would wait until a standby is cloned again"

@@ -1,4 +1,7 @@
-"""Facts about an upgrade to another major version, in place or live. `ha.facts.server` says how to add one."""
+"""These are the facts that the rules of a major upgrade test. `ha.facts.server` says how to add one.
+
+Each fact has one sentence for when it holds, and one for when it does not. `upgrade` is the plan of the upgrade in the DCS.
+"""
 
 from pgctl.ha.failover import failover_requests
 from pgctl.ha.situation import Situation, situation
@@ -11,6 +14,7 @@ from pgctl.upgrade.rules.jobs import CopyUpgrade, HandOverUpgrade
 
 
 def show_plan(view: ReadView) -> str:
+    """Returns the state of the last upgrade, as a detail for a fact that does not hold."""
     upgrade = view.cluster.upgrade
     if not upgrade.to:
         return "none was ever requested"
@@ -122,9 +126,10 @@ def keeps_former_version(view: ReadView) -> bool:
     show_plan,
 )
 def upgrade_needs_a_step(view: ReadView) -> bool:
-    """A switchover does not wait until what an upgrade has left is removed: the next leader does that."""
+    """A mere cleanup after an upgrade does not delay a switchover that is due, because the next leader can do it too."""
     upgrade = view.cluster.upgrade
-    if upgrade.open and not (upgrade.revocable and upgrade.fault):
+    is_being_given_up = upgrade.revocable and upgrade.fault != ""
+    if upgrade.open and not is_being_given_up:
         return True
     needs_cleanup = (
         upgrade.open or rollback.needs_ending(view) or rollback.is_stalled(view) or in_place.has_unused_prepared_data(view)

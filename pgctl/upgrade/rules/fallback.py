@@ -1,11 +1,13 @@
-"""The fallback to the former version, when the member that a live upgrade has handed over to is lost. Pure.
+"""A *fallback* returns the cluster to the former version when the new primary of a live upgrade is lost. This is pure.
+
+Before the new primary may accept writes, it *claims* its data: it sets `claimed` in the plan of the upgrade in the DCS.
 
 Invariant. A fallback loses no acknowledged write, unless an operator has asked for it.
 
 Proof. The former leader stopped with every commit. The new primary accepts writes only with the leader lock, and claims its
-data in the plan before it acquires that. The former leader falls back by itself only from a plan without that claim. Both
-writes are conditional, so the DCS refuses one of them. The fallback reverses the plan, which makes the former version's data
-authoritative in one write. The other members then leave the promotion to the former leader, which has the most WAL.
+data before it acquires that lock. The former leader falls back by itself only from a plan without that claim. Both writes to
+the plan are conditional, so the DCS refuses one of them. The fallback reverses the plan, which makes the former version's
+data authoritative in one write. The other members then leave the promotion to the former leader, which has the most WAL.
 """
 
 from dataclasses import replace
@@ -22,7 +24,7 @@ from pgctl.upgrade.rules import in_place, live
 from pgctl.upgrade.rules.jobs import FallBack
 
 LEADERLESS_FOR = 10.0
-"""Seconds without a leader, in which the new primary or a standby with its version could have taken over."""
+"""A fallback waits for so many seconds without a leader, in which a member with the new version may still take over."""
 
 
 def is_new_version_lost(view: ReadView) -> bool:
@@ -58,15 +60,17 @@ def begin(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
     if upgrade.unclaimed and not upgrade.fallback:
         why = f"{upgrade.new_primary} did not take over with PostgreSQL {upgrade.to}, and has accepted no write"
-        return Plan((in_place.write_plan(view, upgrade.fallen_back(AUTOMATIC, why)),), view.memory, 0.0, why, alarm=True)
-    how = f"`pgctl upgrade {view.cluster.scope} --back` falls back to PostgreSQL {upgrade.former}, and loses them"
-    return replace(waiting.wait_soon(view), reason=f"{upgrade.new_primary} may have accepted writes: {how}", alarm=True)
+        write = in_place.write_plan(view, upgrade.fallen_back(AUTOMATIC, why))
+        return Plan((write,), view.memory, wake_in=0.0, reason=why, alarm=True)
+    advice = f"`pgctl upgrade {view.cluster.scope} --back` falls back to PostgreSQL {upgrade.former}, and loses them"
+    return replace(waiting.wait_soon(view), reason=f"{upgrade.new_primary} may have accepted writes: {advice}", alarm=True)
 
 
 def claim(view: ReadView) -> Plan:
     """Has the new primary note in the plan that it may accept writes from now on.
 
-    In a fallback its server is first made independent of the lost one.
+    After a fallback the plan is reversed, so the "new primary" is the former leader. The job `FallBack` first ends its
+    server's subscriptions to the lost primary.
     """
     upgrade = view.cluster.upgrade
     if not upgrade.fallback or live.has_succeeded(view, FallBack):

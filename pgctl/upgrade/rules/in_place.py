@@ -1,12 +1,15 @@
-"""An upgrade in place: what the plan in the DCS means for this member, and what stands in its way. Pure.
+"""This module decides a member's next step in an upgrade in place, from the plan in the DCS. It is pure.
 
-Invariant. One version serves, and the plan comes to an end.
+The leader prepares an empty data directory of the new version, stops its server, and runs pg_upgrade. The other members then
+clone it. `live` shares some functions of this module, among them those for members that are left with old data.
 
-Proof. The leader stops its server before its data is upgraded. One compared write to the plan (UPGRADED) makes the new data
-the cluster's, and no server starts on it before. A member that is promoted on the old data first closes the plan, also by a
-compared write. So one of the two writes is refused. Until UPGRADED the old data is complete, here and on every standby,
-because the shutdown was clean. After it every other member clones the new data. A member that finds the plan halfway
-continues by the state of its own data.
+Invariant. Only one version serves clients, and the plan comes to an end.
+
+Proof. The leader stops its server before its data is upgraded. One conditional write to the plan (UPGRADED) makes the new
+data authoritative, and no server starts on it before. A member that is promoted on the old data first closes the plan, also
+by a conditional write. So the DCS refuses one of the two writes. Until UPGRADED the old data is complete, on the leader and
+on every standby, because the shutdown was clean. After UPGRADED every other member clones the new data. A member that finds
+the plan half done continues according to the state of its own data.
 """
 
 from dataclasses import replace
@@ -35,7 +38,7 @@ from pgctl.upgrade.rules.jobs import DropUpgradeCopy, PrepareUpgrade, UpgradeDat
 from pgctl.verdict import availability
 
 _UNLIMITED_LAG = 2**63
-"""Bytes that a standby may lag while the upgrade waits for it."""
+"""This stands in for `maximum_lag_on_failover` where a standby's lag is not to count as a problem."""
 
 
 def open_plan(view: ReadView) -> UpgradePlan:
@@ -50,9 +53,9 @@ def blocker(view: ReadView) -> str | None:
     cluster = view.cluster
     if not upgrade.revocable:
         return None
-    failure = view.ended.message if view.ended is not None and not view.ended.ok else None
-    ignoring_lag = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_UNLIMITED_LAG))
-    return general_blocker(view, upgrade) or failure or _problems_of_standbys(view, ignoring_lag)
+    job_failure = view.ended.message if view.ended is not None and not view.ended.ok else None
+    cluster_without_lag_limit = cluster._replace(settings=cluster.settings._replace(maximum_lag_on_failover=_UNLIMITED_LAG))
+    return general_blocker(view, upgrade) or job_failure or _problems_of_standbys(view, cluster_without_lag_limit)
 
 
 def general_blocker(view: ReadView, upgrade: UpgradePlan) -> str | None:
@@ -80,32 +83,45 @@ def reason_to_wait(view: ReadView) -> str | None:
 
 
 def _problems_of_standbys(view: View, cluster: Cluster) -> str | None:
+    """Returns the problems of all other members as one text, or None if they have none."""
     picture = pictures.draw(cluster)
-    by_member = {**_possibly_lagging_standbys(picture), **availability.problems_by_member(picture)}
-    return "; ".join(problem for name, problems in by_member.items() if name != view.me for problem in problems) or None
+    problems_by_member = {**_possibly_lagging_standbys(picture), **availability.problems_by_member(picture)}
+    problems: list[str] = []
+    for name, member_problems in problems_by_member.items():
+        if name != view.me:
+            problems.extend(member_problems)
+    return "; ".join(problems) or None
 
 
 def _possibly_lagging_standbys(picture: Picture) -> dict[str, list[str]]:
-    """Returns the standbys whose lag is unknown, unless their keys rule out a large one. Writes would wait for them."""
+    """Returns a problem for each standby whose lag is unknown and may be large, because the shutdown would wait for it.
+
+    The WAL position in a standby's member key may be old, so it gives an upper bound of the lag.
+    """
     cluster = picture.cluster
-    awaited = (each for each in picture.members.values() if each.expected is not Expected.DELAYED)
-    unknown = (each.member for each in awaited if each.lag.receive is None)
-    max_lags = {each.name: cluster.status.optime - each.xlog_location for each in unknown if each.xlog_location}
-    limit = cluster.settings.maximum_lag_on_failover
-    return {name: [f"{name} may be {show_bytes(max_lag)} behind"] for name, max_lag in max_lags.items() if max_lag > limit}
+    problems: dict[str, list[str]] = {}
+    for standby in picture.members.values():
+        member = standby.member
+        if standby.expected is Expected.DELAYED or standby.lag.receive is not None or not member.xlog_location:
+            continue
+        max_lag = cluster.status.optime - member.xlog_location
+        if max_lag > cluster.settings.maximum_lag_on_failover:
+            problems[member.name] = [f"{member.name} may be {show_bytes(max_lag)} behind"]
+    return problems
 
 
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-def write_plan(view: ReadView, changed: UpgradePlan) -> WriteUpgrade:
-    return WriteUpgrade(changed, view.cluster.revision("upgrade"))
+def write_plan(view: ReadView, upgrade: UpgradePlan) -> WriteUpgrade:
+    """Returns the effect that writes `upgrade` into the DCS, on condition that the plan there has not changed meanwhile."""
+    return WriteUpgrade(upgrade, view.cluster.revision("upgrade"))
 
 
 def _write_given_up(view: ReadView, why: str) -> tuple[WriteUpgrade, ...]:
     """Returns the write that closes a plan which can still be given up, if there is one."""
-    closed = open_plan(view).abandoned(why)
-    return () if closed is None else (write_plan(view, closed),)
+    abandoned_plan = open_plan(view).abandoned(why)
+    return () if abandoned_plan is None else (write_plan(view, abandoned_plan),)
 
 
 def give_up(view: ReadView) -> Plan:
@@ -160,22 +176,27 @@ def _start_pg_upgrade(view: ReadView) -> Plan:
 
 
 def write_upgraded(view: ReadView) -> WriteUpgrade:
-    """Returns the write that makes the new version's data the cluster's. `/history` is still the old version's."""
+    """Returns the write that makes the new version's data authoritative.
+
+    It also records the old version's last timeline, which `/history` still shows at this moment.
+    """
     return write_plan(view, view.cluster.upgrade._replace(step=Step.UPGRADED, timeline=view.cluster.history.timeline))
 
 
 def commit(view: ReadView) -> Plan:
     """Makes the new version's data authoritative. A later cycle starts the server on it."""
     upgrade = view.cluster.upgrade
-    upgraded = write_upgraded(view)
-    return Plan((upgraded, WriteInitialize(upgrade.new, view.cluster.revision("initialize"))), view.memory, wake_in=0.0)
+    write = write_upgraded(view)
+    return Plan((write, WriteInitialize(upgrade.new, view.cluster.revision("initialize"))), view.memory, wake_in=0.0)
 
 
 def has_unused_prepared_data(view: ReadView) -> bool:
-    """Whether a data directory is left of an upgrade that was given up. It does not count right after its removal has
-    failed.
+    """Returns whether an upgrade that was given up has left a prepared data directory, which is to be removed.
+
+    This is false right after a job has failed, so that a removal that fails is not repeated at once.
     """
-    return view.server.prepared_upgrade != "" and not view.cluster.upgrade.open and (view.ended is None or view.ended.ok)
+    has_job_just_failed = view.ended is not None and not view.ended.ok
+    return view.server.prepared_upgrade != "" and not view.cluster.upgrade.open and not has_job_just_failed
 
 
 def drop_prepared(view: ReadView) -> Plan:
@@ -185,7 +206,7 @@ def drop_prepared(view: ReadView) -> Plan:
 
 
 def close_plan(view: ReadView) -> Plan:
-    """Closes the plan, and writes `initialize` if the leader died between the two writes."""
+    """Marks the upgrade as done. It also writes `initialize`, if the leader died between the two writes of `commit`."""
     upgrade = view.cluster.upgrade
     is_initialize_outdated = view.cluster.initialize != upgrade.new
     writes = (WriteInitialize(upgrade.new, view.cluster.revision("initialize")),) if is_initialize_outdated else ()
@@ -219,12 +240,17 @@ def is_built_by_live_upgrade(view: ReadView) -> bool:
 
 
 def has_never_served(view: ReadView) -> bool:
-    """Whether this member's data was made for a live upgrade that was given up: all of it came from the leader."""
+    """Returns whether this member's data was made for a live upgrade, and no client has ever written to it.
+
+    Everything in such data came from the leader, so it can be deleted.
+    """
     upgrade = view.cluster.upgrade
-    lost_unclaimed = (
+    # A fallback reverses the plan, so `leader` and `old` then name the lost new primary and its data.
+    was_lost_before_first_write = (
         upgrade.fallback == AUTOMATIC and upgrade.leader == view.me and view.server.system_identifier == upgrade.old
     )
-    return lost_unclaimed or (is_built_by_live_upgrade(view) and (upgrade.step == Step.GIVEN_UP or upgrade.revocable))
+    had_no_handover = upgrade.step == Step.GIVEN_UP or upgrade.revocable
+    return was_lost_before_first_write or (is_built_by_live_upgrade(view) and had_no_handover)
 
 
 def has_handed_over_data(view: ReadView) -> bool:
@@ -238,12 +264,12 @@ def has_handed_over_data(view: ReadView) -> bool:
     is_kept_for_rollback = upgrade.rollback_member == view.me
     if upgrade.revocable or not has_led_live_upgrade or is_kept_for_rollback or upgrade.fallback:
         return False
-    stopped = not view.server.running and control is not None and control.state == "shut down"
-    return stopped and upgrade.old != "" and view.server.system_identifier == upgrade.old
+    is_cleanly_stopped = not view.server.running and control is not None and control.state == "shut down"
+    return is_cleanly_stopped and upgrade.old != "" and view.server.system_identifier == upgrade.old
 
 
 def _was_rollback_ended_here(view: ReadView) -> bool:
-    """Whether an operator ended the rollback that was kept here: its data is no longer needed."""
+    """Returns whether this member kept the former version for a rollback, which an operator has given up since."""
     upgrade = view.cluster.upgrade
     return upgrade.leader == view.me and upgrade.rollback_step == Step.GIVEN_UP and not upgrade.fault
 
@@ -255,12 +281,12 @@ def _may_have_abandoned_wal(view: ReadView) -> bool:
     but `/history` still has the old switch points.
     """
     server = view.server
-    end = own_data.wal_end(view)
+    wal_end = own_data.wal_end(view)
     control_timeline = server.control.last_timeline if server.control is not None else None
-    timeline = end.timeline if end is not None else control_timeline
+    timeline = wal_end.timeline if wal_end is not None else control_timeline
     if timeline is None or timeline >= view.cluster.upgrade.timeline:
         return False
-    return end is None or not timelines.can_follow(view.cluster.history.timeline_history, timeline, end.lsn)
+    return wal_end is None or not timelines.can_follow(view.cluster.history.timeline_history, timeline, wal_end.lsn)
 
 
 def clone_leader(view: ReadView) -> Plan:
@@ -273,13 +299,13 @@ def clone_leader(view: ReadView) -> Plan:
     why = "its data is of a major version that the cluster has left"
     identifier = view.cluster.known_identifier or ""
     is_disposable = has_never_served(view) or _was_rollback_ended_here(view)
-    own_wal = (divergence.holds_own_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
-    is_handed_over = own_wal and has_handed_over_data(view)
+    must_keep_data = (divergence.holds_own_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
+    is_handed_over = must_keep_data and has_handed_over_data(view)
     job = Rebuild(
         source=source,
         conf=upstreams.standby_conf(view),
         why=why,
-        own_wal=own_wal,
+        own_wal=must_keep_data,
         identifier=identifier,
         former=is_handed_over,
     )

@@ -1,4 +1,4 @@
-"""The jobs of major upgrades, as values."""
+"""These values describe the jobs of major upgrades. The rules start them, and `agent.jobs` runs them."""
 
 from pgctl.ha.types.jobs import Job, Owns
 from pgctl.model.event_history.events import EventKind
@@ -13,15 +13,15 @@ class PrepareUpgrade(Job, name="prepare upgrade", owns=Owns.NOTHING, backs_off=F
 
 
 class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event=EventKind.UPGRADE, state=State.RESTARTING, backs_off=False):
-    """Checkpoint, stop, pg_upgrade to what was prepared. Starts nothing: the new data gets no writes before it is
-    authoritative.
+    """Checkpoints and stops the primary, and runs pg_upgrade into the directory that `PrepareUpgrade` has made.
 
-    `timeline`: the number of the one on which the new version begins.
+    It starts no server, because the new data must get no writes before the plan in the DCS makes it authoritative.
     """
 
     timeline: int = 0
+    """The new version begins on this timeline."""
     timeout: float = 300
-    """Time for the stop, as in `Stop`."""
+    """Seconds that the shutdown may take."""
 
     @property
     def serves_at_first(self) -> bool:
@@ -33,7 +33,7 @@ class UpgradeData(Job, name="upgrade", owns=Owns.DATA, event=EventKind.UPGRADE, 
 
 
 class PublishUpgrade(Job, name="publish for upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Keeps all changes from now on for a server of the new major version. The server keeps running meanwhile."""
+    """Creates the publications and logical slots that keep all changes for the new version. The server keeps running."""
 
 
 class UnpublishUpgrade(Job, name="clear up after upgrade", owns=Owns.NOTHING, backs_off=False):
@@ -49,14 +49,14 @@ class BuildUpgrade(Job, name="build upgrade", owns=Owns.DATA, backs_off=False):
 
 
 class FollowUpgrade(Job, name="follow for upgrade", owns=Owns.SERVER, backs_off=False):
-    """Starts the server of the new version with `conf`, which accepts no writes, and has it follow `source`."""
+    """Starts the local server with `conf`, which accepts no writes, and subscribes it to `source`, of another version."""
 
     source: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
     is_former_version: bool = False
-    """The server has the former version, and was the primary until now."""
+    """The local server is the former primary, and follows the new version so that the cluster can roll back."""
     timeline: int = 0
-    """The number of the timeline that the former version begins first; 0: it stays on its own."""
+    """The former version moves to this timeline before it starts. With 0 it stays on its present one."""
 
 
 class WatchUpgrade(Job, name="watch logical replication", owns=Owns.NOTHING, backs_off=False):
@@ -64,23 +64,25 @@ class WatchUpgrade(Job, name="watch logical replication", owns=Owns.NOTHING, bac
 
 
 class FallBack(Job, name="fall back", owns=Owns.SERVER):
-    """Starts the former version with `conf`, closed to clients, removes what tied it to a lost primary, and stops it."""
+    """Starts the former version with `conf`, closed to clients, drops its subscriptions to a lost primary, and stops it."""
 
     conf: ServerConfig = ServerConfig(standby=False)
 
 
 class HandOverUpgrade(Job, name="hand over for upgrade", owns=Owns.NOTHING, event=EventKind.DEMOTION, backs_off=False):
-    """Compares with the server of the new version, `first`; then closes the server here, whose configuration is `conf`, lets
-    the other get all, and stops.
+    """Switches over from the local primary, whose configuration is `conf`, to its subscriber `new_primary`.
+
+    It compares both servers, disconnects the clients, waits until `new_primary` has all changes, and stops the local server.
     """
 
     new_primary: Upstream = Upstream("", "", 0)
     conf: ServerConfig = ServerConfig(standby=False)
     keep_rollback: bool = False
-    """`first` keeps all changes from then on for the server here."""
+    """`new_primary` publishes its changes from then on, so that the local server can follow it for a rollback."""
     is_rollback: bool = False
-    """`first` has the former version."""
+    """This handover is the rollback: `new_primary` has the former version."""
     timeout: float = 30
+    """Seconds that the shutdown may take."""
 
 
 class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING, backs_off=False):
@@ -91,11 +93,11 @@ class CopyUpgrade(Job, name="copy upgrade", owns=Owns.NOTHING, backs_off=False):
 
 
 class DropUpgradeCopy(Job, name="remove copy of upgrade", owns=Owns.NOTHING, backs_off=False):
-    """Removes such a clone, or the prepared data directory, of an upgrade that was given up."""
+    """Removes the clone of the new version, or the prepared data directory, of an upgrade that was given up."""
 
 
 class ChangeOver(Job, name="change over", owns=Owns.DATA):
-    """Stops the standby, puts such a clone in the place of its data, and starts it with `conf`."""
+    """Stops the standby, replaces its data by the clone that `CopyUpgrade` has made, and starts it with `conf`."""
 
     conf: ServerConfig = ServerConfig()
 

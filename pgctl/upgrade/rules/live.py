@@ -58,8 +58,9 @@ from pgctl.upgrade.rules.jobs import (
 )
 
 ABSENT_STANDBY = "pgctl_read_only"
-"""The synchronous standby of a server that only follows. There is none, so a client that overrides the read-only default
-gets no acknowledgement for a write that would be lost.
+"""A subscriber has this name in synchronous_standby_names, and no standby has it.
+
+So a client that overrides the read-only default gets no acknowledgement for its write, which would be lost.
 """
 MAX_RETAINED_WAL = 16 * 1024**3
 """Bytes of WAL that are retained for the other version if the free space is unknown."""
@@ -72,9 +73,7 @@ def open_plan(view: ReadView) -> UpgradePlan:
 
 
 def is_new_primary(view: ReadView) -> bool:
-    """Whether this member is to get the new version first, or has it, while the upgrade is before its handover and has not
-    failed.
-    """
+    """Returns whether this member is the new primary of a live upgrade that has neither failed nor reached its handover."""
     upgrade = open_plan(view)
     return upgrade.revocable and not upgrade.fault and upgrade.new_primary == view.me
 
@@ -86,19 +85,24 @@ def should_clone(view: ReadView) -> bool:
 
 
 def has_clone(view: ReadView) -> bool:
-    """Whether this member has a clone of the data that the last plan names."""
+    """Returns whether this member has a complete clone of the new version's data, as the last plan names it."""
     return view.server.upgraded_copy != "" and view.server.upgraded_copy == view.cluster.upgrade.new
 
 
 def has_leftover_clone(view: ReadView) -> bool:
-    """Whether a clone is left that no upgrade needs. It does not count right after its removal has failed."""
+    """Returns whether this member has a clone that no upgrade needs, and that is to be removed.
+
+    This is false right after a job has failed, so that a removal that fails is not repeated at once.
+    """
     return view.server.upgraded_copy != "" and not should_clone(view) and not job_failure(view)
 
 
 def job_failure(view: View) -> str | None:
     """Returns why the last job of a live upgrade has failed here, or None."""
-    job = view.job
-    return job.message if job is not None and isinstance(job.job, LIVE_UPGRADE_JOBS) and job.ended and not job.ok else None
+    state = view.job
+    if state is None or not isinstance(state.job, LIVE_UPGRADE_JOBS):
+        return None
+    return state.message if state.ended and not state.ok else None
 
 
 def has_succeeded(view: View, kind: type[Job]) -> bool:
@@ -119,8 +123,8 @@ def blocker(view: ReadView) -> str | None:
             f"{upgrade.new_primary} does not yet run on a later timeline than {view.me}, and could not take over; "
             "try again shortly"
         )
-    if gone := [name for name in upgrade.copies if cluster.member(name) is None]:
-        return f"{', '.join(gone)}, which was to clone the new version, is gone"
+    if missing_members := [name for name in upgrade.copies if cluster.member(name) is None]:
+        return f"{', '.join(missing_members)}, which was to clone the new version, is gone"
     return wal_retention_problem(view, upgrade.new_primary) or job_failure(view)
 
 
@@ -134,9 +138,10 @@ def wal_retention_problem(view: ReadView, follower: str) -> str | None:
     if any(slot.wal_status == "lost" for slot in upgrade_slots(view)):
         return f"{follower} was so far behind that the server of {view.me} has removed what it lacks"
     oldest_needed = min((slot.restart_lsn for slot in upgrade_slots(view) if slot.restart_lsn), default=None)
-    retained = lag(view.server.lsn, oldest_needed) if oldest_needed and view.server.lsn else 0
-    if retained > (view.server.disk.wal_free if view.server.disk else MAX_RETAINED_WAL):
-        return f"{follower} is {show_bytes(retained)} behind, and {view.me} lacks the disk space for as much again"
+    retained_bytes = lag(view.server.lsn, oldest_needed) if oldest_needed and view.server.lsn else 0
+    max_retained_bytes = view.server.disk.wal_free if view.server.disk else MAX_RETAINED_WAL
+    if retained_bytes > max_retained_bytes:
+        return f"{follower} is {show_bytes(retained_bytes)} behind, and {view.me} lacks the disk space for as much again"
     return None
 
 
@@ -154,13 +159,16 @@ def why_job_is_needless(view: ReadView) -> str | None:
         case PrepareUpgrade():
             return in_place.general_blocker(view, upgrade) if upgrade.revocable else upgrade_is_over
         case PublishUpgrade() | HandOverUpgrade() if not view.busy:
-            return (upgrade.fault or blocker(view)) if upgrade.revocable else upgrade_is_over
+            if not upgrade.revocable:
+                return upgrade_is_over
+            return upgrade.fault or blocker(view)
         case UnpublishUpgrade() if failover_requests.is_due(view):
             return "another leader is requested, which can do that too"
         case BuildUpgrade() | FollowUpgrade() if not is_subscriber and in_place.leader_serves(view):
             return upgrade_is_over
         case WatchUpgrade() if upgrade.step == Step.UPGRADED and upgrade.new_primary == view.me:
-            return upgrade_is_over if view.leads else None  # nothing may delay the leader lock
+            # The new primary first acquires the leader lock. Cancelling the job must not delay that.
+            return upgrade_is_over if view.leads else None
         case WatchUpgrade() if not (is_subscriber and in_place.leader_serves(view)):
             return "there is no primary to follow"
         case _:
@@ -173,7 +181,8 @@ def subscriber_conf(view: ReadView) -> ServerConfig:
     The server admits clients read-only, because libpq tries no further host after a refused login.
     """
     conf = upstreams.primary_conf(view)
-    if view.cluster.upgrade.format < FORMAT:  # the leader's sessions there would wait for ABSENT_STANDBY
+    if view.cluster.upgrade.format < FORMAT:
+        # The leader runs an earlier release of pgctl, whose commits on this server would wait for ABSENT_STANDBY.
         return replace(conf, closed=True, sync_names="")
     return replace(conf, read_only=True, sync_names=ABSENT_STANDBY)
 
@@ -190,15 +199,15 @@ def next_job(view: ReadView) -> Job | None:
     if upgrade.step != Step.FOLLOWING or upgrade.copying or new_primary is None:
         return None
     timeout = view.settings.stop_timeout
-    keep_former = upgrade.rollback_member != "" and not upgrade.is_rollback
+    keep_rollback = upgrade.rollback_member != "" and not upgrade.is_rollback
     conf = upstreams.primary_conf(view)
     return HandOverUpgrade(
         by=upgrade.by,
         new_primary=new_primary,
         conf=conf,
         timeout=timeout,
-        keep_rollback=keep_former,
-        is_rollback=upgrade.returns,
+        keep_rollback=keep_rollback,
+        is_rollback=upgrade.is_rollback,
     )
 
 
@@ -226,8 +235,8 @@ def take_next_step(view: ReadView) -> Plan:
         return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(step=Step.PUBLISHED)))
     job = next_job(view)
     if job is None or job_failure(view):
-        waits_for = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
-        return replace(plan, wake_in=waiting.SOON, reason=f"{waits_for} PostgreSQL {upgrade.to}")
+        awaited_work = f"{', '.join(upgrade.copying)} clones" if upgrade.copying else f"{upgrade.new_primary} gets"
+        return replace(plan, wake_in=waiting.SOON, reason=f"{awaited_work} PostgreSQL {upgrade.to}")
     return reconcile.extend_plan(plan, StartJob(job), reason=f"to PostgreSQL {upgrade.to}")
 
 
@@ -240,8 +249,8 @@ def hand_over(view: ReadView) -> Plan:
     ]
     if view.settings.synchronous:
         writes.append(WriteSync(SyncState(upgrade.new_primary), view.cluster.revision("sync")))
-    release = (ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False))
-    return Plan((*writes, *release), reason=f"to {upgrade.new_primary}")
+    release_effects = (ReleaseLease(view.cluster.revision("leader")), *reconcile.set_fence(view, armed=False))
+    return Plan((*writes, *release_effects), reason=f"to {upgrade.new_primary}")
 
 
 # --- the standbys' actions -----------------------------------------------------------------------------------------------
@@ -261,8 +270,8 @@ def follow(view: ReadView) -> Plan:
     upgrade = view.cluster.upgrade
     leader = upstreams.leader_upstream(view)
     if upgrade.step == Step.PUBLISHED and has_succeeded(view, FollowUpgrade):
-        following = upgrade._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
-        return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following))
+        following_plan = upgrade._replace(step=Step.FOLLOWING, new=view.server.system_identifier or "")
+        return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_plan))
     is_following = view.server.phase is Phase.PRIMARY and upgrade.step == Step.FOLLOWING
     if is_following:
         return reconcile.extend_plan(waiting.wait_soon(view), *start_watching(view))
@@ -272,7 +281,10 @@ def follow(view: ReadView) -> Plan:
 
 
 def start_watching(view: ReadView) -> tuple[StartJob, ...]:
-    """Starts to watch the apply workers. While the leader does not serve they fail through no fault of the upgrade."""
+    """Returns the effect that starts to watch the apply workers, unless a job runs or the leader does not serve.
+
+    Without a serving leader the workers fail, and that must not end the upgrade.
+    """
     return (StartJob(WatchUpgrade()),) if view.job is None and in_place.leader_serves(view) else ()
 
 
@@ -306,9 +318,9 @@ def _clone_and_record(view: ReadView) -> Plan:
     clone_exists = has_clone(view)
     is_recorded = view.me in upgrade.copied
     if clone_exists != is_recorded:
-        others = tuple(name for name in upgrade.copied if name != view.me)
-        recorded = upgrade._replace(copied=(*others, view.me) if clone_exists else others)
-        return reconcile.extend_plan(plan, in_place.write_plan(view, recorded), wake_in=0.0)
+        other_members = tuple(name for name in upgrade.copied if name != view.me)
+        updated_plan = upgrade._replace(copied=(*other_members, view.me) if clone_exists else other_members)
+        return reconcile.extend_plan(plan, in_place.write_plan(view, updated_plan), wake_in=0.0)
     member = view.cluster.member(upgrade.new_primary)
     new_primary = upstreams.upstream_of(view, member) if member is not None else None
     if new_primary is None:
@@ -327,5 +339,5 @@ def stop_cloning(view: View) -> Plan:
 
 
 def change_over(view: View) -> Plan:
-    """Changes over to the clone. The leader sends what was written since."""
+    """Replaces this standby's data by its clone of the new version. It then streams what was written since."""
     return server_jobs.start_job(view, ChangeOver(conf=upstreams.standby_conf(view)))

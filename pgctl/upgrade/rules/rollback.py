@@ -1,16 +1,18 @@
-"""The rollback from a live upgrade: who keeps the former version, and for how long the cluster can return to it. Pure.
+"""This module keeps a rollback from a live upgrade possible, and decides when it no longer is. It is pure.
 
-The former leader's server starts again on its own data, read-only, and follows the new version. A rollback is a live
-upgrade whose new primary has its version already, so its steps are in `live`.
+After the handover the former leader, the plan's `keeper`, starts its server again on its old data, read-only, and subscribes
+to the new version. The rollback itself is a live upgrade whose new primary has its version already, so its steps are in
+`live`.
 
 Invariant. The former version never keeps the new one from serving, and never accepts writes before its data is authoritative
 again.
 
-Proof. Its member has other data than the cluster's, so no rule makes it the leader, and its tags keep the others from
-waiting for it. The new leader retains WAL for it, and gives up the rollback when that WAL is larger than the free space. Any
-other leader has not retained the WAL, and gives up the rollback too. A rollback that fails restores the plan as it was. Only
-data on the latest timeline is eligible. So the former version begins a later timeline whenever the leader has reached its
-own, and the leader hands over only then.
+Proof. The keeper's data is not the cluster's, so no rule makes it the leader, and its tags keep the others from waiting for
+it. The new leader retains WAL for the keeper, and gives up the rollback when that WAL is larger than the free space. Any
+other leader has not retained the WAL, and gives up the rollback too. A rollback that fails restores the plan as it was.
+
+Only data on the latest timeline is eligible. So whenever the leader has reached the keeper's timeline, the keeper begins a
+later one, and the leader hands over only to a keeper that is on a later timeline.
 """
 
 from dataclasses import replace
@@ -40,7 +42,7 @@ STALLED_AFTER = 60.0
 
 
 class FormerVersionProgress(NamedTuple):
-    """How much of this leader's WAL the former version has, and since when."""
+    """The leader remembers up to which `lsn` the former version has confirmed its WAL, and `since` when that is so."""
 
     lsn: Lsn = Lsn(0)
     since: Instant | None = None
@@ -51,19 +53,23 @@ def observe(view: View) -> FormerVersionProgress:
     if not was_read(view):
         return view.recall(FormerVersionProgress)
     upgrade = view.cluster.upgrade
-    last = view.recall(FormerVersionProgress)
+    progress = view.recall(FormerVersionProgress)
     if not upgrade.keeper or upgrade.rollback_step != Step.FOLLOWING or upgrade.new_primary != view.me:
         return FormerVersionProgress()
-    confirmed = min((lsn for slot in live.upgrade_slots(view) if (lsn := slot.confirmed_flush_lsn)), default=None)
-    if confirmed is None:
+    confirmed_lsns = [slot.confirmed_flush_lsn for slot in live.upgrade_slots(view) if slot.confirmed_flush_lsn]
+    confirmed_lsn = min(confirmed_lsns, default=None)
+    if confirmed_lsn is None:
         return FormerVersionProgress()
-    return last if last.lsn == confirmed else FormerVersionProgress(confirmed, view.now)
+    return progress if progress.lsn == confirmed_lsn else FormerVersionProgress(confirmed_lsn, view.now)
 
 
 def is_stalled(view: ReadView) -> bool:
-    """Whether the former version has made no progress for long. One that applies a large transaction stays connected."""
-    last = view.recall(FormerVersionProgress)
-    if view.since(last.since) < STALLED_AFTER or (view.server.lsn or 0) <= last.lsn:
+    """Returns whether the former version lags, has made no progress for long, and has a slot without a connection.
+
+    A subscriber that applies a large transaction makes no visible progress either, but it stays connected.
+    """
+    progress = view.recall(FormerVersionProgress)
+    if view.since(progress.since) < STALLED_AFTER or (view.server.lsn or 0) <= progress.lsn:
         return False
     return any(not slot.active for slot in live.upgrade_slots(view))
 
@@ -91,20 +97,16 @@ def blocker(view: ReadView) -> str | None:
 
 
 def keep_following(view: ReadView) -> Plan:
-    """Keeps the former leader's server following the new version. After a failure it notes that in the plan, and retries
-    later.
-    """
+    """Keeps the former leader's server subscribed to the new version, and notes in the plan whether it follows."""
     upgrade = view.cluster.upgrade
     leader = upstreams.leader_upstream(view)
     retries = view.recall(Retries)
     if why := live.job_failure(view):
-        writes = () if upgrade.fault == why else (in_place.write_plan(view, upgrade._replace(rollback_step="", fault=why)),)
-        with_retry = replace(view, memory=view.memory.put(retries._replace(retry_at=Instant(view.now + RETRY_AFTER))))
-        return reconcile.extend_plan(reconcile.publish_only(with_retry), *writes, reason=why, alarm=True)
-    if live.has_succeeded(view, FollowUpgrade) and (upgrade.rollback_step != Step.FOLLOWING or upgrade.fault):
-        return reconcile.extend_plan(
-            reconcile.publish_only(view), in_place.write_plan(view, upgrade._replace(rollback_step=Step.FOLLOWING, fault=""))
-        )
+        return _record_failure_and_retry(view, retries, why)
+    is_recorded_as_following = upgrade.rollback_step == Step.FOLLOWING and not upgrade.fault
+    if live.has_succeeded(view, FollowUpgrade) and not is_recorded_as_following:
+        following_plan = upgrade._replace(rollback_step=Step.FOLLOWING, fault="")
+        return reconcile.extend_plan(reconcile.publish_only(view), in_place.write_plan(view, following_plan))
     if view.server.phase is Phase.PRIMARY and _leader_has_reached(view, view.server.timeline):
         return server_jobs.start_job(view, Stop(timeout=view.settings.stop_timeout), "it stops, to begin a later timeline")
     if upgrade.rollback_step == Step.FOLLOWING and view.server.phase is Phase.PRIMARY:
@@ -118,11 +120,21 @@ def keep_following(view: ReadView) -> Plan:
     return server_jobs.start_job(view, job, f"PostgreSQL {upgrade.former} follows {leader.name}")
 
 
+def _record_failure_and_retry(view: ReadView, retries: Retries, why: str) -> Plan:
+    """Writes into the plan why the former version does not follow, unless it says so already, and schedules a retry."""
+    upgrade = view.cluster.upgrade
+    failed_plan = upgrade._replace(rollback_step="", fault=why)
+    writes = () if upgrade.fault == why else (in_place.write_plan(view, failed_plan),)
+    retry_at = Instant(view.now + RETRY_AFTER)
+    view_with_retry = replace(view, memory=view.memory.put(retries._replace(retry_at=retry_at)))
+    return reconcile.extend_plan(reconcile.publish_only(view_with_retry), *writes, reason=why, alarm=True)
+
+
 def _drop_unwanted_slots(view: ReadView) -> tuple[SetSlots, ...]:
     """Drops the slots of standbys that were to clone this server for a cancelled rollback: they would fill its disk."""
-    physical = (slot for slot in view.server.slots if slot.type == PHYSICAL)
+    physical_slots = (slot for slot in view.server.slots if slot.type == PHYSICAL)
     unwanted = tuple(
-        slot.name for slot in physical if slot_changes.step(view, slot, None, leading=False) is slot_changes.Step.DROP
+        slot.name for slot in physical_slots if slot_changes.step(view, slot, None, leading=False) is slot_changes.Step.DROP
     )
     return (SetSlots(SlotPlan(drop=unwanted)),) if unwanted else ()
 
@@ -133,8 +145,10 @@ def _timeline_to_begin(view: ReadView) -> int:
     A crashed server recovers first, and is then stopped to begin the timeline.
     """
     control = view.server.control
-    due = control is not None and control.cleanly_stopped and _leader_has_reached(view, control.last_timeline)
-    return timeline_claim.free_timeline(view) if due else 0
+    needs_later_timeline = (
+        control is not None and control.cleanly_stopped and _leader_has_reached(view, control.last_timeline)
+    )
+    return timeline_claim.free_timeline(view) if needs_later_timeline else 0
 
 
 def _leader_has_reached(view: ReadView, timeline: int | None) -> bool:
@@ -144,7 +158,7 @@ def _leader_has_reached(view: ReadView, timeline: int | None) -> bool:
 
 
 def record_stall(view: ReadView) -> Plan:
-    """Has the leader note in the plan that the former version has stalled. Its member then checks itself."""
+    """Has the leader note in the plan that the former version has stalled, which makes the keeper subscribe again."""
     upgrade = view.cluster.upgrade
     why = "it has made no progress for a minute"
     return reconcile.extend_plan(
@@ -157,8 +171,8 @@ def end(view: ReadView) -> Plan:
     plan = reconcile.leader_routine(view)
     upgrade = view.cluster.upgrade
     if why := blocker(view):
-        ended = upgrade._replace(rollback_step=Step.GIVEN_UP, fault=why)
-        return reconcile.extend_plan(plan, in_place.write_plan(view, ended), wake_in=0.0, reason=why, alarm=True)
+        ended_plan = upgrade._replace(rollback_step=Step.GIVEN_UP, fault=why)
+        return reconcile.extend_plan(plan, in_place.write_plan(view, ended_plan), wake_in=0.0, reason=why, alarm=True)
     if live.has_succeeded(view, UnpublishUpgrade):
         return reconcile.extend_plan(plan, in_place.write_plan(view, upgrade._replace(rollback_member="")))
     if live.job_failure(view):

@@ -1,4 +1,7 @@
-"""The rules of major upgrades. Each joins the table that its id names, at the place of its number."""
+"""These are the rules of major upgrades.
+
+A rule's id, such as `job.28`, names the core's table that the rule joins, and its position among that table's rows.
+"""
 
 from pgctl.ha.actions import lead, standby, waiting
 from pgctl.ha.facts import server
