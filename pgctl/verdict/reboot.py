@@ -126,9 +126,8 @@ def _leader_blockers(reading: Reading, cluster: Cluster, failover: Failover) -> 
         yield f"{best} would have to take over, and its agent does not answer"
     if wait_s := reading.statuses[best].may_lead_in:  # only a leader whose agent still answers can end this wait
         yield f"{best} has just booted, and in failsafe mode may not take over for another {math.ceil(wait_s)} s"
-    if hazard := hazards.of_promotion(cluster, reading.statuses[best], leader) or hazards.why_unknown(
-        reading.statuses[best]
-    ):
+    best_status = reading.statuses[best]
+    if hazard := hazards.of_promotion(cluster, best_status, leader) or hazards.why_unknown(best_status):
         yield f"{best} would take over, which {hazard}"
     if failure := failures.promotion_warning(reading, best):
         yield f"{best} would take over, which {failure}"

@@ -189,9 +189,7 @@ class CommandExecutor:
         is_scheduled = request.scheduled_at is not None
         now = datetime.fromtimestamp(self.clock.wall(), UTC)
         is_failover = command.operation is operations.FAILOVER
-        if not is_failover and request_conflicts.is_already_under_way(
-            cluster, request, now
-        ):  # such a switchover is under way already
+        if not is_failover and request_conflicts.is_already_under_way(cluster, request, now):
             return self.await_new_leader(command, request, cluster.leader_name)
         statuses = None
         if not is_scheduled:

@@ -103,12 +103,14 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     name = winner.member.name
     blockers = {standing.member.name: standing.blocker for standing in after_fetching}
     sources = _sources(leaderless, [standby for standby in standbys if standby is not winner.member])
-    lacked_wal = before_fetching[after_fetching.index(winner)].source is not None
+    winner_lacked_wal = before_fetching[after_fetching.index(winner)].source is not None
     is_unlisted = cluster.synchronous and not cluster.sync.lists(name)
+    fetches_from_source = bool(sources) and (winner_lacked_wal or is_unlisted)
+    runners_up = (other for other, blocker in blockers.items() if blocker is None and other != name)
     return Outcome(
         blockers,
-        candidates=(name, *(other for other, blocker in blockers.items() if blocker is None and other != name)),
-        source=max(sources, key=_wal_end).name if sources and (lacked_wal or is_unlisted) else "",
+        candidates=(name, *runners_up),
+        source=max(sources, key=_wal_end).name if fetches_from_source else "",
         awaited=tuple(member.name for member in winner.awaited),
         behind=lsns.lag(leader_position, winner.member.position),
         lossless=cluster.synchronous and bool(cluster.sync.standbys) and not cluster.local_commits,

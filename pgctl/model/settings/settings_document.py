@@ -58,9 +58,8 @@ def with_usable_values(document: Mapping[str, object], before: Mapping[str, obje
     document = plain_numbers(document)
     values, rejected, _ = _read_values(document)
     unusable_keys = {_stored_name_and_value(BY_NAME[name], document)[0] for name, _ in rejected if name not in values}
-    repaired = plain_values.with_usable_values(
-        {key: value for key, value in document.items() if key not in unusable_keys}, before
-    )
+    other_settings = {key: value for key, value in document.items() if key not in unusable_keys}
+    repaired = plain_values.with_usable_values(other_settings, before)
     return repaired | {key: before[key] for key in unusable_keys if key in before}
 
 
@@ -78,7 +77,7 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each error in a document that is about to be stored, in the order of the table."""
     names = [name for row in TABLE for name in (row.name, *row.older)]
     proper_sections = {key: postgresql_section.proper_section(str(key), ()) for key in document if key not in names}
-    misplaced = {key: path for key, path in proper_sections.items() if path is not None}
+    misplaced = {key: section for key, section in proper_sections.items() if section is not None}
     values, rejected, _ = _read_values(document)
     section = values.get("postgresql", {})
     standby_cluster = document.get("standby_cluster")
@@ -86,7 +85,7 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     standby_cluster_keys = set(StandbyCluster._fields)
     sentences = [
         *postgresql_section.unknown_key_errors({key: None for key in document if key not in misplaced}, names),
-        *(f"{key} has no effect here: it belongs to {path}" for key, path in misplaced.items()),
+        *(f"{key} has no effect here: it belongs to {proper_section}" for key, proper_section in misplaced.items()),
         *(f"{name} {why}" for name, why in rejected),
         *_parameter_errors(values),
         *slot_errors(values.get("slots", {}), values.get("ignore_slots", ())),
@@ -149,7 +148,10 @@ def _maximum_if_too_large(row: Setting, document: Mapping[str, object]) -> objec
 
 
 def _read_values(document: Mapping[str, object]) -> tuple[dict[str, Any], list[tuple[str, str]], list[str]]:
-    """Returns the values by name, the pairs (name, error), and remarks on older names. Null counts as absent."""
+    """Returns the values by name, the pairs (name, error), and remarks on older names. Null counts as absent.
+
+    A setting may have both a value and an error, as when it was raised to its minimum. One without a value is unusable.
+    """
     values: dict[str, Any] = {}
     rejected: list[tuple[str, str]] = []
     remarks: list[str] = []
