@@ -31,7 +31,11 @@ class Obstacle(NamedTuple):
 
 
 class Check(NamedTuple):
-    """This is a row of the table. `risk` says what happens if a finding is ignored, and `find` yields the findings."""
+    """This is a row of the table: the id and severity of its findings, and the upgrade method that they concern.
+
+    `risk` says what happens if a finding is ignored. It is printed below the finding, to whose subject its "it" or "them"
+    refers. `find` yields the findings.
+    """
 
     id: str
     severity: Severity

@@ -116,6 +116,11 @@ _DATABASE_CATALOGS = (
     ),
     _Catalog("pg_description", "x.classoid", "objoid"),
 )
+"""These hold the objects of one database.
+
+An entry such as `_Catalog("pg_attrdef", "pg_class", "adrelid")` means: each row of pg_attrdef counts for the object in
+pg_class whose OID is in the row's column adrelid.
+"""
 _SHARED_CATALOGS = (
     _Catalog("pg_authid", ignored_columns="rolpassword", builtin_condition="true"),
     _Catalog("pg_auth_members", "pg_authid", "member", builtin_condition="true"),

@@ -45,6 +45,7 @@ SELECT count(*) > current_setting('max_locks_per_transaction')::int * current_se
 FROM pg_class WHERE relkind IN ('r', 'p')"""
 """pg_dump locks all tables of a database at once, which must leave enough locks for clients."""
 _IN_EVERY_CLUSTER = ("postgres", "template1")
+"""initdb creates these databases, so pg_restore has to drop them before it can restore them."""
 _TOC_ENTRY = re.compile(r"from TOC entry \d+; \d+ \d+ (.*) \S+$")
 """Finds the object in a line such as `pg_restore: from TOC entry 215; 1259 16385 TABLE t postgres`."""
 _STATEMENT_ERROR = re.compile(r"(?:could not execute query: |^psql:.*)ERROR:  (.*)")
@@ -237,6 +238,7 @@ def rejected_ddl(old: Instance, empty: Instance, owner: str, conn: Connection, u
 
         with private_server(empty, str(scratch_dir), old_address.port, until):
             options = ("--binary-upgrade", "--quote-all-identifiers", "--no-tablespaces", f"--file={dump_file}")
+            # The roles come first, because they own the objects of the databases.
             errors = _RestoreErrors("roles")
             run_program(on_old_server, "pg_dumpall", "--roles-only", "--no-role-passwords", *options)
             run_program(on_empty_server, "psql", "--no-psqlrc", "--quiet", f"--file={dump_file}", errors=errors)
@@ -253,6 +255,7 @@ def rejected_ddl(old: Instance, empty: Instance, owner: str, conn: Connection, u
                 )
                 column_marks.remove_from_dump(Path(dump_file))  # a separate check reports the marks
                 create_options = ("--clean", "--create") if database in _IN_EVERY_CLUSTER else ("--create",)
+                # pg_restore cannot drop and create the database to which it is connected.
                 maintenance_database = "postgres" if database == "template1" else "template1"
                 run_program(
                     on_empty_server,

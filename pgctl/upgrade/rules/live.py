@@ -5,6 +5,8 @@ standbys that have the disk space clone it beside their own data, and stay stand
 all changes, the leader stops, says so in the plan, and releases the leader lock, which the new primary acquires. Members
 with a clone change over to it, and stream what was written since; all others clone the new version then.
 
+In the plan, `fault` is the error that ends the upgrade, and `revocable` means that the handover has not happened yet. The
+`keeper` is the former leader, if it keeps the old version for a rollback.
 Invariant. One version serves, nothing acknowledged is lost, and the plan comes to an end.
 
 Proof. Until the plan says UPGRADED, the old version's data is authoritative. The new primary is ineligible, because its data
@@ -182,7 +184,7 @@ def subscriber_conf(view: ReadView) -> ServerConfig:
     """
     conf = upstreams.primary_conf(view)
     if view.cluster.upgrade.format < FORMAT:
-        # The leader runs an earlier release of pgctl, whose commits on this server would wait for ABSENT_STANDBY.
+        # An agent of an earlier release takes part. The leader's own sessions on this server would wait for ABSENT_STANDBY.
         return replace(conf, closed=True, sync_names="")
     return replace(conf, read_only=True, sync_names=ABSENT_STANDBY)
 
