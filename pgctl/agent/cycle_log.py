@@ -24,7 +24,7 @@ class CycleLog:
 
     def write(self, view: View, decision: Decision, lease_left: float, failure: Answer | None) -> None:
         """Logs a cycle. `failure` is the answer to the effect that has cut the cycle short, if one has."""
-        problem = member_key.problem(view)
+        problem = member_key.server_problem(view)
         without_numbers = re.sub(_NUMBER, "#", f"{decision.reason} {problem}")
         summary = f"{decision.rule} {without_numbers} {failure is not None}"
         if summary == self._last_summary:
@@ -44,7 +44,7 @@ def format_line(view: View, decision: Decision, lease_left: float, failure: Answ
     text = f"{decision.rule} {'this member stays the leader' if contradicts_alarm else decision.sentence}"
     if decision.reason:
         text += f": {decision.reason}"
-    problem = member_key.problem(view)
+    problem = member_key.server_problem(view)
     details = {
         "lsn": lsns.show(view.server.lsn) if view.server.lsn is not None else "",
         "timeline": view.server.timeline or "",

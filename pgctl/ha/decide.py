@@ -61,7 +61,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
         rule = INTERRUPTION
 
     memory = _remember_effects(plan.memory or view.memory, plan.effects)
-    memory = memory.put(own_events.begin(view, rule.id, plan.effects, plan.reason or rule.sentence))
+    memory = memory.put(own_events.record_effects(view, rule.id, plan.effects, plan.reason or rule.sentence))
     callback_effects, memory = callbacks.changes(view, memory, plan.effects)
     permitted = (irreversible.permit(view, effect) for effect in plan.effects)
     rule_effects = (_with_origin(effect, rule.id, view.member_request) for effect in permitted)

@@ -141,7 +141,7 @@ def with_safe_source(view: ReadView, job: Rebuild) -> Rebuild:
     stays_listed = _is_listed_in_sync(view) and sync_release.irreplaceable(view.cluster, view.me)
     if leader is None or not stays_listed:
         return job
-    source = upstreams.upstream_of(view, leader, slot=False)
+    source = upstreams.member_as_upstream(view, leader, slot=False)
     return replace(job, source=source, conf=replace(job.conf, create_replica_methods=_BASE_BACKUP))
 
 
@@ -150,7 +150,7 @@ def wal_to_replace(view: View) -> WalEnd | None:
 
     Returns None if the data has diverged or is at a recovery target, because no clone continues that history.
     """
-    if divergence.diverged(view) is True or view.server.restored_to:
+    if divergence.has_diverged(view) is True or view.server.restored_to:
         return None
     return own_data.wal_end(view)
 

@@ -170,7 +170,7 @@ def missing_wal(view: View) -> FindMissingWal | None:
     lsn = view.server.lsn
     leader = remote_primary.upstream(view) if where is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
     follows = where in (Situation.FOLLOW, Situation.STANDBY_LEAD)
-    if not follows or divergence.diverged(view) is not False or view.host.tags.nostream:
+    if not follows or divergence.has_diverged(view) is not False or view.host.tags.nostream:
         return None
     if leader is not None and _recovers_as_standby(view):
         return FindMissingWal(leader, Lsn(0))
@@ -220,7 +220,7 @@ def _remote_history(view: ReadView, where: Situation) -> ReadUpstreamHistory | N
     )
     # An emergency promotion must not wait for a host that is lost.
     is_being_promoted = view.settings.pair is not None and view.settings.pair.step is Step.FENCING
-    misses_stream = remote_primary.stream_lost(view) and not is_being_promoted
+    misses_stream = remote_primary.is_stream_lost(view) and not is_being_promoted
     needs_stream = where is Situation.STANDBY_LEAD and (misses_stream or _recovers_as_standby(view))
     if upstream is None or not (may_need_rewind or needs_stream):
         return None

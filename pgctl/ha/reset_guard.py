@@ -3,7 +3,7 @@
 A stream begins at the start of a segment, and PostgreSQL writes it over what the standby has there. After a reset that is
 other WAL, and the only copy of the lost commits is destroyed. So a standby that has lost its stream while an operator may be
 at work on the primary is left without an upstream, until its agent has compared the two servers. If that finds a reset, the
-standby is held back (`divergence.held_back`).
+standby is held back (`divergence.is_held_back`).
 
 A primary that its agent restarts is not checked, because commits would wait for that. A known weakness: PostgreSQL connects
 again after wal_retrieve_retry_interval, so the agent must see the end of the stream before the primary is back.

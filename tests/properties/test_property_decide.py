@@ -197,7 +197,7 @@ def data_is_removed_only_where_it_is_allowed(view: View) -> None:
             assert job.why and job.rule
             assert view.cluster is not None and view.cluster.leader_name not in (None, view.me)
             allowed = view.server.replace_unrewound if view.recall(Retries).rewind_failures else view.server.replace_diverged
-            proven = divergence.diverged(view) is True and not divergence.is_unproven(view)
+            proven = divergence.has_diverged(view) is True and not divergence.is_unproven(view)
             assert job.requested or (allowed and ((proven and job.own_wal) or view.missing_wal))
 
 

@@ -144,7 +144,7 @@ def done_once_there_is_nothing_more_to_do(view: View, leading: bool) -> None:
         for slot in view.server.slots
         if slot.name not in plan.drop
     ]
-    at = slot_changes.own_position(view)
+    at = slot_changes.local_position(view)
     made = [
         Slot(want.name, want.type, False, at, at if want.database else None, want.database, want.plugin)
         for want in plan.create
@@ -175,4 +175,4 @@ def a_member_that_never_leads_has_no_logical_slots(view: View, leading: bool) ->
     """O8."""
     if view.host.tags.nofailover or view.host.tags.nostream:
         assert logical_slots.plan(view, None) in (LogicalPlan(),)
-        assert logical_slots.to_copy(view) == ()
+        assert logical_slots.names_to_copy(view) == ()

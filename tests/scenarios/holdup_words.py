@@ -22,7 +22,7 @@ unanswered b                                   after `member b`: its key says th
 
 from dataclasses import replace
 
-from pgctl.ha.replication.outdated_dcs import Outdated
+from pgctl.ha.replication.outdated_dcs import OutdatedLock
 from pgctl.ha.replication.replay_progress import Standstill
 from pgctl.ha.sync.slow import AwaitedPosition, Confirmations
 from pgctl.ha.vacancy import Vacancy
@@ -109,7 +109,7 @@ def fetching(draft, words):
 
 
 def outdated(draft, words):
-    draft.memory = draft.memory.put(Outdated(NOW - int(words.first())))
+    draft.memory = draft.memory.put(OutdatedLock(NOW - int(words.first())))
 
 
 def setting(draft, words):

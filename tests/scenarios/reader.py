@@ -90,7 +90,7 @@ from pgctl.ha.failover.failover_requests import DueRequest, Handover
 from pgctl.ha.failover.preferred import Preferred
 from pgctl.ha.failover.serving import Serving
 from pgctl.ha.irreversible import Withheld
-from pgctl.ha.replication.foreign_timeline import Foreign
+from pgctl.ha.replication.foreign_timeline import ForeignTimeline
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.reporting.callbacks import Notified
 from pgctl.ha.retries import LockRefusals, Retries
@@ -728,7 +728,7 @@ def memory(draft: Draft, words: Words) -> None:
             remote_lost_since=ago("unfed"),
         ),
         LockRefusals(words.number("refusals") or 0, "it cannot be taken yet"),
-        Foreign(words.number("foreign")),
+        ForeignTimeline(words.number("foreign")),
         Handover(words.value("handover") or None, ago("offered")),
         CopiedSlots(tuple(filter(None, words.value("ready").split(","))), ahead("copied") or Instant(0)),
         Creation(ago("known"), words.flag("bootstrapping"), None if claimed is None else (3, claimed)),

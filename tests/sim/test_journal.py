@@ -74,7 +74,7 @@ def test_a_start_is_no_proof_of_a_stop(monkeypatch):
     assert "told causes are true" in {finding.invariant for finding in outcome.violations}
 
 
-def as_failure(events, event, add=own_events._add):
+def as_failure(events, event, add=own_events._with_event):
     return add(events, event._replace(failed="cancelled") if event.what == "demotion" else event)
 
 
@@ -87,7 +87,7 @@ def as_failure(events, event, add=own_events._add):
         ((LocalServer, "own_wal", lambda *_: LostWal(8, 1)), LOSES_COMMITS, "told losses are true"),
         ((leader_change, "_own_account", lambda *_: None), only("cut store"), "a plain fault is explained"),
         ((downtime, "ended_at", lambda *_: None), only("lose host"), "a plain fault is explained"),
-        ((own_events, "_add", as_failure), only("reboot"), "routine work is quiet"),
+        ((own_events, "_with_event", as_failure), only("reboot"), "routine work is quiet"),
     ],
 )
 def test_a_false_or_vague_statement_is_found(monkeypatch, bug, plan, invariant):

@@ -45,7 +45,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> Explanation:
         dcs_problem=view.dcs_problem,
         server=str(view.server.phase),
         data=DataVerdict(str(data.state), data.evidence),
-        problem=member_key.problem(view),
+        problem=member_key.server_problem(view),
         last_failure=decision.memory.of(Retries).last_failure if decision else "",
         withheld=decision.memory.of(Withheld).objection if decision else "",
         timeline=view.server.timeline,

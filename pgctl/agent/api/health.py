@@ -118,7 +118,7 @@ def _diverged(snapshot: AgentSnapshot) -> bool:
     job = snapshot.view.job
     decided = snapshot.decided_view
     repairing = job is not None and not job.ended and isinstance(job.job, Rewind | Rebuild)
-    return repairing or (decided is not None and divergence.diverged(decided) is True)
+    return repairing or (decided is not None and divergence.has_diverged(decided) is True)
 
 
 def alive(snapshot: AgentSnapshot, now: Instant) -> bool:

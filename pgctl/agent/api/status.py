@@ -126,7 +126,7 @@ def status(
         archive_failure=server.archive_failure,
         disk=_disk(view),
         kept_data=tuple(irreversible.copies_left_to_operator(view)),
-        unmanaged_slots=wanted_slots.unmanaged(view),
+        unmanaged_slots=wanted_slots.unmanaged_names(view),
         wraparound=server.wraparound,
         probe=_probe(view),
         wal_end=awaited.reported_wal_end(view),

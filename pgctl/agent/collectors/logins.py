@@ -55,7 +55,7 @@ class Logins(Collector):
         members = _possible_upstreams(view)
         statuses = self._services.client.status(members, budget=_MEMBERS_WITHIN) if members else ()
         running = (member for member, status in zip(members, statuses, strict=True) if _is_server_running(member, status))
-        targets = [target for member in running if (target := upstreams.upstream_of(view, member, slot=False))]
+        targets = [target for member in running if (target := upstreams.member_as_upstream(view, member, slot=False))]
         previous_failures = self._failures
         self._try_logins(instance, targets, rewind=view.server.can_rewind)
         sound_pages = _find_sound_copies(instance, statuses)

@@ -34,7 +34,7 @@ def reply_once_forgotten(view: View, name: str) -> Reply | None:
     member_slot = slot_name(name)
     # The setting `slots` may need the slot, or another member whose name gives the same slot name.
     is_slot_needed = member_slot in wanted_slots.wanted(view, leading=True)
-    existing_slots = {slot.name for slot in view.server.slots if not wanted_slots.ignored(view, slot)}
+    existing_slots = {slot.name for slot in view.server.slots if not wanted_slots.is_ignored(view, slot)}
     is_slot_left = member_slot in existing_slots or member_slot in cluster.status.retain_slots
     if is_slot_left and not is_slot_needed:
         return None

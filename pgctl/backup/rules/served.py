@@ -55,7 +55,7 @@ def served_timelines(cluster: Cluster) -> tuple[ServedTimeline, ...]:
 def leader_upstream(view: ReadView) -> Upstream | None:
     """Returns the server that has the newest WAL, and so has to archive it: the leader's, which may be this member's."""
     leader = view.cluster.leader_member
-    return upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
+    return upstreams.member_as_upstream(view, leader, slot=False) if leader is not None else None
 
 
 def history_at_target(

@@ -22,7 +22,7 @@ def copy_slots(view: ReadView) -> Plan:
     """Restarts the server, as this version of PostgreSQL reads logical slots only when it starts."""
     timeout = view.settings.primary_start_timeout or 300
     job = CopySlots(conf=upstreams.standby_conf(view), timeout=timeout)
-    return server_jobs.start_job(view, job, ", ".join(logical_slots.to_copy(view)))
+    return server_jobs.start_job(view, job, ", ".join(logical_slots.names_to_copy(view)))
 
 
 def clone(view: ReadView) -> Plan:
@@ -50,7 +50,7 @@ def rebuild_job(view: ReadView) -> Rebuild:
     request = view.member_request if isinstance(view.member_request, ReinitRequest) else None
     why = "requested by an operator" if request else _why_rebuild(view)
     conf = upstreams.conf_for_clone(view)
-    leader_was_reset = divergence.held_back(view)
+    leader_was_reset = divergence.is_held_back(view)
     if leader_was_reset or (
         view.missing_wal and not request
     ):  # a backup may end at the same gap; this method brings its WAL
@@ -60,7 +60,7 @@ def rebuild_job(view: ReadView) -> Rebuild:
         source=upstreams.clone_source(view),
         conf=conf,
         why=why,
-        own_wal=divergence.holds_own_wal(view) and not is_from_backup,
+        own_wal=divergence.may_have_diverged_wal(view) and not is_from_backup,
         only_copy=leader_was_reset,
         wal_end=irreversible.wal_to_replace(view),
     )
@@ -132,9 +132,9 @@ def _why_rebuild(view: View) -> str:
         return f"it waits for WAL that neither the leader nor an archive has, {view.missing_wal}"
     cause = "pg_rewind cannot be used"
     retries = view.recall(Retries)
-    if divergence.half_rewound(view):
+    if divergence.is_half_rewound(view):
         cause = "a rewind with an earlier leader was interrupted"
-    elif divergence.unseen_by_rewind(view):
+    elif divergence.is_undetectable_by_rewind(view):
         cause = "pg_rewind does not see it, for both have timelines of the same number"
     elif retries.rewind_failures or retries.rewinds:
         cause = "pg_rewind failed" if retries.rewind_failures else "pg_rewind does not help"

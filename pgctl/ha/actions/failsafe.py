@@ -71,7 +71,7 @@ def stay_primary_and_wait(view: View) -> Plan:
 
 def restart_primary(view: View) -> Plan:
     """Starts the primary again in failsafe mode. If the last reading shows that it has lost WAL, it starts as a standby."""
-    plan = server_jobs.start_in_recovery(view) if own_data.lost_own_wal(view) else server_jobs.start_primary(view)
+    plan = server_jobs.start_in_recovery(view) if own_data.has_lost_own_wal(view) else server_jobs.start_primary(view)
     return replace(plan, effects=(*failsafe.extend_lease(view), *plan.effects))
 
 

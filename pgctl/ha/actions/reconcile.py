@@ -128,7 +128,7 @@ def leader_routine(view: ReadView) -> Plan:
         *reported,
         *((RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()),
     )
-    expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).measures_wait
+    expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).is_measuring_commit_wait
     is_unsettled = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
     watch_server = synchronous and not is_unsettled and writes_only_positions(effects)
     wake_in = WATCH_EVERY if synchronous and not watch_server else None

@@ -83,7 +83,7 @@ def clone_remote(view: View) -> Plan:
     """Removes the data and clones the remote primary again, with the WAL that the base backup needs."""
     conf = replace(upstreams.standby_conf(view), create_replica_methods=("basebackup",))
     why = _describe_missing_wal(view) or f"the data here has diverged from {_remote_address(view)}"
-    own_wal = divergence.holds_own_wal(view)
+    own_wal = divergence.may_have_diverged_wal(view)
     job = Rebuild(source=remote_primary.upstream(view, slot=True), conf=conf, why=why, own_wal=own_wal)
     return Plan((*reconcile.set_fence(view, armed=False), StartJob(job)), reason=why)
 
@@ -132,7 +132,7 @@ def _why_not_streaming(view: View) -> str:
         return f"it has not answered{archive}"  # a slow answer may still arrive
     if divergence.upstream_was_reset(view):
         return f"{divergence.AFTER_RESET}: copy what you need from here before you create this standby cluster again"
-    if divergence.diverged(view) is True:
+    if divergence.has_diverged(view) is True:
         cause = "pg_rewind failed and is tried again" if view.recall(Retries).rewind_failures else "pg_rewind cannot be used"
         return f"the data here has diverged from it, and {cause}: switch over to another member, and reinitialize this one"
     return f"it answers, on timeline {history.timeline}, and does not stream: the server log says why{archive}"

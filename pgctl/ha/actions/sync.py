@@ -57,7 +57,7 @@ def prepare_promotion(view: ReadView) -> Plan:
 
 
 def _promote(view: ReadView) -> Plan:
-    warning = SlotPlan(notes=logical_slots.warning(view))
+    warning = SlotPlan(notes=logical_slots.promotion_warnings(view))
     warned: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
     preparation = (
         *reconcile.set_fence(view, armed=True),

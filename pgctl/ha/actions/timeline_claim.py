@@ -28,7 +28,7 @@ def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
     # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
     abandoned_upgrade = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
     close_upgrade = () if abandoned_upgrade is None else (WriteUpgrade(abandoned_upgrade, view.cluster.revision("upgrade")),)
-    slots = slot_changes.before_promotion(view)
+    slots = slot_changes.plan_before_promotion(view)
     return (*close_upgrade, *claim(view, timeline), *((SetSlots(slots),) if slots.drop else ()), StartJob(job))
 
 

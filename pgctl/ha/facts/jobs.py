@@ -86,7 +86,7 @@ def _why_in_doubt(view: View) -> str | None:
     would_start_as_primary = could_lead_next and server_facts.server_down(view) and was_primary(view)
     if not would_start_as_primary:
         return None
-    if own_data.lost_own_wal(view):
+    if own_data.has_lost_own_wal(view):
         return "its data is stale, and lacks WAL that it wrote as the leader"
     if not was_read(view) or not view.cluster.synchronous:
         return None  # if the DCS was not read, `_why_impossible_without_dcs` refuses the start of a primary

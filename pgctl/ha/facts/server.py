@@ -83,7 +83,7 @@ def show_ending(view: View) -> str:
 
 
 def show_divergence(view: View) -> str:
-    if divergence.diverged(view) is False:
+    if divergence.has_diverged(view) is False:
         return "it can still follow"
     if view.upstream_history_read:
         return "the timeline history to compare it with cannot be read"
@@ -115,7 +115,7 @@ def _why_no_rebuild(view: View) -> str | None:
     retries = view.recall(Retries)
     if divergence.upstream_was_reset(view):
         return divergence.AFTER_RESET
-    if outdated_dcs.leader_in_doubt(view):
+    if outdated_dcs.may_leader_key_be_outdated(view):
         return outdated_dcs.describe(view)
     if retries.rewind_failures and not view.server.replace_unrewound:
         return "remove_data_directory_on_rewind_failure is off"
@@ -212,7 +212,7 @@ def replay_needs_restart(view: View) -> bool:
     "no permanent logical slot is to be copied with a restart",
 )
 def slots_need_restart(view: ReadView) -> bool:
-    return bool(logical_slots.to_copy(view))
+    return bool(logical_slots.names_to_copy(view))
 
 
 @fact("the last attempt just failed", "no attempt has just failed", why=_show_last_failure)

@@ -79,7 +79,7 @@ def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
     """Returns whether the peer may have WAL that this member must not give up."""
     if peer.outdated and view.leads and own_data.may_have_lost_wal(view):
         return True
-    if own_data.lost_own_wal(view):
+    if own_data.has_lost_own_wal(view):
         return _has_newer_data(view, peer)
     if view.cluster.synchronous:
         return _no_current_member_answers(view) and _is_sync_standby_without_position(view, peer)
@@ -110,7 +110,7 @@ def _time_left(view: ReadView, peer: PeerStatus) -> float:
     the data here is stale.
     """
     limit = view.settings.primary_start_timeout
-    if peer.wal_end is None and not (view.cluster.synchronous or own_data.lost_own_wal(view)):
+    if peer.wal_end is None and not (view.cluster.synchronous or own_data.has_lost_own_wal(view)):
         limit = min(limit, view.settings.ttl)
     return limit - view.since(view.recall(Vacancy).awaiting_since)
 

@@ -72,7 +72,7 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
         return (
             not member.tags.nofailover or _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
         )
-    own_data_in_doubt = bool(view.server.to_recover) or own_data.lost_own_wal(view) or own_data.may_have_lost_wal(view)
+    own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view) or own_data.may_have_lost_wal(view)
     may_be_candidate = not member.tags.nofailover and (view.cluster.leader is not None or is_requested or own_data_in_doubt)
     return view.cluster.sync.lists(member.name) or may_be_candidate
 
@@ -150,7 +150,7 @@ def own_status(view: View) -> PeerStatus:
         withdrawn=why_withdrawn(view) or "",
         failsafe=failsafe.is_any_member_bound(view),
         knows_failsafe_handover=True,
-        unready_slots=logical_slots.unready(view),
+        unready_slots=logical_slots.unready_names(view),
         hazard=view.hazard,
     )
 
@@ -227,6 +227,6 @@ def race_backoff_left(view: ReadView) -> float:
 def rivals(view: ReadView) -> tuple[str, ...]:
     """Returns the members that go before this one. With synchronous replication they have only a limited time for that."""
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
-    if own_data.lost_own_wal(view):
+    if own_data.has_lost_own_wal(view):
         grace = max(grace, view.settings.primary_start_timeout)
     return () if view.cluster.synchronous and vacancy.duration(view) > grace else standing(view).rivals

@@ -27,5 +27,5 @@ def wal_source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:
     if time_is_over and wins_without_that_wal and all(peer.name != donor.name for peer in awaited.members(view)):
         return None
     member = view.cluster.member(donor.name)
-    upstream = upstreams.upstream_of(view, member, slot=False) if member is not None else None
+    upstream = upstreams.member_as_upstream(view, member, slot=False) if member is not None else None
     return None if upstream is None else (donor, upstream)

@@ -61,7 +61,9 @@ def why_give_way(view: ReadView) -> str | None:
         return "it did not come up in time"
     if not own_data.peer_may_be_ahead(view):
         return None
-    return f"it {own_data.assessment(view).evidence}" if own_data.lost_own_wal(view) else "it lacks WAL of the last primary"
+    return (
+        f"it {own_data.assessment(view).evidence}" if own_data.has_lost_own_wal(view) else "it lacks WAL of the last primary"
+    )
 
 
 def _start_timeout(view: ReadView) -> float:

@@ -31,7 +31,7 @@ def observe(view: View) -> LastPrimary:
         return last._replace(postmaster=None)
     if not server.queried:
         return last
-    report = MemberReport(unmanaged_slots=wanted_slots.unmanaged(view), async_subscriptions=server.async_subscriptions)
+    report = MemberReport(unmanaged_slots=wanted_slots.unmanaged_names(view), async_subscriptions=server.async_subscriptions)
     running = (member for member in known.cluster.members if member.state == State.RUNNING)
     followers = {member.name for member in running if member.timeline == server.timeline}
     return LastPrimary(report, last.followers | followers, server.postmaster)

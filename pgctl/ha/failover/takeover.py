@@ -60,7 +60,7 @@ def _election(view: ReadView, request: FailoverRequest | None = None) -> Electio
 
     A leader with stale data gives way even to a member that must first wait for its failsafe promise to end.
     """
-    return candidates.election_for(view, request)._replace(promises_over=own_data.lost_own_wal(view))
+    return candidates.election_for(view, request)._replace(promises_over=own_data.has_lost_own_wal(view))
 
 
 # --- on a request -----------------------------------------------------------------------------------------------------
@@ -176,7 +176,7 @@ def substitutes(view: ReadView) -> tuple[str, ...]:
     if own_end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
         return ()
     ends = _eligible_but_for_sync(view)
-    if own_data.lost_own_wal(view):
+    if own_data.has_lost_own_wal(view):
         return _most_advanced({name: theirs for name, theirs in ends.items() if theirs > own_end})
     if view.leads and _is_not_promoted_yet(view):
         return tuple(

@@ -18,7 +18,7 @@ def was_primary(control: ControlData | None) -> bool:
     return control is not None and control.state in _WAS_PRIMARY
 
 
-def diverged(view: View) -> bool | None:
+def has_diverged(view: View) -> bool | None:
     """Returns whether the local data cannot follow the upstream, or None until both sides' positions are known.
 
     A crashed primary whose WAL ends before the fork can follow, and must not be rewound. pg_rewind would first run crash
@@ -65,12 +65,12 @@ def is_unproven(view: View) -> bool:
     control = view.server.control
     if view.server.phase is not Phase.DOWN or history is None or control is None or control.state == "shut down":
         return False
-    if history.parted or not was_primary(control) or not diverged(view):
+    if history.parted or not was_primary(control) or not has_diverged(view):
         return False
     return timelines.can_follow(history, control.last_timeline, control.checkpoint_lsn)
 
 
-def unseen_by_rewind(view: View) -> bool:
+def is_undetectable_by_rewind(view: View) -> bool:
     """Returns whether pg_rewind would miss the divergence, so that only a reinitialization helps.
 
     pg_rewind then takes both histories for the same one.
@@ -78,7 +78,7 @@ def unseen_by_rewind(view: View) -> bool:
     return view.upstream_history is not None and view.upstream_history.parted in (Parting.UNSEEN, Parting.HALF_REWOUND)
 
 
-def half_rewound(view: View) -> bool:
+def is_half_rewound(view: View) -> bool:
     """Returns whether a rewind was interrupted, so that the data are neither the old ones nor the leader's."""
     return view.upstream_history is not None and view.upstream_history.parted is Parting.HALF_REWOUND
 
@@ -88,19 +88,19 @@ def upstream_was_reset(view: View) -> bool:
     return view.upstream_history is not None and view.upstream_history.parted is Parting.WAL_RESET
 
 
-def held_back(view: View) -> bool:
+def is_held_back(view: View) -> bool:
     """Returns whether the data here must get no WAL. That lasts until an upstream answers that was not reset."""
     return view.server.held_back if view.upstream_history is None else upstream_was_reset(view)
 
 
-def holds_own_wal(view: View) -> bool:
+def may_have_diverged_wal(view: View) -> bool:
     """Returns whether the data may have WAL that the leader's history lacks. This is asked before they are replaced.
 
     Half rewound data do not count, because nothing can be recovered from them.
     """
-    if half_rewound(view):
+    if is_half_rewound(view):
         return False
-    has_diverged = diverged(view)
-    if has_diverged is None:
+    diverged_if_known = has_diverged(view)
+    if diverged_if_known is None:
         return view.server.phase is Phase.PRIMARY or was_primary(view.server.control)
-    return has_diverged
+    return diverged_if_known

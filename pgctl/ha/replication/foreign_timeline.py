@@ -25,7 +25,7 @@ from pgctl.model.server.server_state import Phase
 from pgctl.model.wal import lsns, timelines
 
 
-class Foreign(NamedTuple):
+class ForeignTimeline(NamedTuple):
     """Remembers the local timeline if it was higher than the cluster's newest.
 
     A later claim skips that number. The timeline is then no longer the highest, but it is still foreign.
@@ -34,12 +34,12 @@ class Foreign(NamedTuple):
     timeline: int | None = None
 
 
-def observe(view: View) -> Foreign:
+def observe(view: View) -> ForeignTimeline:
     if not was_read(view) or view.server.timeline is None:
-        return view.recall(Foreign)
-    can_be_judged = view.server.phase is Phase.STANDBY and not _remote_opens_timelines(view)
+        return view.recall(ForeignTimeline)
+    can_be_judged = view.server.phase is Phase.STANDBY and not _timelines_come_from_remote(view)
     is_foreign = can_be_judged and not view.follows and _no_leader_opened_timeline(view)
-    return Foreign(view.server.timeline if is_foreign else None)
+    return ForeignTimeline(view.server.timeline if is_foreign else None)
 
 
 def ineligible_if_foreign(view: View) -> View:
@@ -63,7 +63,7 @@ def evidence(view: View) -> str | None:
         if each.name == view.me and each.timeline in (None, server.timeline)
     )
     streamed_from_last_leader = any(each.replication_state == "streaming" for each in own_keys)
-    if streamed_from_last_leader or server.phase is not Phase.STANDBY or _remote_opens_timelines(view):
+    if streamed_from_last_leader or server.phase is not Phase.STANDBY or _timelines_come_from_remote(view):
         return None
     if _no_leader_opened_timeline(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
@@ -78,7 +78,7 @@ def evidence(view: View) -> str | None:
     return f"left timeline {differing.timeline} {places}"
 
 
-def _remote_opens_timelines(view: View) -> bool:
+def _timelines_come_from_remote(view: View) -> bool:
     """Returns whether new timelines come from a remote primary, so that the DCS cannot know all of them.
 
     That lasts until the standby cluster's first promotion, and does not end with the change of settings that asks for it.
@@ -95,7 +95,9 @@ def _no_leader_opened_timeline(view: ReadView) -> bool:
     newest = known.newest if known else upstreams.newest_timeline_by_claim(view)
     if newest is None or is_from_own_promotion(view, timeline):
         return False
-    was_skipped_by_claim = view.recall(Foreign).timeline == timeline and view.cluster.history.timeline < timeline < newest
+    was_skipped_by_claim = (
+        view.recall(ForeignTimeline).timeline == timeline and view.cluster.history.timeline < timeline < newest
+    )
     return timeline > newest or was_skipped_by_claim
 
 

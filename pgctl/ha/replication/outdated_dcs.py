@@ -32,16 +32,16 @@ from pgctl.model.wal.history import History, TimelineClaim, updated_history
 from pgctl.primitives.units import Instant
 
 
-class Outdated(NamedTuple):
+class OutdatedLock(NamedTuple):
     """Remembers since when another member has held the leader lock although the DCS has lost a promotion."""
 
-    led_since: Instant | None = None
+    held_since: Instant | None = None
 
 
-def observe(view: View) -> Outdated:
+def observe(view: View) -> OutdatedLock:
     if view.lost_promotion and view.another_leads:
-        return Outdated(led_since=view.began(view.recall(Outdated).led_since))
-    return Outdated()
+        return OutdatedLock(held_since=view.began(view.recall(OutdatedLock).held_since))
+    return OutdatedLock()
 
 
 def promotion_to_record(view: ReadView) -> History | None:
@@ -113,6 +113,6 @@ def holds_outdated_lock(view: View) -> bool:
     return another_was_promoted and view.leads and not has_won_election and view.server.phase is not Phase.PRIMARY
 
 
-def leader_in_doubt(view: View) -> bool:
+def may_leader_key_be_outdated(view: View) -> bool:
     """Returns whether another member's leader key may still be the one from the snapshot, which expires within a ttl."""
-    return bool(view.lost_promotion) and view.since(view.recall(Outdated).led_since) <= 2 * view.settings.ttl
+    return bool(view.lost_promotion) and view.since(view.recall(OutdatedLock).held_since) <= 2 * view.settings.ttl

@@ -33,7 +33,7 @@ def _assess(view: ReadView) -> Assessment:
         return assessed
     if foreign_evidence := foreign_timeline.evidence(view):
         return assessed._replace(state=DataState.DIVERGED, evidence=foreign_evidence)
-    if divergence.diverged(view):
+    if divergence.has_diverged(view):
         return assessed._replace(state=DataState.DIVERGED, evidence="has WAL that its upstream's history lacks")
     if assessed.state is DataState.RESTORED:
         return assessed
@@ -79,7 +79,7 @@ def status(view: View) -> PeerStatus:
     )
 
 
-def lost_own_wal(view: View) -> bool:
+def has_lost_own_wal(view: View) -> bool:
     """Returns whether this member was the last primary, and lacks WAL that it wrote then."""
     last_read_view = as_last_read(view)
     return last_read_view is not None and assessment(view).state is DataState.STALE and _was_promoted_last(last_read_view)
@@ -109,7 +109,7 @@ def needs_new_timeline(view: ReadView) -> bool:
         member.name not in answered and member.role != Role.UNINITIALIZED for member in view.cluster.members
     )
     crashed = view.server.control is not None and not view.server.control.cleanly_stopped
-    return lost_own_wal(view) or (may_have_lost_wal(view) and crashed and some_did_not_answer)
+    return has_lost_own_wal(view) or (may_have_lost_wal(view) and crashed and some_did_not_answer)
 
 
 def peer_may_be_ahead(view: ReadView) -> bool:

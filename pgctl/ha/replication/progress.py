@@ -41,5 +41,5 @@ def observe(view: View) -> Progress:
         seen_primary=last.seen_primary or server.phase is Phase.PRIMARY,
         stalled_since=view.began(last.stalled_since) if is_stalled else None,
         ending_since=view.began(last.ending_since) if is_ending else None,
-        remote_lost_since=view.began(last.remote_lost_since) if remote_primary.stream_lost(view) else None,
+        remote_lost_since=view.began(last.remote_lost_since) if remote_primary.is_stream_lost(view) else None,
     )

@@ -82,7 +82,7 @@ def initial_config(view: View) -> dict[str, object] | None:
     return {**other_settings, "standby_cluster": section_document}
 
 
-def stream_lost(view: View) -> bool:
+def is_stream_lost(view: View) -> bool:
     """Returns whether this standby leader should stream from the remote primary, and does not."""
     return (
         view.server.phase is Phase.STANDBY

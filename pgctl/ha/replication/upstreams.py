@@ -22,23 +22,23 @@ from pgctl.model.values import addresses
 from pgctl.model.wal.timelines import TimelineHistory
 
 
-class KeptUpstream(NamedTuple):
+class LastUpstream(NamedTuple):
     """Remembers the upstream in the configuration that this agent, or one of its jobs, wrote last."""
 
     upstream: Upstream | None = None
 
 
-def observe(view: View) -> KeptUpstream:
+def observe(view: View) -> LastUpstream:
     """Returns the upstream that was configured last, which may be that of a job that has just ended."""
     written = view.memory.conf
     if view.ended is not None:
         written = getattr(view.ended.job, "conf", written)
     if written is None:
-        return view.recall(KeptUpstream)
-    return KeptUpstream((written.upstream or written.withheld) if written.standby else None)
+        return view.recall(LastUpstream)
+    return LastUpstream((written.upstream or written.withheld) if written.standby else None)
 
 
-def upstream_of(view: View, member: Member, *, slot: bool = True) -> Upstream | None:
+def member_as_upstream(view: View, member: Member, *, slot: bool = True) -> Upstream | None:
     """Returns `member` as a server to connect to, or None if it has not published an address.
 
     With `slot`, the connection streams through this member's replication slot, if the cluster uses slots.
@@ -46,7 +46,7 @@ def upstream_of(view: View, member: Member, *, slot: bool = True) -> Upstream | 
     address = addresses.host_port(member.conn_url or "")
     if address is None:
         return None
-    own_slot = slot_name(view.me) if slot and wanted_slots.use_slots(view) else None
+    own_slot = slot_name(view.me) if slot and wanted_slots.uses_slots(view) else None
     return Upstream(member.name, address[0], address[1], own_slot, view.host.database)
 
 
@@ -87,7 +87,7 @@ def clone_source(view: ReadView) -> Upstream | None:
     sources = [leader] if must_use_leader else [*tagged, leader]
     if view.host.site is not None:
         sources.sort(key=lambda member: member.site != view.host.site)
-    return next(filter(None, (upstream_of(view, member, slot=False) for member in sources)), None)
+    return next(filter(None, (member_as_upstream(view, member, slot=False) for member in sources)), None)
 
 
 def _streams_on_leaders_timeline(cluster: Cluster, member: Member, leader: Member) -> bool:
@@ -110,7 +110,7 @@ def rewind_source(view: ReadView) -> Upstream | None:
 def leader_upstream(view: ReadView) -> Upstream | None:
     """Returns the leader as a server to connect to, or None if there is none or this member is the leader."""
     leader = view.cluster.leader_member
-    return upstream_of(view, leader) if leader is not None and leader.name != view.me else None
+    return member_as_upstream(view, leader) if leader is not None and leader.name != view.me else None
 
 
 def standby_conf(view: View) -> ServerConfig:
@@ -119,7 +119,7 @@ def standby_conf(view: View) -> ServerConfig:
     A standby that is held back after a pg_resetwal on the primary gets no WAL, neither by streaming nor from the archive.
     """
     conf = conf_for_clone(view)
-    return replace(conf, upstream=None, restore_command="", held_back=True) if divergence.held_back(view) else conf
+    return replace(conf, upstream=None, restore_command="", held_back=True) if divergence.is_held_back(view) else conf
 
 
 def conf_for_clone(view: View) -> ServerConfig:
@@ -188,7 +188,7 @@ def _choose_upstream(view: View) -> Upstream | None:
     member = member_to_follow(view) if was_read(view) else None
     if leader == view.me and remote_primary.standby_cluster(view) is not None:
         return remote_primary.upstream(view, slot=True)
-    upstream = upstream_of(view, member) if member is not None else None
+    upstream = member_as_upstream(view, member) if member is not None else None
     upstream = upstream or observe(view).upstream
     return remote_primary.upstream(view) if upstream is None and leader is None else upstream
 

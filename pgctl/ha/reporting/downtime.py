@@ -96,7 +96,7 @@ def ended_at(view: View, end: Instant) -> WriteDowntime | None:
     return WriteDowntime(min_s, max(min_s, round(end - accepted_at, 3)))
 
 
-def seen_at(view: View) -> Instant:
+def server_seen_at(view: View) -> Instant:
     """Returns the time by which the server was in the state that the view has."""
     return Instant(max(view.now, view.server.read_at or view.now))
 
@@ -142,7 +142,7 @@ def _outage_so_far(view: View) -> Outage:
         return Outage(cut_off, cut_off)
     known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or remembered.served)
     promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
-    since = remembered.refused_since or cut_off or promotion_began_at or (seen_at(view) if known_down else None)
+    since = remembered.refused_since or cut_off or promotion_began_at or (server_seen_at(view) if known_down else None)
     if since is None or view.another_leads:
         return remembered
     accepted_at = remembered.accepted_at if remembered.failed_probe else _last_write_accepted_at(view, remembered, since)
@@ -171,7 +171,7 @@ def _last_write_accepted_at(view: View, outage: Outage, refused_since: Instant) 
 
 def _to_instant(view: View, wall: float) -> Instant:
     """Converts a time of the wall clock to the monotonic clock. The result is never later than the view."""
-    return Instant(min(seen_at(view), view.now + (wall - view.wall)))
+    return Instant(min(server_seen_at(view), view.now + (wall - view.wall)))
 
 
 def _others_may_accept_writes(view: View) -> bool:

@@ -34,7 +34,7 @@ from pgctl.model.stored import settings_events
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values.json_values import timestamp
 
-_REPLACE_DATA = frozenset({EventKind.REWIND, EventKind.REINITIALIZE, EventKind.RECOVER, EventKind.CLONE})
+_DATA_REPLACING_KINDS = frozenset({EventKind.REWIND, EventKind.REINITIALIZE, EventKind.RECOVER, EventKind.CLONE})
 _MAX_STOP_AGE = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
 
@@ -56,13 +56,13 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Me
         return (), memory
     settings_digest = digest(cluster.config)
     memory = memory.put(RecordedConfig(_recorded_settings(view, cluster), cluster.config))
-    wanted = completed(view, cluster, settings_digest)
+    wanted = with_missing_events(view, cluster, settings_digest)
     if wanted == cluster.event_history:
         return (), memory
     return (WriteJournal(wanted, cluster.revision("events")),), memory
 
 
-def completed(view: View, cluster: Cluster, settings: str) -> EventHistory:
+def with_missing_events(view: View, cluster: Cluster, settings: str) -> EventHistory:
     """Returns the event history with all events that it lacks. `settings` is the digest of the present settings."""
     before = cluster.event_history
     new_events = _leadership_events(view, cluster)
@@ -75,7 +75,7 @@ def completed(view: View, cluster: Cluster, settings: str) -> EventHistory:
         ]
     new_events += _member_events(view, cluster)
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
-    all_events = tuple(sorted((*_with_waits(view, before.events), *new_events), key=lambda event: event.at))
+    all_events = tuple(sorted((*_with_final_standby_waits(view, before.events), *new_events), key=lambda event: event.at))
     if all_events != before.events:
         all_events = _with_former_primary_reports(all_events)
     last_reported_at = before.reported.members
@@ -189,7 +189,7 @@ def _noticed_leader_change(view: View, cluster: Cluster) -> Event:
         kind = EventKind.PROMOTION
     else:
         kind = EventKind.FAILOVER
-    event = Event(own_events.stamp(view, downtime.seen_at(view)), kind, view.me, reported.leader, view.me, timeline)
+    event = Event(own_events.stamp(view, downtime.server_seen_at(view)), kind, view.me, reported.leader, view.me, timeline)
     return event._replace(noticed=True, standby_cluster=is_standby_leader)
 
 
@@ -208,7 +208,7 @@ def _recorded_settings(view: View, cluster: Cluster) -> Mapping[str, object] | N
     return next((document for document in seen if digest(document) == cluster.event_history.reported.config), None)
 
 
-def _author(view: View, cluster: Cluster) -> str:
+def _settings_author(view: View, cluster: Cluster) -> str:
     """Returns this agent if one of its rules wrote the present settings. Other authors name themselves."""
     written = view.recall(OwnEvents).written_settings
     return f"the agent of {view.me}" if written is not None and written == cluster.config else ""
@@ -228,7 +228,7 @@ def _settings_events(view: View, cluster: Cluster, settings: str) -> list[Event]
         return []
     former_settings = _recorded_settings(view, cluster)
     names = "" if former_settings is None else settings_events.changed_names(former_settings, cluster.config or {})
-    return [Event(own_events.stamp(view), EventKind.SETTINGS, by=_author(view, cluster), why=names)]
+    return [Event(own_events.stamp(view), EventKind.SETTINGS, by=_settings_author(view, cluster), why=names)]
 
 
 def _membership_events(view: View, cluster: Cluster) -> list[Event]:
@@ -253,7 +253,7 @@ def _member_events(view: View, cluster: Cluster) -> list[Event]:
     return missing
 
 
-def _with_waits(view: View, known: tuple[Event, ...]) -> Iterator[Event]:
+def _with_final_standby_waits(view: View, known: tuple[Event, ...]) -> Iterator[Event]:
     """Completes an own event that was recorded while its commits still waited for standbys."""
     own = {(each.member, each.at, each.what): each for each in view.recall(OwnEvents).recent_events}
     for event in known:
@@ -282,10 +282,10 @@ def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
     for each in later:
         if each.member != event.source:
             continue
-        if each.lost is not None and each.lost.commits is not None and each.what in _REPLACE_DATA:
+        if each.lost is not None and each.lost.commits is not None and each.what in _DATA_REPLACING_KINDS:
             return each.lost
         has_followed = (each.timeline or 0) >= (event.timeline or 1)
-        if has_followed or (each.what in _REPLACE_DATA and not each.failed):
+        if has_followed or (each.what in _DATA_REPLACING_KINDS and not each.failed):
             break
     return event.lost
 

@@ -75,7 +75,7 @@ def observe(view: View) -> LeaderLoss:
         return watching._replace(commit=loss.commit, arrived_at=loss.arrived_at)
     if cluster.leader is None:
         loss = _observe_free_lock(view, cluster, loss)
-    return loss._replace(silent_since=_silent_since(view, loss, commits))
+    return loss._replace(silent_since=_no_writes_since(view, loss, commits))
 
 
 def with_best_lower_bound(view: View, refused: WriteDowntime | None, end: Instant) -> WriteDowntime | None:
@@ -130,7 +130,7 @@ def _has_failed(view: View, cluster: Cluster, loss: LeaderLoss) -> bool:
     return former is None or former.state in (State.CRASHED, State.START_FAILED) or former.name in host_loss.suspected(view)
 
 
-def _silent_since(view: View, loss: LeaderLoss, commits: downtime.Commits) -> Instant | None:
+def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) -> Instant | None:
     """Returns from when the leader is known to have accepted no write, or None. The module's docstring has the reasoning."""
     server = view.server
     ttl = view.settings.ttl

@@ -38,7 +38,7 @@ def running_job(view: View) -> Job | None:
     return view.job.job if view.job is not None and not view.job.ended else None
 
 
-def problem(view: View) -> str:
+def server_problem(view: View) -> str:
     """Returns what is wrong with the server. That is empty while a job makes the data directory or runs its own server."""
     job = running_job(view)
     job_makes_data = view.running is not None and view.running.owns is Owns.DATA and not view.server.running
@@ -54,7 +54,7 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
     retries = view.recall(Retries)
     # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
     last_failure_is_over = view.server.running and (not retries.not_begun or view.server.replication_state == "streaming")
-    failure = problem(view) if last_failure_is_over else retries.last_failure or problem(view)
+    failure = server_problem(view) if last_failure_is_over else retries.last_failure or server_problem(view)
     rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
     name_error = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
     hint = "to rename it, stop its agent, change `name`, and start it again"
@@ -204,7 +204,7 @@ def member(view: ReadView) -> Member:
         failed_start=server.failed_start,
         scheduled_restart=host.scheduled_restart,
         pause=view.settings.pause,
-        checkpoint_pending=_checkpoint_pending(view),
+        checkpoint_pending=_is_checkpoint_pending(view),
         proxy_url=host.proxy_url,
         recent_events=view.recall(OwnEvents).recent_events,
         overrides=server.overrides,
@@ -212,7 +212,7 @@ def member(view: ReadView) -> Member:
         problem_kinds=tuple(kind_by_problem.values()),
         agent_has_no_session=is_up and bool(server.problem),
         warnings=host.warnings,
-        unready_slots=logical_slots.unready(view),
+        unready_slots=logical_slots.unready_names(view),
         drained=host.is_drained,
         hazard=view.hazard,
         backend_crashes=view.recall(BackendCrashes),
@@ -225,7 +225,7 @@ def member(view: ReadView) -> Member:
     )
 
 
-def _checkpoint_pending(view: ReadView) -> bool:
+def _is_checkpoint_pending(view: ReadView) -> bool:
     """Returns whether this primary has yet to make the checkpoint that writes its timeline into pg_control.
 
     For a primary that hangs, the last published value stays. If it has hung since its promotion, the checkpoint is pending.

@@ -36,7 +36,7 @@ from pgctl.primitives.units import Instant
 
 MAX_MESSAGE_LENGTH = 300
 """Only this many characters of a failure are stored, because every cycle reads them. The log has the whole text."""
-_HELD_FOR = 5.0
+_MAX_HOLD_S = 5.0
 """The event of a start waits so many seconds for commits to work. Then it is recorded, and completed when they do."""
 
 
@@ -60,7 +60,7 @@ class HeldEvent(NamedTuple):
 
     @property
     def is_overdue(self) -> bool:
-        return self.waited_until - self.started_at >= _HELD_FOR
+        return self.waited_until - self.started_at >= _MAX_HOLD_S
 
 
 class OwnEvents(NamedTuple):
@@ -78,7 +78,7 @@ class OwnEvents(NamedTuple):
     """The settings that a rule of this agent last stored."""
 
     @property
-    def measures_wait(self) -> bool:
+    def is_measuring_commit_wait(self) -> bool:
         """Whether frequent probes would make a downtime exact."""
         return self.held is not None and not self.held.is_overdue
 
@@ -95,7 +95,7 @@ def observe(view: View) -> OwnEvents:
     if events.held is not None:
         events = _update_held_event(view, events, events.held)
     for event in view.ended_requests:
-        events = _add(events, event)
+        events = _with_event(events, event)
     if view.ended is not None:
         events = _record_ended_job(view, view.ended, events)
     return _record_unexpected_stop(view, events)
@@ -120,7 +120,7 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
     if last_stop is None or last_stop.cut_off is None:
         return events
     what = EventKind.DEMOTION if events.runs_as is Phase.PRIMARY else EventKind.STOP
-    return _add(
+    return _with_event(
         events, Event(stamp(view, last_stop.cut_off), what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT)
     )
 
@@ -134,14 +134,14 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
         return events._replace(runs_as=server.phase)
     if server.running or events.runs_as is None:
         return events
-    seen_at = downtime.seen_at(view)
+    seen_at = downtime.server_seen_at(view)
     was_primary = events.runs_as is Phase.PRIMARY
     lease_ran_out = was_primary and not view.settings.pause and view.lease.left(seen_at) <= view.margin
     if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
         event = Event(
             stamp(view, seen_at), EventKind.DEMOTION if was_primary else EventKind.STOP, view.me, timeline=server.timeline
         )
-        events = _add(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
+        events = _with_event(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
     return events._replace(runs_as=None)
 
 
@@ -150,7 +150,7 @@ def stamp(view: View, at: Instant | None = None) -> str:
     return event_model.stamp(view.wall - view.since(at))
 
 
-def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str) -> OwnEvents:
+def record_effects(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str) -> OwnEvents:
     """Returns the events, updated for the effects that `rule` has chosen in this cycle.
 
     A job opens an event, which is recorded when the job ends. An effect that acts at once is recorded now.
@@ -166,11 +166,13 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         unfulfilled = Event(
             stamp(view), EventKind.UNFULFILLED, view.me, target=request.candidate or "", rule=rule, by=request.by
         )
-        events = _add(events, unfulfilled._replace(why=reason))
+        events = _with_event(events, unfulfilled._replace(why=reason))
     if any(isinstance(effect, KillServer) for effect in effects):
         what = EventKind.DEMOTION if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else EventKind.STOP
-        killed = Event(stamp(view, downtime.seen_at(view)), what, view.me, timeline=view.server.timeline, rule=rule, why=why)
-        return _add(events._replace(runs_as=None), killed)
+        killed = Event(
+            stamp(view, downtime.server_seen_at(view)), what, view.me, timeline=view.server.timeline, rule=rule, why=why
+        )
+        return _with_event(events._replace(runs_as=None), killed)
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == EventKind.UPGRADE:
         return events  # the upgrade's event stays open until the new version serves
     if job is not None and job.event is not None:
@@ -183,7 +185,7 @@ def begin(view: View, rule: str, effects: tuple[Request[Answer], ...], why: str)
         if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
             lock_event = _with_request(view, lock_event._replace(standby_cluster=True))
         lock_event = _as_upgrade_event(view, lock_event)
-        return _add(events, lock_event)._replace(acquiring=lock_event.what == EventKind.LEAD)
+        return _with_event(events, lock_event)._replace(acquiring=lock_event.what == EventKind.LEAD)
     return events
 
 
@@ -278,9 +280,9 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
     event = _completed_job_event(view, ended, open_event.event, at)
     events = events._replace(open_event=None)
     if event.refused is None or not downtime.needs_standbys(view):
-        return _add(events, event)
+        return _with_event(events, event)
     if event.what in LEADER_CHANGES:
-        events = _add(events, _with_wait(event, WriteDowntime(0.0, None)))
+        events = _with_event(events, _with_standby_wait(event, WriteDowntime(0.0, None)))
     return _update_held_event(view, events, HeldEvent(event, at, at))
 
 
@@ -335,7 +337,7 @@ def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, jo
 
 def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
     """Records the held event once commits work, with the time that they have waited."""
-    seen_at = downtime.seen_at(view)
+    seen_at = downtime.server_seen_at(view)
     commits_wait = downtime.lacks_standbys(view)
     was_overdue = held.is_overdue
     if commits_wait:
@@ -345,19 +347,19 @@ def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEve
         return events
     commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
     longest = round(seen_at - held.started_at, 3) if commits_work else None
-    event = _with_wait(held.event, WriteDowntime(round(held.waited_until - held.started_at, 3), longest))
+    event = _with_standby_wait(held.event, WriteDowntime(round(held.waited_until - held.started_at, 3), longest))
     if event.what not in LEADER_CHANGES and not was_overdue:
-        return _add(events, event)
+        return _with_event(events, event)
     completed = (event if (each.at, each.what) == (event.at, event.what) else each for each in events.recent_events)
     return events._replace(recent_events=tuple(completed))
 
 
-def _with_wait(event: Event, waited: WriteDowntime) -> Event:
+def _with_standby_wait(event: Event, waited: WriteDowntime) -> Event:
     assert event.refused is not None
     return event._replace(refused=downtime.plus_standby_wait(event.refused, waited), waited=waited)
 
 
-def _add(events: OwnEvents, event: Event) -> OwnEvents:
+def _with_event(events: OwnEvents, event: Event) -> OwnEvents:
     """Returns the events with `event` as the newest. A repeated failure is left out, unless it ends another request."""
     last = events.recent_events[-1] if events.recent_events else None
     is_repeated = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)

@@ -17,7 +17,7 @@ def reason_to_keep(view: ReadView, slot: Slot) -> str | None:
         return "the cluster is paused"
     if slot.active or slot.temporary:
         return f"replication slot {slot.name} is in use"
-    if wanted_slots.ignored(view, slot):
+    if wanted_slots.is_ignored(view, slot):
         return f"ignore_slots matches replication slot {slot.name}"
     if slot.name.startswith("pg_") and _serves_work_of_postgresql(view, slot):
         return f"PostgreSQL has made replication slot {slot.name} for work that is under way"

@@ -74,7 +74,7 @@ def cascading_upstream(view: ReadView) -> Member | None:
     return member if member is not None and member.state == State.RUNNING and member.name != leader else None
 
 
-def wanted(view: ReadView) -> dict[str, WantedSlot]:
+def wanted_here(view: ReadView) -> dict[str, WantedSlot]:
     """Returns the permanent logical slots that should exist on this member, by name."""
     if not wanted_slots.keeps_logical(view, leading=view.server.phase is Phase.PRIMARY):
         return {}
@@ -93,7 +93,7 @@ def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
         return LogicalPlan()
     method = copy_method(view)
     existing = {slot.name: slot for slot in view.server.slots}
-    defined = wanted(view)
+    defined = wanted_here(view)
     last_result = view.logical or LogicalResult()
     creates_own_slots = method is LogicalSlotMethod.CREATED
     create = tuple(
@@ -138,13 +138,13 @@ def blocks_slot_sync(view: ReadView, slot: Slot) -> bool:
     if not (follows_a_leader and is_local_logical and copy_method(view) is LogicalSlotMethod.SYNCHRONIZED):
         return False
     is_failover_slot_on_leader = view.logical is not None and slot.name in view.logical.failover
-    return slot.failover or (is_failover_slot_on_leader and slot.name in wanted(view))
+    return slot.failover or (is_failover_slot_on_leader and slot.name in wanted_here(view))
 
 
 def _may_replace_with_synced(view: ReadView, slot: Slot) -> bool:
     """Returns whether to try to replace a sound slot with a synchronized one. It stays in use until that succeeds."""
-    untouchable = view.settings.pause or slot.active or wanted_slots.ignored(view, slot)
-    sound = slot.wal_status != "lost" and not broken(view, slot)
+    untouchable = view.settings.pause or slot.active or wanted_slots.is_ignored(view, slot)
+    sound = slot.wal_status != "lost" and not is_broken(view, slot)
     return blocks_slot_sync(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
 
 
@@ -157,7 +157,7 @@ def _not_yet_synced(view: ReadView, want: Mapping[str, WantedSlot]) -> tuple[str
 
 def _plan_on_primary(view: ReadView) -> LogicalPlan:
     """Plans to create the missing slots, unless they are lost, and to turn the existing ones into failover slots."""
-    defined = wanted(view)
+    defined = wanted_here(view)
     existing = {slot.name: slot for slot in view.server.slots}
     slots_are_unknown = bool(view.server.problem)
     create = tuple(
@@ -171,7 +171,7 @@ def _plan_on_primary(view: ReadView) -> LogicalPlan:
         if name in defined
         and defined[name].failover
         and slot.type == wanted_slots.LOGICAL
-        and not (slot.failover or slot.active or wanted_slots.ignored(view, slot))
+        and not (slot.failover or slot.active or wanted_slots.is_ignored(view, slot))
     )
     return LogicalPlan(create=create, make_failover=make_failover)
 
@@ -180,15 +180,15 @@ def _advance_target(view: ReadView, slot: Slot) -> Lsn | None:
     """Returns the position to which to advance a standby's slot, or None if the agent should not move it."""
     postgresql_advances_it = slot.synced or slot.temporary
     agent_advances_it = slot.type == wanted_slots.LOGICAL and not (
-        postgresql_advances_it or slot.active or wanted_slots.ignored(view, slot)
+        postgresql_advances_it or slot.active or wanted_slots.is_ignored(view, slot)
     )
     confirmed_on_leader = view.cluster.status.slots.get(slot.name, 0)
     target = Lsn(min(confirmed_on_leader, view.server.replay_lsn or 0))
     is_behind = slot.confirmed_flush_lsn is not None and target > slot.confirmed_flush_lsn
-    return target if agent_advances_it and not broken(view, slot) and is_behind else None
+    return target if agent_advances_it and not is_broken(view, slot) and is_behind else None
 
 
-def broken(view: View, slot: Slot) -> bool:
+def is_broken(view: View, slot: Slot) -> bool:
     """Returns whether this slot is unusable, because its WAL is gone or the server has invalidated it."""
     return view.logical is not None and (slot.name, slot.confirmed_flush_lsn) in view.logical.broken
 
@@ -202,7 +202,7 @@ def feedback_slot(view: ReadView) -> str:
 # --- readiness ------------------------------------------------------------------------------------------------------
 
 
-def ready(view: ReadView, slot: Slot) -> bool:
+def is_ready(view: ReadView, slot: Slot) -> bool:
     """Returns whether the consumer of this slot would miss nothing if this standby were promoted now."""
     if slot.wal_status == "lost" or slot.temporary or slot.confirmed_flush_lsn is None:
         return False
@@ -222,7 +222,7 @@ def _consumer_has_reached(view: ReadView, slot: Slot) -> bool:
     return not _version_copies_slots(view) and begins is not None and begins <= view.cluster.status.slots.get(slot.name, 0)
 
 
-def unready(view: View) -> tuple[str, ...]:
+def unready_names(view: View) -> tuple[str, ...]:
     """Returns the logical slots that a promotion here would break, because they are missing or not ready on this standby.
 
     Of an operator's own failover slots only those are known that PostgreSQL has begun to synchronize.
@@ -233,7 +233,7 @@ def unready(view: View) -> tuple[str, ...]:
     existing = {slot.name: slot for slot in view.server.slots}
     names = wanted_slots.permanent_logical(last_read_view).keys() & last_read_view.cluster.status.slots.keys()
     names |= {name for name, slot in existing.items() if slot.synced and slot.temporary}
-    return tuple(name for name in sorted(names) if not (name in existing and ready(last_read_view, existing[name])))
+    return tuple(name for name in sorted(names) if not (name in existing and is_ready(last_read_view, existing[name])))
 
 
 def leaves_gap(view: ReadView, slot: Slot) -> bool:
@@ -249,12 +249,12 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
         return slot.name in lost_slots.names(view)
     # A standby asks for WAL only when it has replayed its own: before that its position says little.
     consumer_is_ahead = view.server.receive_lsn is not None and consumer_lsn > (view.server.lsn or 0)
-    return consumer_is_ahead or not (_version_copies_slots(view) or ready(view, slot))
+    return consumer_is_ahead or not (_version_copies_slots(view) or is_ready(view, slot))
 
 
-def warning(view: View) -> tuple[str, ...]:
+def promotion_warnings(view: View) -> tuple[str, ...]:
     """Returns the warning to log at a promotion if some logical slots are not ready."""
-    names = unready(view)
+    names = unready_names(view)
     return (f"logical slots {', '.join(names)} are not ready here: their consumers may miss changes",) if names else ()
 
 
@@ -263,7 +263,7 @@ def problems(view: View) -> tuple[str, ...]:
     known = as_last_read(view)
     return tuple(
         f"logical slot {name} is not ready here, and a failover could lose it; it is once its consumer has caught up"
-        for name in (unready(known) if known is not None and wanted_slots.keeps_logical(known) else ())
+        for name in (unready_names(known) if known is not None and wanted_slots.keeps_logical(known) else ())
     )
 
 
@@ -308,7 +308,7 @@ def _xid_precedes_or_equals(one: int | None, other: int | None) -> bool:
 # --- what the server needs ------------------------------------------------------------------------------------------
 
 
-def to_copy(view: ReadView) -> tuple[str, ...]:
+def names_to_copy(view: ReadView) -> tuple[str, ...]:
     """Returns the slots that a running standby lacks, and that a restart would copy now."""
     copyable = view.logical.copyable if view.logical is not None else ()
     return tuple(name for name in _missing_copies(view) if name in copyable)
@@ -321,7 +321,7 @@ def _missing_copies(view: ReadView) -> tuple[str, ...]:
     if view.now < view.recall(CopiedSlots).copy_slots_at or view.server.replication_state != "streaming":
         return ()
     have = {slot.name for slot in view.server.slots}
-    return tuple(name for name in wanted(view) if name not in have and name in view.cluster.status.slots)
+    return tuple(name for name in wanted_here(view) if name not in have and name in view.cluster.status.slots)
 
 
 def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:
@@ -330,7 +330,7 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
     A standby needs hot_standby_feedback and slot synchronization. A primary needs the standbys that consumers wait for.
     """
     logical = [slot for slot in wanted_slots.permanent(view).values() if slot.type == wanted_slots.LOGICAL]
-    if not logical or not wanted_slots.use_slots(view) or view.settings.standby_cluster is not None:
+    if not logical or not wanted_slots.uses_slots(view) or view.settings.standby_cluster is not None:
         return conf
     uses_failover_slots = has_failover_slots(view.server.version) and not _slot_sync_is_off(view)
     if not conf.standby:
@@ -352,7 +352,7 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
         conf,
         hot_standby_feedback=keeps_slots or relays_feedback or conf.hot_standby_feedback,
         sync_slots=keeps_slots and uses_failover_slots and cascading_upstream(view) is None,
-        copy_slots=tuple(sorted(wanted(view))) if keeps_slots else (),
+        copy_slots=tuple(sorted(wanted_here(view))) if keeps_slots else (),
         leader=leader if keeps_slots else None,
     )
 

@@ -39,7 +39,7 @@ def observe(view: View) -> KnownSlots:
     if server.phase is Phase.PRIMARY:
         fully_created = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
         here |= {slot.name for slot in fully_created if not slot.temporary}
-    defined = wanted_slots.logical_as_primary(view).keys()
+    defined = wanted_slots.permanent_logical_of_primary(view).keys()
     if view.settings.pair is not None and view.settings.standby_cluster is not None:
         return KnownSlots(frozenset(defined), here)
     return KnownSlots(last.of_cluster.union(status.slots, status.lost_slots, here).intersection(defined), here)

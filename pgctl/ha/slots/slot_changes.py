@@ -53,7 +53,7 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     wanted = wanted_slots.wanted(view, leading=leading)
     existing = {slot.name: slot for slot in view.server.slots}
     steps = {
-        name: step(view, slot, wanted.get(name), leading=leading) if may_drop else Step.KEEP
+        name: choose_step(view, slot, wanted.get(name), leading=leading) if may_drop else Step.KEEP
         for name, slot in existing.items()
     }
     drop = tuple(name for name, chosen in steps.items() if chosen in (Step.DROP, Step.RENEW))
@@ -67,13 +67,13 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
         for name, slot in existing.items()
         if name in wanted and name not in drop
     }
-    targets |= dict.fromkeys(give_up, own_position(view))
+    targets |= dict.fromkeys(give_up, local_position(view))
     advance = tuple((name, target) for name, target in targets.items() if target is not None)
     notes = (*_notes(view, wanted, drop), *(_GIVEN_UP.format(name) for name in give_up))
     return SlotPlan(drop, create, advance, notes, clear_xmin, give_up)
 
 
-def before_promotion(view: ReadView) -> SlotPlan:
+def plan_before_promotion(view: ReadView) -> SlotPlan:
     """Plans to drop the logical slots whose consumers would miss changes. They get an error instead (`lost_slots`)."""
     drop = tuple(
         slot.name
@@ -83,7 +83,7 @@ def before_promotion(view: ReadView) -> SlotPlan:
     return SlotPlan(drop, notes=tuple(f"logical slot {name} is dropped: its consumer would miss changes" for name in drop))
 
 
-def step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
+def choose_step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
     """Returns what to do with an existing slot. `want` is its definition, or None if it is not wanted."""
     if droppable.reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
         return Step.KEEP
@@ -92,7 +92,7 @@ def step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) 
             view
         ) or slot.name in wanted_slots.invalid_definitions(view)
         return Step.KEEP if may_be_meant_by_settings else Step.DROP
-    if differs(slot, want) or _may_recreate_unusable(view, slot):
+    if differs_from_definition(slot, want) or _may_recreate_unusable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
         return _step_for_physical(view, slot, leading=leading)
@@ -128,13 +128,13 @@ def _fills_disk(view: ReadView, slot: Slot) -> bool:
     sync = view.cluster.sync
     if disk is None or slot.restart_lsn is None:
         return False
-    retained = own_position(view) - max(slot.restart_lsn, known_position(view, slot.name))
+    retained = local_position(view) - max(slot.restart_lsn, owner_position(view, slot.name))
     if retained <= max(disk.wal_free, LITTLE_WAL):
         return False
     return slot.name in wanted_slots.member_slot_names(view) and slot.name not in map(slot_name, sync.standbys)
 
 
-def differs(slot: Slot, want: WantedSlot) -> bool:
+def differs_from_definition(slot: Slot, want: WantedSlot) -> bool:
     """Returns whether an existing slot has the right name, but another type, plugin or database."""
     return (slot.type, slot.database, slot.plugin) != (want.type, want.database, want.plugin)
 
@@ -145,7 +145,7 @@ def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
     A logical slot may only on a standby, from the leader's sound one. Otherwise the new slot would give its consumer a gap
     instead of an error.
     """
-    if slot.wal_status != "lost" and not logical_slots.broken(view, slot):
+    if slot.wal_status != "lost" and not logical_slots.is_broken(view, slot):
         return False
     follows_a_leader = view.server.phase is Phase.STANDBY and another_holds_lock(view)
     return slot.type == wanted_slots.PHYSICAL or (follows_a_leader and slot.name in view.cluster.status.slots)
@@ -177,11 +177,11 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
     """Returns the position to which to advance an unused physical slot, or None if the agent should not move it."""
     if slot.type != wanted_slots.PHYSICAL or slot.active or slot.temporary or slot.restart_lsn is None:
         return None
-    if wanted_slots.ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
+    if wanted_slots.is_ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
     if leading and slot.name in wanted_slots.member_slot_names(view) and slot.name not in wanted_slots.owners(view):
         return None  # `/status` may still have the position of the former leader, which is too far for its rewind
-    target = min(known_position(view, slot.name), own_position(view))
+    target = min(owner_position(view, slot.name), local_position(view))
     if slot.name == slot_name(view.cluster.leader_name or ""):
         target = min(target, _oldest_lsn_for_rewind(view, slot.restart_lsn))
     return target if target > slot.restart_lsn else None
@@ -190,11 +190,11 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
 def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
     """Returns from where this standby keeps WAL for a rewind of the leader. It keeps no more than there is free space."""
     server = view.server
-    fits = server.disk is None or own_position(view) - kept_from <= server.disk.wal_free
-    return server.redo_lsn if server.redo_lsn and fits else own_position(view)
+    fits = server.disk is None or local_position(view) - kept_from <= server.disk.wal_free
+    return server.redo_lsn if server.redo_lsn and fits else local_position(view)
 
 
-def known_position(view: ReadView, name: str) -> Lsn:
+def owner_position(view: ReadView, name: str) -> Lsn:
     """Returns the WAL position that the owner of a slot is known to have reached, or 0 if it is unknown."""
     position = view.cluster.status.slots.get(name, 0)
     member = wanted_slots.owners(view).get(name)
@@ -203,7 +203,7 @@ def known_position(view: ReadView, name: str) -> Lsn:
     return Lsn(position)
 
 
-def own_position(view: View) -> Lsn:
+def local_position(view: View) -> Lsn:
     """Returns this server's position: the flushed one on a primary, the replayed one on a standby, or 0 if unknown."""
     server = view.server
     return Lsn((server.lsn if server.phase is Phase.PRIMARY else server.replay_lsn) or 0)
@@ -234,11 +234,13 @@ def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ..
                 f"replication slot {slot.name} belongs to no member and no setting: it is dropped; "
                 "to keep such a slot, name it in slots or ignore_slots"
             )
-        is_in_use_but_unwanted = slot.active and (slot.name not in wanted or differs(slot, wanted[slot.name]))
-        if is_in_use_but_unwanted and not _kept_anyway(view, slot):
+        is_in_use_but_unwanted = slot.active and (
+            slot.name not in wanted or differs_from_definition(slot, wanted[slot.name])
+        )
+        if is_in_use_but_unwanted and not _would_be_kept_if_unused(view, slot):
             yield f"replication slot {slot.name} is in use and belongs to no member and no setting: it is left alone"
 
 
-def _kept_anyway(view: ReadView, slot: Slot) -> bool:
+def _would_be_kept_if_unused(view: ReadView, slot: Slot) -> bool:
     """Returns whether the slot would stay even if it were not in use."""
     return _is_managed_by_postgresql(view, slot) or droppable.reason_to_keep(view, replace(slot, active=False)) is not None

@@ -92,13 +92,13 @@ def should_stream_from_here(view: ReadView, member: Member, *, leading: bool) ->
     return cascading_upstream is None or not cascading_upstream.relays_wal
 
 
-def use_slots(view: View) -> bool:
+def uses_slots(view: View) -> bool:
     return view.settings.postgresql.get("use_slots", True) is not False
 
 
 def wanted(view: ReadView, *, leading: bool) -> dict[str, WantedSlot]:
     """Returns the slots that should exist here, by name. A member's slot wins over a permanent one of the same name."""
-    if not use_slots(view):
+    if not uses_slots(view):
         return {}
     names = _wanted_member_slots(view, leading=leading)
     may_lead = leading or not view.host.never_leads
@@ -156,12 +156,12 @@ def permanent(view: View) -> dict[str, WantedSlot]:
 
 def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
     """Returns the permanent logical slots that the cluster's primary keeps. A standby cluster has none."""
-    return logical_as_primary(view) if view.settings.standby_cluster is None else {}
+    return permanent_logical_of_primary(view) if view.settings.standby_cluster is None else {}
 
 
-def logical_as_primary(view: ReadView) -> dict[str, WantedSlot]:
+def permanent_logical_of_primary(view: ReadView) -> dict[str, WantedSlot]:
     """Returns the permanent logical slots that the primary keeps, or that a standby cluster would keep once promoted."""
-    if not use_slots(view) or not view.settings.slots:
+    if not uses_slots(view) or not view.settings.slots:
         return {}
     taken = {*owners(view), slot_name(view.me)}
     return {slot.name: slot for slot in _defined_logical_slots(view.settings) if slot.name not in taken}
@@ -169,7 +169,7 @@ def logical_as_primary(view: ReadView) -> dict[str, WantedSlot]:
 
 @derived
 def _defined_logical_slots(settings: Settings) -> tuple[WantedSlot, ...]:
-    slots = (permanent_slot(name, definition, "primary") for name, definition in settings.slots.items())
+    slots = (parse_permanent_slot(name, definition, "primary") for name, definition in settings.slots.items())
     return tuple(slot for slot in slots if slot is not None and slot.type == LOGICAL)
 
 
@@ -177,21 +177,21 @@ def member_slot_names(view: ReadView) -> tuple[str, ...]:
     """Returns the slots that exist only for members, whether present or not, and for the partner cluster of a pair."""
     of_partner = () if view.settings.pair is None else (pair_setting.SLOT,)
     names = {*owners(view), *view.cluster.status.retain_slots, *of_partner} - view.settings.slots.keys()
-    return tuple(name for name in sorted(names) if not ignored(view, Slot(name, PHYSICAL, False)))
+    return tuple(name for name in sorted(names) if not is_ignored(view, Slot(name, PHYSICAL, False)))
 
 
 @derived
 def _defined_slots(settings: Settings) -> Mapping[str, WantedSlot]:
     """Returns the permanent slots that the settings define for this kind of cluster, with the slot for a partner."""
     kind = "standby" if settings.standby_cluster is not None else "primary"
-    slots = {name: permanent_slot(name, definition, kind) for name, definition in settings.slots.items()}
+    slots = {name: parse_permanent_slot(name, definition, kind) for name, definition in settings.slots.items()}
     pair = settings.pair
     if pair is not None and (pair.is_primary or pair.step is pair_setting.Step.HANDED_OVER):
         slots[pair_setting.SLOT] = WantedSlot(pair_setting.SLOT)
     return {name: slot for name, slot in slots.items() if slot is not None}
 
 
-def permanent_slot(name: str, definition: object, cluster_type: str) -> WantedSlot | None:
+def parse_permanent_slot(name: str, definition: object, cluster_type: str) -> WantedSlot | None:
     """Parses one entry of `slots`. Returns None if it is invalid, or is for the other kind of cluster."""
     document = definition if isinstance(definition, Mapping) else {}
     if document.get("cluster_type") not in (None, "", cluster_type):
@@ -214,7 +214,7 @@ def _invalid_definitions(settings: Settings) -> tuple[str, ...]:
     return tuple(
         name
         for name, definition in settings.slots.items()
-        if all(permanent_slot(name, definition, kind) is None for kind in ("primary", "standby"))
+        if all(parse_permanent_slot(name, definition, kind) is None for kind in ("primary", "standby"))
     )
 
 
@@ -227,7 +227,7 @@ def has_malformed_settings(view: ReadView) -> bool:
     return not all(isinstance(each, Mapping) for each in (*slots, *items))
 
 
-def ignored(view: ReadView, slot: Slot) -> bool:
+def is_ignored(view: ReadView, slot: Slot) -> bool:
     """Returns whether the agent leaves this slot alone: `ignore_slots` matches it, or a running upgrade uses it.
 
     An entry of `ignore_slots` matches if all its attributes equal the slot's.
@@ -241,7 +241,7 @@ def ignored(view: ReadView, slot: Slot) -> bool:
     )
 
 
-def unmanaged(view: View) -> tuple[str, ...] | None:
+def unmanaged_names(view: View) -> tuple[str, ...] | None:
     """Returns the usable slots here that no agent copies to another member, or None if they are unknown.
 
     A standby's logical slot counts only if PostgreSQL synchronizes it. Any other may be left from its time as a primary.
@@ -256,7 +256,7 @@ def unmanaged(view: View) -> tuple[str, ...] | None:
             return False
         if slot.type == LOGICAL:
             return view.server.phase is Phase.PRIMARY or slot.synced
-        return ignored(known, slot)  # the agent drops any other physical slot once its client is gone
+        return is_ignored(known, slot)  # the agent drops any other physical slot once its client is gone
 
     return tuple(slot.name for slot in view.server.slots if slot.name not in managed and is_for_client(slot))
 

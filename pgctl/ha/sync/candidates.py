@@ -90,7 +90,7 @@ def _confirmations(view: ReadView, chosen: Names) -> int:
     remote = {member.name for member in view.cluster.members if member.name in chosen and _is_remote(view, member)}
     if not remote or not quorum_mode(view):
         return wanted
-    usual_neighbours = set(_usual(view)) - remote
+    usual_neighbours = set(_usual_standbys(view)) - remote
     has_remote_copy = len(usual_neighbours) < wanted
     return max(wanted, len(chosen - remote) + 1) if has_remote_copy else wanted
 
@@ -141,8 +141,8 @@ def never_empty(names: RequiredStandbys) -> RequiredStandbys:
 
 def chosen_names(view: ReadView) -> tuple[str, ...]:
     """Returns the usual standbys, stand-ins for those whose hosts are silent, and the candidate of a switchover."""
-    usual = _usual(view)
-    return tuple(dict.fromkeys((*usual, *_stand_ins(view, usual), *_for_switchover(view))))
+    usual = _usual_standbys(view)
+    return tuple(dict.fromkeys((*usual, *_stand_ins(view, usual), *_switchover_candidate(view))))
 
 
 def _stand_ins(view: ReadView, usual: tuple[str, ...]) -> tuple[str, ...]:
@@ -150,7 +150,7 @@ def _stand_ins(view: ReadView, usual: tuple[str, ...]) -> tuple[str, ...]:
     suspected = host_loss.suspected(view)
     if quorum_mode(view) or suspected.isdisjoint(usual):
         return ()
-    others = [member.name for member in _ranked(view) if member.name not in (*usual, *suspected)]
+    others = [member.name for member in _ranked_members(view) if member.name not in (*usual, *suspected)]
     return tuple(others[: len(suspected.intersection(usual))])
 
 
@@ -163,7 +163,7 @@ def expected(view: ReadView) -> bool:
     return any(_runs_and_may_be_synchronous(member) and _site_allows(view, member) for member in others)
 
 
-def _for_switchover(view: ReadView) -> tuple[str, ...]:
+def _switchover_candidate(view: ReadView) -> tuple[str, ...]:
     """Returns the candidate of a switchover that is due, or will be before the leader has had the time to prove it.
 
     The candidate is added and replaces no standby, so the cluster can fail over whatever becomes of the request. Commits
@@ -184,24 +184,24 @@ def _for_switchover(view: ReadView) -> tuple[str, ...]:
     return (candidate.name,) if is_synchronous_already or has_caught_up else ()
 
 
-def _usual(view: ReadView) -> tuple[str, ...]:
+def _usual_standbys(view: ReadView) -> tuple[str, ...]:
     """Returns the standbys that are synchronous while no host is suspected and no switchover is requested."""
-    ranked = _ranked(view)
-    chosen = _for_quorum(view, ranked) if quorum_mode(view) else ranked[: view.settings.synchronous_node_count]
+    ranked = _ranked_members(view)
+    chosen = _choose_for_quorum(view, ranked) if quorum_mode(view) else ranked[: view.settings.synchronous_node_count]
     return tuple(member.name for member in chosen)
 
 
-def _ranked(view: ReadView) -> list[Member]:
+def _ranked_members(view: ReadView) -> list[Member]:
     """Returns the eligible standbys that their sites and their lag allow, the best first."""
     standbys = [standby for standby in eligible(view) if _site_allows(view, standby.member)]
     if (mode := view.settings.synchronous_cross_site) is not None:
         turns = cross_site.sort_keys(mode, view.host.site, [standby.member.site for standby in standbys])
         turn_of = {standby.member.name: turn for standby, turn in zip(standbys, turns, strict=True)}
-        standbys.sort(key=lambda standby: (_troubles(view, standby.member), turn_of[standby.member.name]))
-    return _near_enough(view, standbys)
+        standbys.sort(key=lambda standby: (_slowness_rank(view, standby.member), turn_of[standby.member.name]))
+    return _within_allowed_lag(view, standbys)
 
 
-def _for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]:
+def _choose_for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]:
     """Returns the standbys that would make a good primary, and are in the right sites.
 
     The others are a reserve. They are taken only to reach `synchronous_node_count`, or to stand in for slow standbys.
@@ -253,7 +253,7 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
     """Returns the key by which the best standby sorts first."""
     member = standby.member
     return (
-        *_troubles(view, member),
+        *_slowness_rank(view, member),
         member.tags.nofailover,
         bool(member.hazard),
         view.settings.synchronous_cross_site is None and not _is_remote(view, member),
@@ -267,7 +267,7 @@ def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
     )
 
 
-def _troubles(view: ReadView, member: Member) -> tuple[bool, ...]:
+def _slowness_rank(view: ReadView, member: Member) -> tuple[bool, ...]:
     """Returns what makes a standby the last choice in any site. Present evidence ranks above remembered evidence."""
     return member.name in slow.overdue(view), member.replay_hangs, member.name in slow.standbys(view)
 
@@ -282,7 +282,7 @@ def _hangs(view: View, member: Member, position: Lsn) -> bool:
     return (does_not_answer or never_applies) and position < (view.server.lsn or 0)
 
 
-def _near_enough(view: View, standbys: Sequence[Standby]) -> list[Member]:
+def _within_allowed_lag(view: View, standbys: Sequence[Standby]) -> list[Member]:
     """Returns the members that are not too far behind the best standby, or behind the primary if there is only one."""
     allowed_lag = view.settings.maximum_lag_on_syncnode
     if allowed_lag <= 0 or not standbys:

@@ -112,12 +112,14 @@ def watch(view: View) -> Watch:
         return name != view.me and (stops_if_isolated or is_partner or name in view.silent)
 
     members = {member.name: member for member in (*view.recall(Vacancy).known_members, *cluster.members)}
-    hosts = {str(name): places for name, member in members.items() if is_probed(name) and (places := _places(member))}
-    isolated_after = _probes(view.settings.host_silence_s - CALM) if stops_if_isolated else 0
-    return Watch(hosts, _probes(_suspected_after(view)), isolated_after)
+    hosts = {
+        str(name): places for name, member in members.items() if is_probed(name) and (places := _probe_addresses(member))
+    }
+    isolated_after = _missed_probes(view.settings.host_silence_s - CALM) if stops_if_isolated else 0
+    return Watch(hosts, _missed_probes(_suspected_after(view)), isolated_after)
 
 
-def _places(member: Member) -> tuple[Place, ...]:
+def _probe_addresses(member: Member) -> tuple[Place, ...]:
     """Returns the addresses of the member's REST API and of its server, because a firewall may drop either."""
     places = (addresses.host_port(url) for url in (member.api_url, member.conn_url) if url)
     return tuple(filter(None, places))
@@ -129,7 +131,7 @@ def _suspected_after(view: View) -> float:
     return _LEADER_SHARE * view.settings.host_silence_s if is_leader else view.settings.host_silence_s - CONFIRM
 
 
-def _probes(seconds: float) -> int:
+def _missed_probes(seconds: float) -> int:
     """Returns how many probes a silent host has missed so many seconds after its last answer."""
     return round((seconds - CALM) / HASTY)
 
@@ -155,7 +157,7 @@ def _suspicion(view: View, name: str, previous: Suspicion | None) -> Suspicion:
     )
     suspicion = previous._replace(signs_of_life=latest_signs)
     if not was_read(view):
-        return suspicion if _confirmed(view, suspicion) else suspicion._replace(dcs_read=False, since=None)
+        return suspicion if _is_confirmed(view, suspicion) else suspicion._replace(dcs_read=False, since=None)
     return suspicion._replace(dcs_read=True, since=view.began(suspicion.since) if suspicion.dcs_read else None)
 
 
@@ -167,7 +169,7 @@ def _signs_of_life(view: View, name: str) -> SignsOfLife:
     return SignsOfLife() if sender is None else SignsOfLife(sender.flush_lsn or 0)
 
 
-def _confirmed(view: View, suspicion: Suspicion) -> bool:
+def _is_confirmed(view: View, suspicion: Suspicion) -> bool:
     return not suspicion.refuted and view.since(suspicion.since) >= CONFIRM
 
 
@@ -178,7 +180,7 @@ def suspected(view: View) -> frozenset[str]:
 
 def lost(view: View) -> frozenset[str]:
     """Returns the members whose hosts count as lost."""
-    return frozenset(name for name, each in view.recall(Suspicions).by_member.items() if _confirmed(view, each))
+    return frozenset(name for name, each in view.recall(Suspicions).by_member.items() if _is_confirmed(view, each))
 
 
 def silent_since(view: View, name: str) -> Instant | None:

@@ -57,11 +57,11 @@ def observe(view: View) -> Confirmations:
     previous = view.recall(Confirmations)
     if server.problem:  # its positions are old: they make no standby slow or stalled, and clear none
         return previous._replace(awaited={}, unflushed={name: previous.unflushed[name] for name in previous.stalled})
-    unflushed = _unflushed(view, previous.unflushed, server.lsn)
+    unflushed = _next_bytes_to_flush(view, previous.unflushed, server.lsn)
     stalled = frozenset(name for name, byte in unflushed.items() if view.since(byte.since) >= view.settings.ttl / 2)
     if not view.settings.maximum_delay_on_syncnode:
         return Confirmations(unflushed=unflushed, stalled=stalled)
-    awaited = _unconfirmed(view, previous.awaited, server.lsn)
+    awaited = _positions_to_confirm(view, previous.awaited, server.lsn)
     slow_before = {name: slow_at for name, slow_at in previous.slow_at.items() if view.since(slow_at) < REMEMBERED}
     slow_now = dict.fromkeys(_overdue(view, awaited), view.now)
     # The host of a drained member may be switched off, which says nothing about its disk once it is back.
@@ -70,24 +70,26 @@ def observe(view: View) -> Confirmations:
     return Confirmations(awaited, slow_at, unflushed, stalled)
 
 
-def _unflushed(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
+def _next_bytes_to_flush(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
     """Returns the next byte to flush for each standby that is behind the primary."""
     return {
-        name: _awaited(view, previous.get(name), sender.flush_lsn, Lsn(sender.flush_lsn + 1))
+        name: _next_awaited_position(view, previous.get(name), sender.flush_lsn, Lsn(sender.flush_lsn + 1))
         for name, sender in evidence.streaming(view).items()
         if sender.flush_lsn is not None and sender.flush_lsn < wal_end
     }
 
 
-def _unconfirmed(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
+def _positions_to_confirm(view: View, previous: Awaited, wal_end: Lsn) -> Awaited:
     """Returns the position to confirm for each standby that is behind the primary."""
     if view.server.synchronous_commit == "remote_apply" and not view.server.commits_wait:
         return {}  # a standby reports at once what it has replayed only if a commit waits for that
-    behind = {name: position for name, position in _confirmed(view).items() if position < wal_end}
-    return {name: _awaited(view, previous.get(name), position, wal_end) for name, position in behind.items()}
+    behind = {name: position for name, position in _confirmed_positions(view).items() if position < wal_end}
+    return {name: _next_awaited_position(view, previous.get(name), position, wal_end) for name, position in behind.items()}
 
 
-def _awaited(view: View, previous: AwaitedPosition | None, reached: Lsn, next_position: Lsn) -> AwaitedPosition:
+def _next_awaited_position(
+    view: View, previous: AwaitedPosition | None, reached: Lsn, next_position: Lsn
+) -> AwaitedPosition:
     """Keeps waiting for the previous position until the standby has reached it, and then waits for the next one."""
     if previous is not None and reached < previous.position:
         return previous
@@ -119,8 +121,8 @@ def suspected(view: View, server: ServerState) -> bool:
     if not server.commits_wait:
         return False
     later = replace(view, server=server)
-    late = {name for name, confirmed in _confirmed(later).items() if confirmed < (view.server.lsn or 0)}
-    return bool(_needed(later, late))
+    late = {name for name, confirmed in _confirmed_positions(later).items() if confirmed < (view.server.lsn or 0)}
+    return bool(_blocking_commits(later, late))
 
 
 def problem(view: View) -> str | None:
@@ -130,21 +132,21 @@ def problem(view: View) -> str | None:
     # On a busy primary some commit always waits. That says nothing against a standby that was slow minutes ago.
     confirmations = view.recall(Confirmations)
     lately = {name for name, slow_at in confirmations.slow_at.items() if view.since(slow_at) < view.settings.ttl}
-    slow = _needed(view, standbys(view) & lately & confirmations.awaited.keys())
+    slow = _blocking_commits(view, standbys(view) & lately & confirmations.awaited.keys())
     if not slow:
         return None
     limit = show_duration(view.settings.maximum_delay_on_syncnode)
     return f"commits wait for {', '.join(sorted(slow))}, which took more than {limit} to confirm: check its disk and network"
 
 
-def _needed(view: View, late: Set[str]) -> Set[str]:
+def _blocking_commits(view: View, late: Set[str]) -> Set[str]:
     """Returns those of the `late` standbys that commits wait for, which is none if the other standbys are enough."""
     required = parse_sync_names(view.server.sync_names)
-    listed = evidence.member_spellings(view, required.names) & _confirmed(view).keys()
+    listed = evidence.member_spellings(view, required.names) & _confirmed_positions(view).keys()
     return frozenset() if len(listed - late) >= required.needed else listed & late
 
 
-def _confirmed(view: View) -> dict[str, Lsn]:
+def _confirmed_positions(view: View) -> dict[str, Lsn]:
     """Returns the position that each member has confirmed. Other receivers of WAL, such as a backup, are left out."""
     cluster = view.last_read
     if cluster is None:

@@ -60,7 +60,7 @@ def _standby_cluster_section(view: ReadView, pair: Pair, stored_section: Documen
     """Returns the section `standby_cluster`, which is empty for a cluster that follows nobody."""
     if not pair.is_primary:
         section = {key: value for key, value in stored_section.items() if value not in (RESTORE_COMMAND, pair_setting.SLOT)}
-        section |= leader_section(pair, slot=wanted_slots.use_slots(view))
+        section |= leader_section(pair, slot=wanted_slots.uses_slots(view))
         if _needs_repository(view):
             section["restore_command"] = RESTORE_COMMAND
         return section

@@ -153,7 +153,7 @@ def _require_rollback_server(cluster: Cluster, view: View) -> Upstream:
     if not plan.keeper:
         raise Refused(409, "no member keeps a former version that follows")
     member = cluster.member(MemberName(plan.keeper))
-    server = upstreams.upstream_of(view, member, slot=False) if member is not None else None
+    server = upstreams.member_as_upstream(view, member, slot=False) if member is not None else None
     if plan.rollback_step != Step.FOLLOWING or server is None:
         raise Refused(409, f"{plan.keeper} does not follow" + (f": {plan.fault}" if plan.fault else ""))
     return server

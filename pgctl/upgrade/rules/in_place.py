@@ -230,7 +230,7 @@ def _show_leader(view: ReadView) -> str:
 @fact("the leader accepts writes, and can be cloned", "there is no leader yet that can be cloned", _show_leader)
 def leader_serves(view: ReadView) -> bool:
     leader = view.cluster.leader_member
-    return leader is not None and membership.is_leading(leader) and upstreams.upstream_of(view, leader) is not None
+    return leader is not None and membership.is_leading(leader) and upstreams.member_as_upstream(view, leader) is not None
 
 
 def is_built_by_live_upgrade(view: ReadView) -> bool:
@@ -295,11 +295,11 @@ def clone_leader(view: ReadView) -> Plan:
     The data of a former primary is kept, because it may have WAL that no other member has.
     """
     leader = view.cluster.leader_member
-    source = upstreams.upstream_of(view, leader, slot=False) if leader is not None else None
+    source = upstreams.member_as_upstream(view, leader, slot=False) if leader is not None else None
     why = "its data is of a major version that the cluster has left"
     identifier = view.cluster.known_identifier or ""
     is_disposable = has_never_served(view) or _was_rollback_ended_here(view)
-    must_keep_data = (divergence.holds_own_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
+    must_keep_data = (divergence.may_have_diverged_wal(view) or _may_have_abandoned_wal(view)) and not is_disposable
     is_handed_over = must_keep_data and has_handed_over_data(view)
     job = Rebuild(
         source=source,

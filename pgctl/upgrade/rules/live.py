@@ -197,7 +197,7 @@ def next_job(view: ReadView) -> Job | None:
     if upgrade.step == Step.ORDERED:
         return PublishUpgrade()
     member = view.cluster.member(upgrade.new_primary)
-    new_primary = upstreams.upstream_of(view, member, slot=False) if member is not None else None
+    new_primary = upstreams.member_as_upstream(view, member, slot=False) if member is not None else None
     if upgrade.step != Step.FOLLOWING or upgrade.copying or new_primary is None:
         return None
     timeout = view.settings.stop_timeout
@@ -324,7 +324,7 @@ def _clone_and_record(view: ReadView) -> Plan:
         updated_plan = upgrade._replace(copied=(*other_members, view.me) if clone_exists else other_members)
         return reconcile.extend_plan(plan, in_place.write_plan(view, updated_plan), wake_in=0.0)
     member = view.cluster.member(upgrade.new_primary)
-    new_primary = upstreams.upstream_of(view, member) if member is not None else None
+    new_primary = upstreams.member_as_upstream(view, member) if member is not None else None
     if new_primary is None:
         return standby.follow_soon(view)
     # The clone gets a slot even in a cluster that uses none. It retains the WAL that is written until the handover.

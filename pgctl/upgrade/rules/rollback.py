@@ -134,7 +134,9 @@ def _drop_unwanted_slots(view: ReadView) -> tuple[SetSlots, ...]:
     """Drops the slots of standbys that were to clone this server for a cancelled rollback: they would fill its disk."""
     physical_slots = (slot for slot in view.server.slots if slot.type == PHYSICAL)
     unwanted = tuple(
-        slot.name for slot in physical_slots if slot_changes.step(view, slot, None, leading=False) is slot_changes.Step.DROP
+        slot.name
+        for slot in physical_slots
+        if slot_changes.choose_step(view, slot, None, leading=False) is slot_changes.Step.DROP
     )
     return (SetSlots(SlotPlan(drop=unwanted)),) if unwanted else ()
 

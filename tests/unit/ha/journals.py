@@ -74,7 +74,7 @@ def after(seen: View, known: EventHistory) -> View:
 
 
 def begun(seen: View, rule: str, effects: tuple, why: str) -> Memory:
-    return seen.memory.put(own_events.begin(seen, rule, effects, why))
+    return seen.memory.put(own_events.record_effects(seen, rule, effects, why))
 
 
 def did(

@@ -351,7 +351,7 @@ def test_the_downtime_of_a_restart_lasts_until_a_synchronous_standby_has_connect
         return own_events.observe(replace(seen, job=job, server=replace(seen.server, sync_names="a", senders=senders)))
 
     restart = Restart(conf=ServerConfig(standby=False))
-    own = own_events.begin(view(), "lead.80", (StartJob(restart),), "asked")
+    own = own_events.record_effects(view(), "lead.80", (StartJob(restart),), "asked")
     own = observed(100.4, own, "async", JobState(restart, 99.5, True, True, cut_off=100.0, ended_at=100.3))
     own = observed(101.3, own, "async")
     assert own.recent_events == ()
@@ -397,5 +397,5 @@ def test_a_start_counts_from_an_earlier_stop_only_if_the_server_was_meant_to_sta
     stop = Event(events.stamp(1000), "demotion", "b", rule=rule, noticed=not rule)
     start = Event(events.stamp(1007), "start", "b", by=by, refused=WriteDowntime(0.5, None))
     cluster = Cluster("prod", members=(Member(MemberName("b"), recent_events=(stop, start)),))
-    journal = event_history.completed(replace(view(), host=replace(view().host, name="a")), cluster, "")
+    journal = event_history.with_missing_events(replace(view(), host=replace(view().host, name="a")), cluster, "")
     assert [event.refused.min_s for event in journal.events if event.what == "start"] == [least]

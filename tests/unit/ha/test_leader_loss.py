@@ -55,7 +55,7 @@ def failover(
         cycle(now, "a")
     last = cycle(118, None)
     last = cycle(118, "b") if lock_first else last
-    memory = last.memory.put(own_events.begin(last, "", (StartJob(Promote()),), ""))
+    memory = last.memory.put(own_events.record_effects(last, "", (StartJob(Promote()),), ""))
     cycle(119, "b", Phase.PRIMARY, JobState(Promote(), 118, ended=True, ok=True, ended_at=119))
     return memory.of(OwnEvents).recent_events[-1]
 
