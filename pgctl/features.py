@@ -12,17 +12,18 @@ A feature is a package with some of these parts. Each is imported only by the pr
 
 `load_pair` returns what `switchover` and `promote-cluster` use of the cluster at another site (`cli.other_site`).
 
-`ORIGINS` are the modules by which `pgctl setup` gets its data from elsewhere. Each has `options`, and `take`, which returns
-a `setup.cli.origin.Origin` or None. The first that returns one counts, and the last always does.
+`ORIGINS` are the modules by which `pgctl setup` fills a new cluster with existing data: from another cluster, or from a
+backup. Each has `options` for that command, and `take`, which reads those options and returns a `setup.cli.origin.Origin`
+or None. `pgctl setup` uses the first origin that is returned, and the last module always returns one.
 """
 
 import importlib
 from typing import Any
 
-_ALL = ("rules.table", "agent.extension", "verdict", "cli.table", "cli.doctor")
+_ALL_PARTS = ("rules.table", "agent.extension", "verdict", "cli.table", "cli.doctor")
 _PARTS = {
-    "pgctl.upgrade": _ALL,
-    "pgctl.backup": _ALL,
+    "pgctl.upgrade": _ALL_PARTS,
+    "pgctl.backup": _ALL_PARTS,
     "pgctl.pair": ("rules.table", "agent.extension", "verdict", "cli.table"),
     "pgctl.setup": ("agent.extension", "cli.table"),
 }
@@ -43,21 +44,23 @@ def load_setup(module: str) -> Any:
 
 
 def command_rows(name: str = "COMMANDS") -> dict[str, tuple[str, str]]:
-    """Returns the rows of that name in the features' `cli.table`. A feature that is not installed has no commands.
+    """Returns the command table called `name`, merged from each feature's `cli.table`.
 
-    Its other parts are not optional in this way: an agent must not decide without a feature's rules.
+    A feature that is not installed has no commands. Its other parts are not optional in this way: an agent must not decide
+    without a feature's rules.
     """
     rows: dict[str, tuple[str, str]] = {}
     for package in PACKAGES:
         try:
             rows |= getattr(importlib.import_module(f"{package}.cli.table"), name, {})
         except ModuleNotFoundError as error:
-            if not (error.name or "").startswith(package):
+            is_feature_missing = (error.name or "").startswith(package)
+            if not is_feature_missing:
                 raise
     return rows
 
 
 def load(part: str, name: str) -> tuple[Any, ...]:
-    """The value `name` in the module `part` of each feature that has it."""
+    """Imports the module `part` of each feature that has one, and returns the values that they define as `name`."""
     modules = (importlib.import_module(f"{package}.{part}") for package, parts in _PARTS.items() if part in parts)
     return tuple(getattr(module, name) for module in modules)

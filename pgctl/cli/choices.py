@@ -1,4 +1,7 @@
-"""Shell completion of cluster and member names. The DCS has half a second to answer, and an error offers nothing."""
+"""Completes the names of clusters and members in the shell. The functions are callbacks for click's `shell_complete`.
+
+The DCS has half a second to answer. After an error, no names are offered.
+"""
 
 from collections.abc import Iterable
 from contextlib import closing, suppress
@@ -16,46 +19,48 @@ FLUSHABLE = ("reinit", "restart", "switchover")
 
 def clusters(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Offers the clusters in the DCS."""
-    return _matching(_cluster_names(_context(ctx)), incomplete)
+    return _with_prefix(_read_cluster_names(_configured_context(ctx)), incomplete)
 
 
 def members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Offers the members of the named cluster, else of the configured one."""
-    return _matching(_member_names(_context(ctx), ctx.params.get("cluster")), incomplete)
+    return _with_prefix(_read_member_names(_configured_context(ctx), ctx.params.get("cluster")), incomplete)
 
 
 def clusters_and_members(ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
     """Offers clusters and the configured cluster's members for the first word, and only members after it."""
-    context = _context(ctx)
+    context = _configured_context(ctx)
     words = ctx.params.get("words")
-    configured = _member_names(context, None)
-    if words:
-        return _matching(configured if words[0] in configured else _member_names(context, words[0]), incomplete)
-    return _matching((*_cluster_names(context), *configured), incomplete)
+    configured_members = _read_member_names(context, None)
+    if not words:
+        return _with_prefix((*_read_cluster_names(context), *configured_members), incomplete)
+    if words[0] in configured_members:
+        return _with_prefix(configured_members, incomplete)
+    return _with_prefix(_read_member_names(context, words[0]), incomplete)
 
 
 def what_to_flush(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[str]:
-    """Offers clusters, members, and the words `restart` and `switchover`."""
-    return [*_matching(FLUSHABLE, incomplete), *clusters_and_members(ctx, parameter, incomplete)]
+    """Offers clusters, members, and the kinds of request that `pgctl flush` can withdraw."""
+    return [*_with_prefix(FLUSHABLE, incomplete), *clusters_and_members(ctx, parameter, incomplete)]
 
 
-def _context(ctx: click.Context) -> CommandContext:
+def _configured_context(ctx: click.Context) -> CommandContext:
     context: CommandContext = ctx.obj
     context.configure(ctx.find_root().params)
     return context
 
 
-def _matching(names: Iterable[str], incomplete: str) -> list[str]:
+def _with_prefix(names: Iterable[str], incomplete: str) -> list[str]:
     return [name for name in dict.fromkeys(names) if name.startswith(incomplete)]
 
 
-def _cluster_names(context: CommandContext) -> tuple[str, ...]:
+def _read_cluster_names(context: CommandContext) -> tuple[str, ...]:
     with closing(context), suppress(PgctlError):
         return context.cluster_names(BUDGET)
     return ()
 
 
-def _member_names(context: CommandContext, scope: str | None) -> tuple[str, ...]:
+def _read_member_names(context: CommandContext, scope: str | None) -> tuple[str, ...]:
     with closing(context), suppress(PgctlError):
         cluster = context.store(context.scope(scope)).read(budget=BUDGET)
         return tuple(sorted(member.name for member in membership.with_silent(cluster)))

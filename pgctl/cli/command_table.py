@@ -58,11 +58,16 @@ CORE: Commands = {**INSPECT, **CONTROL, **RARE_CONTROL, **TOOLS}
 
 
 def sections() -> dict[str, Commands]:
-    """Returns the sections of --help, with the commands of the features."""
-    set_up = features.command_rows("SET_UP")
-    more = {name: row for name, row in features.command_rows().items() if name not in set_up}
-    titled = {"Inspect": INSPECT, "Control": {**CONTROL, **more, **RARE_CONTROL}, "Set up": set_up, "Tools": TOOLS}
-    return {title: commands for title, commands in titled.items() if commands}
+    """Returns the sections of --help by title, with the commands of the features."""
+    setup_commands = features.command_rows("SET_UP")
+    feature_commands = {name: row for name, row in features.command_rows().items() if name not in setup_commands}
+    commands_by_title = {
+        "Inspect": INSPECT,
+        "Control": {**CONTROL, **feature_commands, **RARE_CONTROL},
+        "Set up": setup_commands,
+        "Tools": TOOLS,
+    }
+    return {title: commands for title, commands in commands_by_title.items() if commands}
 
 
 def all_commands() -> Commands:
@@ -72,10 +77,13 @@ def all_commands() -> Commands:
 
 def load_command(name: str) -> click.Command | None:
     """Imports a command, or returns None if there is none of that name. A command of the core imports no feature."""
-    package, row = ("pgctl.cli.commands.", CORE[name]) if name in CORE else ("", features.command_rows().get(name))
+    is_core = name in CORE
+    row = CORE[name] if is_core else features.command_rows().get(name)
     if row is None:
         return None
-    module, _, attribute = row[0].partition(":")
+    location, _summary = row
+    module, _, attribute = location.partition(":")
+    package = "pgctl.cli.commands." if is_core else ""
     command = getattr(import_module(package + module), attribute)
     assert isinstance(command, click.Command)
     return command

@@ -1,6 +1,8 @@
-"""Connection strings with which an application's driver finds the primary again after a failover. Pure.
+"""Builds connection strings with which an application's driver finds the primary again after a failover. It does no I/O.
 
-A host that loses its power closes no connection and refuses none, so each driver needs timeouts, in its own words.
+A host that loses its power closes no connection and refuses none. So each driver needs timeouts, and each has its own
+options for them. `DRIVERS` has the function that builds the string for each driver.
+
 Sources: the manuals of libpq 15, pgJDBC 42, Npgsql 8, pgx 5, node-postgres 8, Django 5, SQLAlchemy 2, Rails 6, PHP 8 and
 asyncpg 0.30.
 """
@@ -23,23 +25,27 @@ class Destination(NamedTuple):
     role: str = ""
     """The role by which the driver picks one of several endpoints, `primary` or `standby`; empty if any will do."""
     proxied: bool = False
+    """Whether the endpoints are proxies, and not the servers themselves."""
     pooled: bool = False
+    """Whether the endpoints lead to the transaction pooler."""
     tls: bool = False
     ca_file: str = ""
     database: str = ""
     username: str = ""
     password: str = ""
     short_timeouts: bool = False
-    """Gives a silent host up as soon as fast failover has replaced it, at the price of some healthy sessions."""
+    """Whether the client gives up a lost host as soon as fast failover has replaced it. That ends some healthy sessions."""
 
     @property
     def connect_timeout(self) -> int:
-        """Seconds. Short if there is another place to try; a single proxy holds the client until there is a primary."""
-        return 10 if self.proxied and len(self.endpoints) == 1 else 1 if self.short_timeouts else 3
+        """The seconds that a login may take. They are few if there is another endpoint to try."""
+        if self.proxied and len(self.endpoints) == 1:
+            return 10  # a single proxy holds the client until there is a primary
+        return 1 if self.short_timeouts else 3
 
     @property
     def answer_timeout(self) -> int:
-        """Seconds, for drivers whose strings cannot set keepalives: only this limit ends their wait for a lost host."""
+        """The seconds that a statement may take. Without keepalives, only this limit ends the wait for a lost host."""
         return 2 if self.short_timeouts else 30
 
     @property
@@ -56,77 +62,87 @@ class Destination(NamedTuple):
         return "verify-full" if self.ca_file else "require" if self.tls else ""
 
 
-def _libpq(to: Destination) -> str:
-    return _uri(to, _libpq_options(to))
+def _libpq(destination: Destination) -> str:
+    return _uri(destination, _libpq_options(destination))
 
 
-def _libpq_options(to: Destination) -> dict[str, object]:
-    """libpq takes no connect_timeout below 2, but tcp_user_timeout also ends the attempt to connect."""
+def _libpq_options(destination: Destination) -> dict[str, object]:
+    """Returns all options for libpq. It takes no connect_timeout below 2, but tcp_user_timeout also ends a login."""
     timeouts = {
-        "connect_timeout": max(2, to.connect_timeout),
-        "tcp_user_timeout": to.silence_timeout * 1000,
-        "keepalives_idle": 1 if to.short_timeouts else 2,
+        "connect_timeout": max(2, destination.connect_timeout),
+        "tcp_user_timeout": destination.silence_timeout * 1000,
+        "keepalives_idle": 1 if destination.short_timeouts else 2,
         "keepalives_interval": 1,
         "keepalives_count": 3,
     }
-    return _given(_as_libpq(to) | timeouts)
+    return _without_empty(_basic_libpq_options(destination) | timeouts)
 
 
-def _host_lists(to: Destination) -> dict[str, object]:
+def _host_lists(destination: Destination) -> dict[str, object]:
     """Returns libpq's `host` and `port`. Frameworks refuse a URL with several hosts, but pass these two on unread."""
-    return {"host": ",".join(host for host, _ in to.endpoints), "port": ",".join(str(port) for _, port in to.endpoints)}
+    return {
+        "host": ",".join(host for host, _ in destination.endpoints),
+        "port": ",".join(str(port) for _, port in destination.endpoints),
+    }
 
 
-def _django(to: Destination) -> str:
+def _django(destination: Destination) -> str:
     """Returns the lines for settings.py. Django's cursors outlive their transaction, which the pooler does not allow."""
-    lists = _host_lists(to)
+    host_lists = _host_lists(destination)
     settings = {
         "ENGINE": "django.db.backends.postgresql",
-        "NAME": to.database,
-        "USER": to.username,
-        "PASSWORD": to.password,
-        "HOST": lists["host"],
-        "PORT": lists["port"],
-        "DISABLE_SERVER_SIDE_CURSORS": to.pooled,
+        "NAME": destination.database,
+        "USER": destination.username,
+        "PASSWORD": destination.password,
+        "HOST": host_lists["host"],
+        "PORT": host_lists["port"],
+        "DISABLE_SERVER_SIDE_CURSORS": destination.pooled,
     }
-    lines = [f"        {name!r}: {value!r}," for name, value in _given(settings).items()]
-    options = [f"            {name!r}: {value!r}," for name, value in _libpq_options(to).items()]
+    lines = [f"        {name!r}: {value!r}," for name, value in _without_empty(settings).items()]
+    options = [f"            {name!r}: {value!r}," for name, value in _libpq_options(destination).items()]
     return "\n".join(
         ("DATABASES = {", "    'default': {", *lines, "        'OPTIONS': {", *options, "        },", "    }", "}")
     )
 
 
-def _sqlalchemy(to: Destination) -> str:
-    """Only SQLAlchemy 2.1 decodes the name in a URL's path, so a name that needs encoding goes into the query."""
-    options = _libpq_options(to)
-    if quote(to.database, safe="") != to.database:
-        options = {"dbname": to.database} | options
-        to = to._replace(database="")
-    if len(to.endpoints) > 1:
-        options = _host_lists(to) | options
-        to = to._replace(endpoints=())
-    return _uri(to, options)
+def _sqlalchemy(destination: Destination) -> str:
+    """Returns the URL. A database name that needs encoding goes into the query, as only SQLAlchemy 2.1 decodes the path."""
+    options = _libpq_options(destination)
+    if quote(destination.database, safe="") != destination.database:
+        options = {"dbname": destination.database} | options
+        destination = destination._replace(database="")
+    if len(destination.endpoints) > 1:
+        options = _host_lists(destination) | options
+        destination = destination._replace(endpoints=())
+    return _uri(destination, options)
 
 
-def _rails(to: Destination) -> str:
+def _rails(destination: Destination) -> str:
     """Returns the lines for config/database.yml.
 
-    Before version 1.6 the gem pg has one connect_timeout for all hosts, so that must outlast the silent ones.
+    Before version 1.6 the gem pg has one connect_timeout for all hosts, so it must outlast those that are lost.
     """
-    login = {"adapter": "postgresql", "database": to.database, "username": to.username, "password": to.password}
-    settings = _given(login) | _host_lists(to) | _libpq_options(to)
-    settings["connect_timeout"] = max(2, to.connect_timeout) + to.silence_timeout * (len(to.endpoints) - 1)
-    if to.pooled:
+    login = {
+        "adapter": "postgresql",
+        "database": destination.database,
+        "username": destination.username,
+        "password": destination.password,
+    }
+    settings = _without_empty(login) | _host_lists(destination) | _libpq_options(destination)
+    settings["connect_timeout"] = max(2, destination.connect_timeout) + destination.silence_timeout * (
+        len(destination.endpoints) - 1
+    )
+    if destination.pooled:
         settings["prepared_statements"] = False
     # Rails runs the file through ERB before it reads it as YAML, so "<%" must not appear in it.
     values = {name: json.dumps(value, ensure_ascii=False).replace("<", "\\u003c") for name, value in settings.items()}
     return "\n".join(("production:", *(f"  {name}: {value}" for name, value in values.items())))
 
 
-def _pdo(to: Destination) -> str:
-    """PDO turns every semicolon into a blank, and hands the text to libpq with a connect_timeout of its own."""
-    login = {"dbname": to.database, "user": to.username, "password": to.password}
-    options = _host_lists(to) | _given(login) | _libpq_options(to)
+def _pdo(destination: Destination) -> str:
+    """Returns the DSN for PHP. PDO turns each semicolon into a blank, and adds a connect_timeout of its own for libpq."""
+    login = {"dbname": destination.database, "user": destination.username, "password": destination.password}
+    options = _host_lists(destination) | _without_empty(login) | _libpq_options(destination)
     del options["connect_timeout"]
     for name, value in options.items():
         if ";" in str(value):
@@ -134,100 +150,122 @@ def _pdo(to: Destination) -> str:
                 f"PDO cannot take a semicolon in {name}",
                 hint="Leave that option out, and give the value to libpq by its variable, such as PGDATABASE.",
             )
-    return "pgsql:" + ";".join(f"{name}={_libpq_value(str(value))}" for name, value in options.items())
+    return "pgsql:" + ";".join(f"{name}={_quote_for_libpq(str(value))}" for name, value in options.items())
 
 
-def _libpq_value(text: str) -> str:
-    return "'" + re.sub(r"['\\]", r"\\\g<0>", text) + "'" if re.search(r"[\s'\\]", text) else text
+def _quote_for_libpq(text: str) -> str:
+    """Puts a value in single quotes if it has white space, a quote or a backslash, and escapes the last two."""
+    if not re.search(r"[\s'\\]", text):
+        return text
+    escaped = text.replace("\\", "\\\\").replace("'", "\\'")
+    return f"'{escaped}'"
 
 
-def _asyncpg(to: Destination) -> str:
-    """asyncpg would send libpq's timeouts and keepalive options to the server as settings."""
-    return _uri(to, _as_libpq(to) | {"connect_timeout": None})
+def _asyncpg(destination: Destination) -> str:
+    """Returns a URL without libpq's timeouts and keepalive options, which asyncpg would send to the server as settings."""
+    return _uri(destination, _basic_libpq_options(destination) | {"connect_timeout": None})
 
 
-def _pgx(to: Destination) -> str:
-    """pgx would send libpq's keepalive options to the server. Go's own keepalives are on."""
-    return _uri(to, _as_libpq(to) | {"default_query_exec_mode": "exec" if to.pooled else ""})
+def _pgx(destination: Destination) -> str:
+    """Returns a URL without libpq's keepalive options, which pgx would send to the server. Go's own keepalives are on."""
+    return _uri(
+        destination, _basic_libpq_options(destination) | {"default_query_exec_mode": "exec" if destination.pooled else ""}
+    )
 
 
-def _as_libpq(to: Destination) -> dict[str, object]:
+def _basic_libpq_options(destination: Destination) -> dict[str, object]:
+    """Returns the options of libpq for the role, TLS and the login's timeout. Some other drivers take them too."""
     return {
-        "target_session_attrs": {"primary": "read-write", "standby": "prefer-standby"}.get(to.role),
-        "sslmode": to.sslmode,
-        "sslrootcert": to.ca_file,
-        "connect_timeout": to.connect_timeout,
+        "target_session_attrs": {"primary": "read-write", "standby": "prefer-standby"}.get(destination.role),
+        "sslmode": destination.sslmode,
+        "sslrootcert": destination.ca_file,
+        "connect_timeout": destination.connect_timeout,
     }
 
 
-def _node(to: Destination) -> str:
-    """For node-postgres `require` means verify-full."""
-    if len(to.endpoints) > 1 or to.role:
+def _node(destination: Destination) -> str:
+    """Returns the URL for node-postgres. Its `require` means verify-full, so libpq's `require` is written `no-verify`."""
+    if len(destination.endpoints) > 1 or destination.role:
         raise UsageError(
             "node-postgres takes only one host, and this cluster has no single address",
             hint="`pgctl setup --virtual-address ADDRESS` gives it one. With --proxy, name your load balancer by --host.",
         )
-    sslmode = "no-verify" if to.sslmode == "require" else to.sslmode
-    host = to.endpoints[0][0] if to.has_ipv6 else ""  # some versions keep the brackets of a URL's host
-    return _uri(to, {"host": host, "sslmode": sslmode, "sslrootcert": to.ca_file, "query_timeout": to.answer_timeout * 1000})
+    sslmode = "no-verify" if destination.sslmode == "require" else destination.sslmode
+    host = destination.endpoints[0][0] if destination.has_ipv6 else ""  # some versions keep the brackets of a URL's host
+    return _uri(
+        destination,
+        {
+            "host": host,
+            "sslmode": sslmode,
+            "sslrootcert": destination.ca_file,
+            "query_timeout": destination.answer_timeout * 1000,
+        },
+    )
 
 
-def _jdbc(to: Destination) -> str:
-    """pgJDBC looks for an IPv6 address, with its brackets, among a certificate's names. So it can verify only the CA."""
+def _jdbc(destination: Destination) -> str:
+    """Returns the URL for pgJDBC.
+
+    pgJDBC looks for an IPv6 address, with its brackets, among a certificate's names. So with IPv6 it can verify only the CA.
+    """
     options = {
-        "user": to.username,
-        "password": to.password,
-        "targetServerType": {"primary": "primary", "standby": "preferSecondary"}.get(to.role),
-        "hostRecheckSeconds": 1 if len(to.endpoints) > 1 else "",
-        "sslmode": "verify-ca" if to.ca_file and to.has_ipv6 else to.sslmode,
-        "sslrootcert": to.ca_file,
-        "connectTimeout": to.connect_timeout,
-        "socketTimeout": to.answer_timeout,
+        "user": destination.username,
+        "password": destination.password,
+        "targetServerType": {"primary": "primary", "standby": "preferSecondary"}.get(destination.role),
+        "hostRecheckSeconds": 1 if len(destination.endpoints) > 1 else "",
+        "sslmode": "verify-ca" if destination.ca_file and destination.has_ipv6 else destination.sslmode,
+        "sslrootcert": destination.ca_file,
+        "connectTimeout": destination.connect_timeout,
+        "socketTimeout": destination.answer_timeout,
         "tcpKeepAlive": "true",
-        "prepareThreshold": "0" if to.pooled else "",
+        "prepareThreshold": "0" if destination.pooled else "",
     }
-    return "jdbc:" + _uri(to._replace(username="", password=""), options)
+    return "jdbc:" + _uri(destination._replace(username="", password=""), options)
 
 
-def _npgsql(to: Destination) -> str:
-    """Npgsql refuses a choice by role among one host."""
-    several = len(to.endpoints) > 1
+def _npgsql(destination: Destination) -> str:
+    """Returns the string for .NET. It names a role only if there are several hosts, because Npgsql refuses that for one."""
+    has_several_hosts = len(destination.endpoints) > 1
+    session_attributes = {"primary": "primary", "standby": "prefer-standby"}.get(destination.role)
     options = {
-        "Host": _places(to),
-        "Database": to.database,
-        "Username": to.username,
-        "Password": to.password,
-        "Target Session Attributes": several and {"primary": "primary", "standby": "prefer-standby"}.get(to.role),
-        "Host Recheck Seconds": several and 1,
-        "SSL Mode": {"require": "Require", "verify-full": "VerifyFull"}.get(to.sslmode),
-        "Root Certificate": to.ca_file,
-        "Timeout": to.connect_timeout,
-        "Command Timeout": to.short_timeouts and to.answer_timeout,
-        "Cancellation Timeout": to.short_timeouts and -1,  # a lost host answers no request to cancel either
+        "Host": _endpoint_list(destination),
+        "Database": destination.database,
+        "Username": destination.username,
+        "Password": destination.password,
+        "Target Session Attributes": session_attributes if has_several_hosts else None,
+        "Host Recheck Seconds": 1 if has_several_hosts else None,
+        "SSL Mode": {"require": "Require", "verify-full": "VerifyFull"}.get(destination.sslmode),
+        "Root Certificate": destination.ca_file,
+        "Timeout": destination.connect_timeout,
+        "Command Timeout": destination.answer_timeout if destination.short_timeouts else None,
+        "Cancellation Timeout": -1 if destination.short_timeouts else None,  # a lost host answers no cancel request either
         "Tcp Keepalive": "true",
         "Tcp Keepalive Time": 2,
         "Tcp Keepalive Interval": 1,
-        "No Reset On Close": "true" if to.pooled else "",
+        "No Reset On Close": "true" if destination.pooled else "",
     }
-    return ";".join(f"{name}={_dotnet_value(str(value))}" for name, value in options.items() if value)
+    return ";".join(f"{name}={_quote_for_dotnet(str(value))}" for name, value in options.items() if value)
 
 
-def _dotnet_value(text: str) -> str:
-    return '"' + text.replace('"', '""') + '"' if set(text) & set("\"';= ") else text
+def _quote_for_dotnet(text: str) -> str:
+    needs_quotes = any(character in text for character in "\"';= ")
+    return '"' + text.replace('"', '""') + '"' if needs_quotes else text
 
 
-def _uri(to: Destination, options: Mapping[str, object]) -> str:
-    login = ":".join(quote(each, safe="") for each in (to.username, to.password) if each)
-    query = urlencode(_given(options), safe="/,", quote_via=quote)
-    return f"postgresql://{login and login + '@'}{_places(to)}/{quote(to.database, safe='')}{query and '?' + query}"
+def _uri(destination: Destination, options: Mapping[str, object]) -> str:
+    login = ":".join(quote(part, safe="") for part in (destination.username, destination.password) if part)
+    query = urlencode(_without_empty(options), safe="/,", quote_via=quote)
+    login_prefix = f"{login}@" if login else ""
+    query_suffix = f"?{query}" if query else ""
+    return f"postgresql://{login_prefix}{_endpoint_list(destination)}/{quote(destination.database, safe='')}{query_suffix}"
 
 
-def _given(options: Mapping[str, object]) -> dict[str, object]:
+def _without_empty(options: Mapping[str, object]) -> dict[str, object]:
     return {name: value for name, value in options.items() if value}
 
 
-def _places(to: Destination) -> str:
-    return ",".join(addresses.join(quote(host, safe=":"), port) for host, port in to.endpoints)
+def _endpoint_list(destination: Destination) -> str:
+    return ",".join(addresses.join(quote(host, safe=":"), port) for host, port in destination.endpoints)
 
 
 DRIVERS: Mapping[str, Callable[[Destination], str]] = {
@@ -243,17 +281,17 @@ DRIVERS: Mapping[str, Callable[[Destination], str]] = {
     "pdo": _pdo,
     "asyncpg": _asyncpg,
 }
-"""Each raises UsageError if the driver cannot reach the destination."""
+"""This is the function that builds each driver's string. It raises UsageError if the driver cannot reach the destination."""
 
-_BESIDE = {
+_OPTIONS_OUTSIDE_STRING = {
     "node": "Beside the string set connectionTimeoutMillis: 10000, keepAlive: true, keepAliveInitialDelayMillis: 2000.",
     "asyncpg": "Beside the string set command_timeout: only that ends the wait for a lost host.",
 }
-_ASYNCPG_HOSTS = (
+_ASYNCPG_WITH_SEVERAL_HOSTS = (
     "asyncpg has one timeout for all hosts, so it may never get past one that is lost. "
     "`pgctl setup --virtual-address ADDRESS` gives the cluster a single address."
 )
-_SHORT_COSTS = {
+_COSTS_OF_SHORT_TIMEOUTS = {
     **dict.fromkeys(
         ("libpq", "psycopg", "django", "sqlalchemy", "rails", "pdo"),
         "tcp_user_timeout=1000 also ends a session whose server takes no data for 1 s, as when a COPY waits for a lock. "
@@ -265,16 +303,17 @@ _SHORT_COSTS = {
 }
 
 
-def remarks(driver: str, to: Destination) -> Iterator[str]:
-    """What a string cannot say, or what its user has to weigh."""
-    limit = {"jdbc": f"socketTimeout={to.answer_timeout}", "node": f"query_timeout={to.answer_timeout}000"}.get(driver)
-    if limit:
-        yield f"{limit} ends the wait for a lost host, but also a longer statement."
-    if driver in _BESIDE:
-        yield _BESIDE[driver]
-    if driver == "asyncpg" and len(to.endpoints) > 1:
-        yield _ASYNCPG_HOSTS
-    if to.short_timeouts and driver in _SHORT_COSTS:
-        yield _SHORT_COSTS[driver]
-    if to.short_timeouts:
+def remarks(driver: str, destination: Destination) -> Iterator[str]:
+    """Yields advice for the user of a driver's string: the options that it cannot hold, and what its timeouts cost."""
+    timeout_s = destination.answer_timeout
+    timeout_options = {"jdbc": f"socketTimeout={timeout_s}", "node": f"query_timeout={timeout_s}000"}
+    if driver in timeout_options:
+        yield f"{timeout_options[driver]} ends the wait for a lost host, but also a longer statement."
+    if driver in _OPTIONS_OUTSIDE_STRING:
+        yield _OPTIONS_OUTSIDE_STRING[driver]
+    if driver == "asyncpg" and len(destination.endpoints) > 1:
+        yield _ASYNCPG_WITH_SEVERAL_HOSTS
+    if destination.short_timeouts and driver in _COSTS_OF_SHORT_TIMEOUTS:
+        yield _COSTS_OF_SHORT_TIMEOUTS[driver]
+    if destination.short_timeouts:
         yield "A network that stalls for a second or two then ends sessions too, so the application must reconnect."

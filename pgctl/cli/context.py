@@ -47,7 +47,7 @@ class GlobalOptions(NamedTuple):
     insecure: bool | None = None
     timeout: Seconds | None = None
     is_for_this_host: bool | None = None
-    """The command has chosen the file of this host's agent as `config_file`."""
+    """Whether the command itself has set `config_file` to the file of this host's agent. No option sets this field."""
 
 
 class NoSuchCluster(PgctlError):
@@ -59,7 +59,7 @@ class _StoreChanged(Exception):
 
 
 class CommandContext:
-    """One run of the program."""
+    """This is what every command is given: one run's options, and its access to the DCS, the members and the output."""
 
     quiet: bool = False
     """Suppresses progress messages, because cron mails all output."""
@@ -77,7 +77,7 @@ class CommandContext:
         self.sent_requests: list[str] = []
         """Descriptions of the requests that Ctrl-C can no longer cancel."""
         self.withdrawal_hint = ""
-        """The sentence that says after Ctrl-C how the last request can still be withdrawn."""
+        """The sentence that tells the user after Ctrl-C how the last request can still be withdrawn."""
         self.not_begun = ""
         """The part of a request for several members that Ctrl-C would leave undone."""
         self.hint_if_interrupted = ""
@@ -85,10 +85,10 @@ class CommandContext:
         self.excluded_patterns: tuple[str, ...] = ()
         """The patterns of --exclude."""
         self.relayed_store: RelayedStore | None = None
-        """With an access file: what the DCS was last read through."""
-        self._has_printed = False
-        self._progress: dict[str, str] = {}
-        self._started = self.clock.now()
+        """If an access file is in use, this is the store that was last opened to read the DCS through the agents."""
+        self._has_printed_result = False
+        self._progress_by_member: dict[str, str] = {}
+        self._started_at = self.clock.now()
         self._configuration: CtlConfiguration | None = None
         self._stores: dict[str, ClusterStore] = {}
 
@@ -109,12 +109,12 @@ class CommandContext:
     def deadline(self, timeout: float = DEFAULT_TIMEOUT) -> Instant:
         """Returns when to give up: --timeout after the start of the program, else `timeout` from now."""
         if self.options.timeout is not None:
-            return Instant(self._started + self.options.timeout)
+            return Instant(self._started_at + self.options.timeout)
         return Instant(self.clock.now() + timeout)
 
-    def time_left(self, deadline: Instant, most: float = DEFAULT_TIMEOUT) -> Seconds:
-        """Returns the seconds until `deadline`, at most `most`, and always enough for one attempt."""
-        return Seconds(max(0.05, min(most, deadline - self.clock.now())))
+    def time_left(self, deadline: Instant, longest: float = DEFAULT_TIMEOUT) -> Seconds:
+        """Returns the seconds until `deadline`, at most `longest`, and always enough for one attempt."""
+        return Seconds(max(0.05, min(longest, deadline - self.clock.now())))
 
     def budget(self, timeout: float = DEFAULT_TIMEOUT) -> Seconds:
         """Returns the seconds that one request may take."""
@@ -148,7 +148,7 @@ class CommandContext:
         """Returns `name`, else the name of the configured cluster. Raises ConfigError when there is neither."""
         scope = name or self.configuration().scope
         if not scope:
-            self._check_defaults()
+            self._require_configuration()
             raise ConfigError("no cluster is named", hint="Name it after the command, or set `scope` in the configuration.")
         return scope
 
@@ -175,7 +175,7 @@ class CommandContext:
                 hint="Run it on a member.",
             )
 
-    def _check_defaults(self) -> None:
+    def _require_configuration(self) -> None:
         """Raises ConfigError if there is no configuration at all, or none that this user may read."""
         if self.configuration().source not in ("", "environment"):
             return
@@ -184,8 +184,10 @@ class CommandContext:
                 f"you may not read {unreadable[0]}",
                 hint="Use `sudo pgctl ...`, or your own file: `sudo pgctl access new NAME > ~/.config/pgctl/pgctl.yaml`",
             )
-        if self.configuration().store is None and len(files := load.patroni_units()) > 1:
-            raise ConfigError("this host has several members", hint=f"Name the file of one with -c: {', '.join(files)}.")
+        if self.configuration().store is None and len(member_files := load.patroni_units()) > 1:
+            raise ConfigError(
+                "this host has several members", hint=f"Name the file of one with -c: {', '.join(member_files)}."
+            )
         if self.configuration().store is None:
             raise ConfigError(
                 "there is no configuration on this host",
@@ -197,7 +199,7 @@ class CommandContext:
     def _store_section(self) -> StoreSection:
         section = self.configuration().store
         if section is None:
-            self._check_defaults()
+            self._require_configuration()
             raise ConfigError(
                 "no DCS is configured",
                 hint="Name a configuration file with -c, or the DCS with -d.",
@@ -208,17 +210,21 @@ class CommandContext:
     def own_etcd(self) -> Mapping[str, object] | None:
         """The DCS's options if it is the etcd that `pgctl setup` runs on the cluster's hosts, else None."""
         section = self.configuration().store
-        own = section is not None and section.kind == "etcd3" and section.options.get("cacert") == Layout().ca_certificate
-        return section.options if section is not None and own else None
+        if section is None or section.kind != "etcd3":
+            return None
+        uses_cluster_ca = section.options.get("cacert") == Layout().ca_certificate
+        return section.options if uses_cluster_ca else None
 
     def read_cluster(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
         """Reads the cluster as `read_keys` does. If a standby's key cannot say whether it streams, its upstream is asked."""
         cluster = self.read_keys(name, event_history=event_history)
-        upstreams = {each.tags.replicatefrom for each in cluster.members if membership.omits_stream(each)}
+        upstreams = {member.tags.replicatefrom for member in cluster.members if membership.omits_stream(member)}
         if not upstreams:
             return cluster
-        asked = [each for each in cluster.members if each.name in upstreams or each.name == cluster.leader_name]
-        return pictures.draw(cluster, self.client.status(asked, budget=self.budget(1.0))).cluster
+        members_to_ask = [
+            member for member in cluster.members if member.name in upstreams or member.name == cluster.leader_name
+        ]
+        return pictures.draw(cluster, self.client.status(members_to_ask, budget=self.budget(1.0))).cluster
 
     def read_keys(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
         """Reads the cluster called `name`, else the configured one, from the DCS alone. `event_history` includes its events.
@@ -232,7 +238,7 @@ class CommandContext:
         return cluster
 
     def with_alarms(self, cluster: Cluster) -> Cluster:
-        """Adds why the DCS refuses writes, if it does. For commands that judge a cluster's health."""
+        """Returns the cluster with the DCS's alarms, which say why the DCS refuses writes, if it does."""
         return self.store(cluster.scope).with_alarms(cluster, budget=self.budget(2.0))
 
     def read_all_clusters(self) -> tuple[Cluster, ...]:
@@ -253,16 +259,21 @@ class CommandContext:
         return closing(self._open_store(""))
 
     def _no_such_cluster(self, scope: str) -> NoSuchCluster:
-        configured = self.configuration().scope
+        """Returns the error for a name under which nothing is stored. Its hint says what the user may have meant."""
+        configured_scope = self.configuration().scope
         try:
-            known = self.cluster_names(self.budget())
-            is_member = configured in known and self.store(configured).read(budget=self.budget()).member(scope) is not None
+            known_scopes = self.cluster_names(self.budget())
+            is_member = (
+                configured_scope in known_scopes
+                and self.store(configured_scope).read(budget=self.budget()).member(scope) is not None
+            )
         except PgctlError:
-            known, is_member = (), False
+            known_scopes = ()
+            is_member = False
         if is_member:
-            hint = f"{scope} is a member of {configured}; the first word after the command is a cluster."
-        elif known:
-            hint = did_you_mean(scope, known) or f"Known clusters: {', '.join(known)}."
+            hint = f"{scope} is a member of {configured_scope}; the first word after the command is a cluster."
+        elif known_scopes:
+            hint = did_you_mean(scope, known_scopes) or f"Known clusters: {', '.join(known_scopes)}."
         else:
             hint = EMPTY_DCS
         return NoSuchCluster(f'there is no cluster "{scope}" in the DCS', hint=hint)
@@ -303,7 +314,9 @@ class CommandContext:
 
     def print_message(self, *lines: str) -> None:
         """Prints progress and explanations, with their control characters escaped."""
-        for line in () if self.quiet else lines:
+        if self.quiet:
+            return
+        for line in lines:
             messages.write_lines(self.message_stream, line)
 
     def print_tables(self, output: CommandOutput) -> None:
@@ -313,32 +326,32 @@ class CommandContext:
 
     def print_progress(self, member: str, text: str) -> None:
         """Prints a member's progress if it has changed."""
-        if self._progress.get(member) != text:
-            self._progress[member] = text
+        if self._progress_by_member.get(member) != text:
+            self._progress_by_member[member] = text
             self.print_message(f"{member}: {text}")
 
-    def print_status(self, waits: str) -> None:
+    def print_status(self, text: str) -> None:
         """Shows on a terminal what the command waits for. The next output replaces that line."""
         if not self.quiet:
-            messages.show_status(waits)
+            messages.show_status(text)
 
     def print_text(self, text: str) -> None:
         """Prints a result that is already formatted."""
-        self._has_printed |= bool(text)
+        self._has_printed_result |= bool(text)
         messages.write(sys.stdout, text)
 
     def print_failure(self, error: PgctlError) -> None:
-        """Prints an error as the document of JSON or YAML, unless there is one already. patronictl prints none.
+        """Prints an error on stdout as a JSON or YAML document, if the output has one of these formats.
 
-        Nor does an outage of the DCS, which programs that poll know by an empty output.
+        It prints nothing if a result was printed already, or under the name `patronictl`. Nor does it print an outage of
+        the DCS, because programs that poll recognize an outage by the empty output.
         """
-        wanted = not self.is_patronictl and self.output_format in (Format.JSON, Format.YAML)
-        if wanted and not self._has_printed and not isinstance(error, StoreUnreachable):
-            refused = isinstance(error, (RequestRefused, UsageError, Declined))
-            result = "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "refused" if refused else "failed"
-            value = {"result": result, "error": error.message, "detail": error.detail, "hint": error.hint}
-            with suppress(OSError):  # stderr has the error, and the exit code is to be its own
-                self.print_text(formats.format_output(CommandOutput(value=value), self.output_format))
+        expects_document = not self.is_patronictl and self.output_format in (Format.JSON, Format.YAML)
+        if not expects_document or self._has_printed_result or isinstance(error, StoreUnreachable):
+            return
+        value = {"result": _failure_result(error), "error": error.message, "detail": error.detail, "hint": error.hint}
+        with suppress(OSError):  # stderr has the error, and a failed write must not replace its exit code
+            self.print_text(formats.format_output(CommandOutput(value=value), self.output_format))
 
     def warn(self, *lines: str) -> None:
         for line in lines:
@@ -356,8 +369,8 @@ class CommandContext:
         for store in self._stores.values():
             store.close()
         self._stores.clear()
-        self._progress.clear()
-        if "client" in vars(self):
+        self._progress_by_member.clear()
+        if "client" in vars(self):  # `cached_property` puts it there on its first use
             self.client.close()
             del self.client
 
@@ -371,7 +384,14 @@ def local_user() -> str:
     return f"{user}@{socket.gethostname()}"
 
 
-def _end_watch(awaited: str | None, changed: frozenset[str]) -> None:
+def _failure_result(error: PgctlError) -> str:
+    """Returns the field `result` of an error's JSON or YAML document."""
+    if error.exit_code is ExitCode.UNKNOWN:
+        return "outcome unknown"
+    return "refused" if isinstance(error, (RequestRefused, UsageError, Declined)) else "failed"
+
+
+def _end_watch(awaited_key: str | None, changed_keys: frozenset[str]) -> None:
     """Ends a watch, unless only other keys than the awaited one have changed. The empty set stands for any key."""
-    if awaited is None or awaited in changed or not changed:
+    if awaited_key is None or awaited_key in changed_keys or not changed_keys:
         raise _StoreChanged

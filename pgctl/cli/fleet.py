@@ -8,15 +8,18 @@ from pgctl.cli import cluster_patterns
 from pgctl.cli.context import EMPTY_DCS, CommandContext, NoSuchCluster
 from pgctl.dcs import cluster_store, namespace
 from pgctl.dcs.cluster_store import ClusterStore
-from pgctl.dcs.store import Snapshot
-from pgctl.model.stored.cluster import Cluster
+from pgctl.dcs.store import Snapshot, Store
+from pgctl.model.stored.cluster import Alarm, Cluster
 
-CURRENT_FOR = 5.0
-"""Seconds. If a member's answer were compared with much older keys, a switchover in between would look like a fault."""
+_MAX_SNAPSHOT_AGE = 5.0
+"""The keys are read again after so many seconds.
+
+If a member's answer were compared with much older keys, a switchover in between would look like a failure.
+"""
 TIME_IS_UP = "--timeout has run out"
-_SETTING = "ctl.exclude_clusters"
-_LEAST_TIME = 0.5
-"""Seconds. With less of --timeout left, even a sound member would seem unreachable."""
+_EXCLUDE_SETTING = "ctl.exclude_clusters"
+_MIN_TIME_TO_ASK = 0.5
+"""With fewer seconds of --timeout left, even a healthy member would seem unreachable."""
 
 
 class Entry(NamedTuple):
@@ -27,6 +30,7 @@ class Entry(NamedTuple):
 
     @property
     def malformed(self) -> tuple[str, ...]:
+        """A sentence for each of the cluster's keys whose document is malformed."""
         return cluster_store.malformed_documents(self.snapshot)
 
     @property
@@ -35,7 +39,7 @@ class Entry(NamedTuple):
 
 
 class Unread(NamedTuple):
-    """Nothing is known of this cluster but its name."""
+    """This is a cluster that was skipped, for the reason `why`. Nothing is known of it but its name."""
 
     scope: str
     why: str
@@ -51,17 +55,18 @@ def read(
     StoreUnreachable, and NoSuchCluster for a pattern that matches nothing.
     """
     with context.open_namespace() as store:
-        everything = store.snapshot(budget=context.budget())
+        namespace_snapshot = store.snapshot(budget=context.budget())
         read_at = context.clock.now()
-        if everything.is_filtered:
+        if namespace_snapshot.is_filtered:
             context.warn(namespace.FILTERED)
-        snapshots = _split(everything)
-        del everything  # each cluster's keys are freed when it is done
-        scopes = _chosen(context, sorted(snapshots), patterns)
-        alarms = ClusterStore(store, "").with_alarms(Cluster(""), budget=context.budget(2.0)).alarms if for_verdict else ()
+        snapshots = _split_by_cluster(namespace_snapshot)
+        del namespace_snapshot  # each cluster's keys are freed when it is done
+        scopes = _select_scopes(context, sorted(snapshots), patterns)
+        alarms = _read_alarms(context, store) if for_verdict else ()
         for scope in scopes:
-            if for_verdict and context.clock.now() - read_at > CURRENT_FOR and not is_time_up(context, CURRENT_FOR):
-                snapshots = _split(store.snapshot(budget=context.budget()))
+            is_outdated = for_verdict and context.clock.now() - read_at > _MAX_SNAPSHOT_AGE
+            if is_outdated and not is_time_up(context, _MAX_SNAPSHOT_AGE):
+                snapshots = _split_by_cluster(store.snapshot(budget=context.budget()))
                 read_at = context.clock.now()
             if scope not in snapshots:
                 continue  # it was removed meanwhile
@@ -76,37 +81,46 @@ def read(
                 yield Entry(cluster._replace(alarms=alarms), snapshot)
 
 
-def is_time_up(context: CommandContext, needed: float = _LEAST_TIME) -> bool:
+def is_time_up(context: CommandContext, needed: float = _MIN_TIME_TO_ASK) -> bool:
     """Returns whether --timeout leaves less than so many seconds."""
     return context.budget() < needed
 
 
-def _split(snapshot: Snapshot) -> dict[str, Snapshot | None]:
+def _read_alarms(context: CommandContext, store: Store) -> tuple[Alarm, ...]:
+    """Reads the alarms of the DCS, which are the same for all its clusters."""
+    return ClusterStore(store, "").with_alarms(Cluster(""), budget=context.budget(2.0)).alarms
+
+
+def _split_by_cluster(snapshot: Snapshot) -> dict[str, Snapshot | None]:
     """Returns the keys of each cluster, or None for one that the DCS hides."""
     readable = {scope: Snapshot(items, snapshot.revision) for scope, items in namespace.split(snapshot.items).items()}
     return {**readable, **dict.fromkeys(snapshot.denied)}
 
 
-def _chosen(context: CommandContext, scopes: Sequence[str], patterns: Sequence[str]) -> list[str]:
-    """Returns the names that match and are not excluded. A person at a terminal is told which are."""
+def _select_scopes(context: CommandContext, scopes: Sequence[str], patterns: Sequence[str]) -> list[str]:
+    """Returns the names of the clusters that match and are not excluded. On a terminal it prints the excluded ones."""
     if not scopes:
         raise NoSuchCluster("there is no cluster in the DCS", hint=EMPTY_DCS)
     cluster_patterns.require_matches(patterns, scopes)
     matching = cluster_patterns.matching_any(patterns, scopes) if patterns else set(scopes)
-    excluded = matching & _excluded(context, scopes)
+    excluded = matching & _excluded_scopes(context, scopes)
     if excluded == matching:
-        detail = f"--exclude or {_SETTING} leaves out {', '.join(sorted(excluded))}"
+        detail = f"--exclude or {_EXCLUDE_SETTING} leaves out {', '.join(sorted(excluded))}"
         raise NoSuchCluster("every chosen cluster is excluded", detail=detail, hint="Name a cluster after the command.")
     if excluded and sys.stdout.isatty():
         context.print_message(f"Excluded: {', '.join(sorted(excluded))}.")
     return sorted(matching - excluded)
 
 
-def _excluded(context: CommandContext, scopes: Sequence[str]) -> set[str]:
-    """A name of no cluster may be mistyped, and then spares nothing. Clusters that match a wildcard may come and go."""
-    configured = context.configuration().ctl.exclude_clusters
+def _excluded_scopes(context: CommandContext, scopes: Sequence[str]) -> set[str]:
+    """Returns the names of the clusters that --exclude or `ctl.exclude_clusters` leaves out.
+
+    A plain name that belongs to no cluster may be mistyped, and would then protect nothing. In --exclude that is an error,
+    and in the setting a warning. A pattern with a wildcard need not match, because clusters come and go.
+    """
+    configured_patterns = context.configuration().ctl.exclude_clusters
     cluster_patterns.require_matches(cluster_patterns.plain_names(context.excluded_patterns), scopes)
-    for name in cluster_patterns.plain_names(configured):
+    for name in cluster_patterns.plain_names(configured_patterns):
         if name not in scopes:
-            context.warn(f'{_SETTING} has "{name}", which is no cluster')
-    return cluster_patterns.matching_any((*context.excluded_patterns, *configured), scopes)
+            context.warn(f'{_EXCLUDE_SETTING} has "{name}", which is no cluster')
+    return cluster_patterns.matching_any((*context.excluded_patterns, *configured_patterns), scopes)

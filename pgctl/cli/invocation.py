@@ -1,4 +1,4 @@
-"""One run of the program: the context of its command, and how errors become messages and exit codes."""
+"""Creates the context of a command, and turns the errors that end it into messages and exit codes."""
 
 import errno
 import os
@@ -11,12 +11,12 @@ from pgctl.cli.output import messages
 from pgctl.config import privileges
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
-_DISK_FULL = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
+_DISK_FULL_ERRNOS = {errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO}
 
 
-def new_context(called: str) -> CommandContext:
+def new_context(program_name: str) -> CommandContext:
     """Returns the context for a program of that name."""
-    if called != "patronictl":
+    if program_name != "patronictl":
         return CommandContext()
     from pgctl.cli.patronictl import PatronictlContext
 
@@ -30,23 +30,24 @@ def report(error: Exception, context: CommandContext, *, debug: bool) -> ExitCod
             messages.write(sys.stderr, error.format_message().rstrip("\n") + "\n")
             return ExitCode.USAGE
         case click.ClickException():
-            code = _usage(error)
+            code = _report_click_error(error)
             context.print_failure(UsageError(error.format_message()))
             return code
         case click.Abort():
-            return _interrupted(context)
+            return _report_interruption(context)
         case PgctlError():
             messages.print_error(error.message, detail=error.detail, hint=privileges.hint(error))
             context.print_failure(error)
             return error.exit_code
         case OSError():
-            return _output_failed(error) if error.errno in _DISK_FULL else _internal_error(error)
+            return _report_full_disk(error) if error.errno in _DISK_FULL_ERRNOS else _report_bug(error)
     if debug:
         raise error
-    return _internal_error(error)
+    return _report_bug(error)
 
 
-def _usage(error: click.ClickException) -> ExitCode:
+def _report_click_error(error: click.ClickException) -> ExitCode:
+    """Prints the usage line and click's error, in the style of pgctl's own errors."""
     click_context = getattr(error, "ctx", None)
     if isinstance(click_context, click.Context):
         messages.write(sys.stderr, click_context.get_usage() + "\n")
@@ -56,7 +57,7 @@ def _usage(error: click.ClickException) -> ExitCode:
     return ExitCode.USAGE if isinstance(error, click.UsageError) else ExitCode.FAILED
 
 
-def _interrupted(context: CommandContext) -> ExitCode:
+def _report_interruption(context: CommandContext) -> ExitCode:
     """Reports after Ctrl-C which requests are still carried out, and which were not begun."""
     messages.end_line()
     if context.hint_if_interrupted:
@@ -75,7 +76,7 @@ def _interrupted(context: CommandContext) -> ExitCode:
     return ExitCode.FAILED
 
 
-def _output_failed(error: OSError) -> ExitCode:
+def _report_full_disk(error: OSError) -> ExitCode:
     """Reports a full disk. Drops the buffered output, or the interpreter would fail again when it exits."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.__stdout__.fileno() if sys.__stdout__ else 1)
     messages.print_error(
@@ -84,7 +85,7 @@ def _output_failed(error: OSError) -> ExitCode:
     return ExitCode.FAILED
 
 
-def _internal_error(error: Exception) -> ExitCode:
+def _report_bug(error: Exception) -> ExitCode:
     """Reports a bug in pgctl in one line. --debug prints the traceback instead."""
     messages.print_error(
         f"this is a bug in pgctl ({type(error).__name__})",

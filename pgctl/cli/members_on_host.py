@@ -12,11 +12,12 @@ from pgctl.model.values import addresses
 from pgctl.primitives import net, resolver
 
 _THIS_MACHINE = "this machine"
-_OWN_NAME_ADDRESSES = ("127.0.0.1", "127.0.1.1", "::1")
+"""All addresses of the machine that runs the command have this alias, so that they count as one host."""
+_HOSTNAME_LOOPBACKS = ("127.0.0.1", "127.0.1.1", "::1")
 """/etc/hosts gives these to the machine's own name. Other loopback addresses serve to play several hosts on one."""
 
-Aliases = Callable[[str], frozenset[str] | None]
-"""Returns all that identifies the host with this name or address, or None if the name cannot be resolved."""
+AliasLookup = Callable[[str], frozenset[str] | None]
+"""Returns the aliases of a host name or address, which are the addresses that it resolves to, or None if it does not."""
 
 
 class MemberOfCluster(NamedTuple):
@@ -25,14 +26,16 @@ class MemberOfCluster(NamedTuple):
 
 
 class OnHost(NamedTuple):
-    """In each cluster the leader is the last of the `members`. Each doubt says why the host may have more."""
+    """These are the members that run on one host."""
 
     members: tuple[MemberOfCluster, ...]
+    """Within each cluster the leader comes last."""
     doubts: tuple[str, ...]
+    """Each sentence gives a reason why the host may have further members."""
 
 
 def find(context: CommandContext, host: str) -> OnHost:
-    """Reads all clusters, and resolves their members' names. Raises PgctlError."""
+    """Reads all clusters, resolves the host names of their members, and returns those on `host`. Raises PgctlError."""
 
     @cache
     def aliases(name: str) -> frozenset[str] | None:
@@ -40,51 +43,63 @@ def find(context: CommandContext, host: str) -> OnHost:
             resolved = resolver.addresses(name, context.budget(3.0))
         except (OSError, UnicodeError):
             return None
-        return frozenset((*resolved, *(_THIS_MACHINE for address in resolved if _is_here(address))))
+        return frozenset((*resolved, *(_THIS_MACHINE for address in resolved if _is_local_address(address))))
 
     return select(context.read_all_clusters(), host, aliases)
 
 
-def select(clusters: Sequence[Cluster], host: str, aliases: Aliases) -> OnHost:
-    """Returns the members whose server has an address of that host, or of an agent that runs beside such a server."""
+def select(clusters: Sequence[Cluster], host: str, aliases: AliasLookup) -> OnHost:
+    """Returns the members whose server or agent has an address of that host.
 
-    def identify(names: Iterable[str]) -> set[str]:
+    A member's server and agent run on the same host. So if one of a member's addresses belongs to `host`, all of them do.
+    """
+
+    def with_aliases(names: Iterable[str]) -> set[str]:
         return {alias for name in names for alias in (name.lower(), *(aliases(name) or ()))}
 
-    places = {
-        MemberOfCluster(cluster.scope, name): names
-        for cluster in clusters
-        for name, names in sorted(_places(cluster).items(), key=lambda each: each[0] == cluster.leader_name)
-    }
-    of_host = identify([host])
-    of_host |= identify(name for names in places.values() if identify(names) & of_host for name in names)
-    members = tuple(member for member, names in places.items() if identify(names) & of_host)
+    hosts_by_member: dict[MemberOfCluster, tuple[str, ...]] = {}
+    for cluster in clusters:
+        hosts_by_name = _hosts_by_member_name(cluster)
+        for name in sorted(hosts_by_name, key=lambda name: name == cluster.leader_name):
+            hosts_by_member[MemberOfCluster(cluster.scope, name)] = hosts_by_name[name]
+
+    given_aliases = with_aliases([host])
+    host_aliases = set(given_aliases)
+    for member_hosts in hosts_by_member.values():
+        if with_aliases(member_hosts) & given_aliases:
+            host_aliases |= with_aliases(member_hosts)
+    members = tuple(member for member, hosts in hosts_by_member.items() if with_aliases(hosts) & host_aliases)
+
     leaders = (MemberOfCluster(cluster.scope, cluster.leader_name) for cluster in clusters if cluster.leader_name)
-    doubts = [f"the leader {each.name} of {each.scope} has no known address" for each in leaders if each not in places]
-    for member, names in places.items():
+    doubts = [
+        f"the leader {leader.name} of {leader.scope} has no known address"
+        for leader in leaders
+        if leader not in hosts_by_member
+    ]
+    for member, member_hosts in hosts_by_member.items():
         if member in members:
             continue
-        if unresolved := [name for name in (host, *names) if aliases(name) is None]:
+        if unresolved := [name for name in (host, *member_hosts) if aliases(name) is None]:
             doubts.append(f'"{unresolved[0]}" could not be resolved')
         elif member.name.lower() == host.lower():
-            doubts.append(f"{member.name} of {member.scope} has that name, and the other address {names[0]}")
+            doubts.append(f"{member.name} of {member.scope} has that name, and the other address {member_hosts[0]}")
     return OnHost(members, tuple(dict.fromkeys(doubts)))
 
 
-def _places(cluster: Cluster) -> dict[str, tuple[str, ...]]:
-    """Returns the hosts in the URLs of each member. A drain's mark has one too, for the time when it is down."""
-    places: dict[str, tuple[str, ...]] = {name: (drain.host,) for name, drain in cluster.drains.items() if drain.host}
+def _hosts_by_member_name(cluster: Cluster) -> dict[str, tuple[str, ...]]:
+    """Returns the hosts in the URLs of each member. A drain records the host too, so that it is known while it is down."""
+    hosts_by_name: dict[str, tuple[str, ...]] = {name: (drain.host,) for name, drain in cluster.drains.items() if drain.host}
     for member in membership.with_silent(cluster):
         server = addresses.host_port(member.conn_url or "")
         agent = addresses.host_port(member.api_url or "")
-        if agent is not None and agent[0] in ("localhost", *_OWN_NAME_ADDRESSES):
+        if agent is not None and agent[0] in ("localhost", *_HOSTNAME_LOOPBACKS):
             agent = None  # that could be any host
-        if hosts := tuple(place[0] for place in (server, agent) if place):
-            places[member.name] = (*hosts, *places.get(member.name, ()))
-    return places
+        if hosts := tuple(endpoint[0] for endpoint in (server, agent) if endpoint):
+            hosts_by_name[member.name] = (*hosts, *hosts_by_name.get(member.name, ()))
+    return hosts_by_name
 
 
-def _is_here(address: str) -> bool:
-    if address in _OWN_NAME_ADDRESSES:
+def _is_local_address(address: str) -> bool:
+    if address in _HOSTNAME_LOOPBACKS:
         return True
     return not ipaddress.ip_address(address).is_loopback and net.is_own_address(address)

@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
 from functools import wraps
 from typing import Any, TypeVar
 
@@ -19,7 +18,7 @@ from pgctl.primitives.errors import PgctlError, UsageError
 
 F = TypeVar("F", bound=Callable[..., Any])
 ROLES = ("leader", "primary", "standby-leader", "replica", "standby", "any")
-_ONLY_SHOW = frozenset({"status", "list", "topology", "history", "doctor", "explain", "show-config", "version"})
+_READ_ONLY_COMMANDS = frozenset({"status", "list", "topology", "history", "doctor", "explain", "show-config", "version"})
 """In these commands an empty value can do no harm, and stands for the default."""
 _MAY_BE_EMPTY = frozenset({"delimiter", "username", "dbname"})
 """An empty delimiter is a value, and libpq takes an empty user or database for the default."""
@@ -32,7 +31,7 @@ def _set_format(ctx: click.Context, _: click.Parameter, value: str | None) -> No
 
 
 def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]:
-    """`-f`, `--format`."""
+    """Adds `--format`. Its short form is `name`, or there is none if that is empty."""
     return click.option(
         *filter(None, (name, "--format")),
         "output_format",
@@ -47,41 +46,46 @@ def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]
 
 
 def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any]], click.Command]:
-    """Makes a click command whose function gets the `CommandContext`, and the parameters that the context completes.
+    """Makes a click command of a function, whose first argument is then the `CommandContext`.
 
     It adds the hidden `--group` and `-c`, and `-f` if the output is `formatted`. It refuses empty values, except under the
-    name `patronictl`. Tab completes file names for each option that takes a FILE or a PATH.
+    name `patronictl`, where the context may ask for missing parameters. Tab completes file names for each option that takes
+    a FILE or a PATH.
     """
 
     def decorate(function: Callable[..., Any]) -> click.Command:
         @wraps(function)
         def run(**parameters: Any) -> Any:
             context: CommandContext = click.get_current_context().obj
-            if not context.is_patronictl and name not in _ONLY_SHOW:
+            if not context.is_patronictl and name not in _READ_ONLY_COMMANDS:
                 _refuse_empty(click.get_current_context())
-            if parameters.get("everything") or parameters.get("patterns"):  # patronictl has no words for these
+            has_fleet_option = parameters.get("everything") or parameters.get("patterns")
+            if has_fleet_option:  # patronictl has no --all or --match, so there are no questions or answers to imitate
                 return function(context, **parameters)
             if context.excluded_patterns:
                 raise UsageError("--exclude needs --all or --match")
             return function(context, **context.complete_parameters(name, parameters))
 
-        made = _config_file(click.command(name)(run))
-        for parameter in made.params:
+        click_command = _add_config_file_option(click.command(name)(run))
+        for parameter in click_command.params:
             if parameter.metavar in ("FILE", "PATH") and parameter.type is click.STRING:
                 parameter.type = PATH
-        return group(output_format()(made) if formatted else made)
+        if formatted:
+            click_command = output_format()(click_command)
+        return group(click_command)
 
     return decorate
 
 
 def _refuse_empty(ctx: click.Context) -> None:
     """Raises UsageError for an empty value, as from an unset shell variable. Its default may be "now" or "all members"."""
-    given = {**ctx.obj.options._asdict(), **ctx.params}
+    values_by_name = {**ctx.obj.options._asdict(), **ctx.params}
     for parameter in (*ctx.command.params, *ctx.find_root().command.params):
-        value = given.get(parameter.name)
+        value = values_by_name.get(parameter.name)
         values = value if isinstance(value, tuple) else (value,)
-        if parameter.name not in _MAY_BE_EMPTY and any(isinstance(each, str) and not each.strip() for each in values):
-            name = next((each for each in parameter.opts if each.startswith("--")), "an argument")
+        has_empty_value = any(isinstance(item, str) and not item.strip() for item in values)
+        if has_empty_value and parameter.name not in _MAY_BE_EMPTY:
+            name = next((option for option in parameter.opts if option.startswith("--")), "an argument")
             raise UsageError(f"{name} is empty", hint="Is a shell variable not set? For the default, leave it out.")
 
 
@@ -100,13 +104,12 @@ def _set_config_file(ctx: click.Context, _: click.Parameter, value: str | None) 
         ctx.obj.options = ctx.obj.options._replace(config_file=value)
 
 
-def _config_file(command: click.Command) -> click.Command:
-    """The program's `-c FILE`, also after the command's name. Where -c is taken, only its long name."""
-    taken = any("-c" in parameter.opts for parameter in command.params)
-    names = ("--config-file",) if taken else ("-c", "--config-file")
-    return click.option(*names, type=PATH, callback=_set_config_file, expose_value=False, is_eager=True, hidden=True)(
-        command
-    )
+def _add_config_file_option(command: click.Command) -> click.Command:
+    """Accepts the global `-c FILE` after the command's name too. A command with its own -c gets only --config-file."""
+    has_own_c = any("-c" in parameter.opts for parameter in command.params)
+    names = ("--config-file",) if has_own_c else ("-c", "--config-file")
+    add_option = click.option(*names, type=PATH, callback=_set_config_file, expose_value=False, is_eager=True, hidden=True)
+    return add_option(command)
 
 
 group = click.option("--group", type=int, callback=_refuse_groups, expose_value=False, hidden=True)
@@ -134,9 +137,9 @@ timestamp = click.option("-t", "--timestamp", is_flag=True, help="Print the time
 
 def cluster_and_member(command: F) -> F:
     """Adds the arguments `[CLUSTER] [MEMBER]`, which the command passes to `target.cluster_and_member`."""
-    first = click.argument("cluster", required=False, metavar="[CLUSTER]", shell_complete=choices.clusters_and_members)
-    second = click.argument("member_argument", required=False, metavar="[MEMBER]", shell_complete=choices.members)
-    return first(second(command))
+    add_cluster = click.argument("cluster", required=False, metavar="[CLUSTER]", shell_complete=choices.clusters_and_members)
+    add_member = click.argument("member_argument", required=False, metavar="[MEMBER]", shell_complete=choices.members)
+    return add_cluster(add_member(command))
 
 
 def _set_excluded(ctx: click.Context, _: click.Parameter, value: tuple[str, ...]) -> None:
@@ -146,8 +149,8 @@ def _set_excluded(ctx: click.Context, _: click.Parameter, value: tuple[str, ...]
 
 def all_clusters(help_text: str) -> Callable[[F], F]:
     """Adds `--all` and `--match PATTERN`, which the command passes to `is_for_fleet`, and `--exclude PATTERN`."""
-    everything = click.option("-a", "--all", "everything", is_flag=True, help=help_text)
-    match = click.option(
+    add_all = click.option("-a", "--all", "everything", is_flag=True, help=help_text)
+    add_match = click.option(
         "--match",
         "patterns",
         multiple=True,
@@ -155,7 +158,7 @@ def all_clusters(help_text: str) -> Callable[[F], F]:
         shell_complete=choices.clusters,
         help="Like --all, but only clusters with such a name, as in 'shop-*'. May be repeated.",
     )
-    exclude = click.option(
+    add_exclude = click.option(
         "--exclude",
         multiple=True,
         metavar="PATTERN",
@@ -164,7 +167,7 @@ def all_clusters(help_text: str) -> Callable[[F], F]:
         expose_value=False,
         help="Leave out clusters with such a name, as ctl.exclude_clusters does. May be repeated.",
     )
-    return lambda command: everything(match(exclude(command)))
+    return lambda command: add_all(add_match(add_exclude(command)))
 
 
 def is_for_fleet(everything: bool, patterns: Sequence[str], names: Sequence[str] | None) -> bool:
@@ -178,17 +181,17 @@ def is_for_fleet(everything: bool, patterns: Sequence[str], names: Sequence[str]
 
 
 def force(command: F) -> F:
-    """`--force` and `--yes`, for a command in which both only skip the question."""
+    """Adds `--force` and `--yes` to a command in which both only skip the question."""
     return force_with("Do not ask for confirmation.")(command)
 
 
 def force_with(meaning: str) -> Callable[[F], F]:
-    """`--force` with its own help text, and `--yes`, which never overrides a check."""
+    """Adds `--force` with the help text `meaning`, and `--yes`, which never overrides a check."""
     return lambda command: click.option("--force", is_flag=True, help=meaning)(yes(command))
 
 
-def role(default: str | None = "any", **more: Any) -> Callable[[F], F]:
-    """`-r`, `--role`."""
+def role(default: str | None = "any", **option_settings: Any) -> Callable[[F], F]:
+    """Adds `-r`, `--role`."""
     return click.option(
         "-r",
         "--role",
@@ -196,32 +199,32 @@ def role(default: str | None = "any", **more: Any) -> Callable[[F], F]:
         default=default,
         show_default=default is not None,
         help="Only members with this role.",
-        **more,
+        **option_settings,
     )
 
 
-def _exclude_each_other(ctx: click.Context, _: click.Parameter, value: str | None) -> str | None:
+def _refuse_role_with_member(ctx: click.Context, _: click.Parameter, value: str | None) -> str | None:
     if value is not None and (ctx.params.get("role") or ctx.params.get("member")):
         raise UsageError("--role and --member exclude each other")
     return value
 
 
 def role_or_member(command: F) -> F:
-    """`-r ROLE` or `-m MEMBER`, which select a server."""
-    member = click.option(
+    """Adds `-r ROLE` and `-m MEMBER`, one of which may select a server."""
+    add_member = click.option(
         "-m",
         "--member",
         metavar="NAME",
         help="This member.",
         shell_complete=choices.members,
-        callback=_exclude_each_other,
+        callback=_refuse_role_with_member,
     )
-    return role(None, callback=_exclude_each_other)(member(command))
+    return role(None, callback=_refuse_role_with_member)(add_member(command))
 
 
 def watch(command: F) -> F:
-    """`-W` and `-w SECONDS`, which repeat the output whenever something changes."""
-    seconds = click.option(
+    """Adds `-W` and `-w SECONDS`, which repeat the output whenever something changes."""
+    add_interval = click.option(
         "-w",
         "--watch",
         "interval",
@@ -229,19 +232,17 @@ def watch(command: F) -> F:
         metavar="SECONDS",
         help="Show it again on every change, and after SECONDS at the latest. Ctrl-C ends it.",
     )
-    return seconds(
-        click.option("-W", "interval", flag_value=2.0, default=None, type=float, help="The same as -w 2.")(command)
-    )
+    add_flag = click.option("-W", "interval", flag_value=2.0, default=None, type=float, help="The same as -w 2.")
+    return add_interval(add_flag(command))
 
 
 def read_file(path: str, *, limit: int = text_files.MAX_BYTES) -> str:
     """Returns the text of a file, or of stdin for `-`. Raises PgctlError, also if it has more than `limit` bytes."""
     source = "stdin" if path == "-" else path
     try:
-        with (
-            nullcontext() if path == "-" else privileges.acting_for(path),
-            nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb") as file,
-        ):
+        if path == "-":
+            return text_files.decode(sys.stdin.buffer.read(limit + 1), limit)
+        with privileges.acting_for(path), open(path, "rb") as file:
             return text_files.decode(file.read(limit + 1), limit)
     except (OSError, ValueError) as error:
         raise PgctlError(f"cannot read {source}", detail=getattr(error, "strerror", None) or str(error)) from error

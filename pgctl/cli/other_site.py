@@ -1,4 +1,8 @@
-"""What the core's commands use of the cluster at another site. That feature is imported only when it is asked for."""
+"""Gives the core's commands access to the feature `pair`, which links a cluster with one at another site.
+
+The core must not import a feature. So the protocols here describe two modules of `pgctl.pair.cli`, which are imported only
+when a command asks for them.
+"""
 
 from typing import Protocol, cast
 
@@ -9,7 +13,7 @@ from pgctl.primitives.errors import ExitCode
 
 
 class Roles(Protocol):
-    """Moves the primary role within a pair of clusters."""
+    """The module `pair.cli.roles` moves the primary role between the two clusters of a pair."""
 
     def switch(
         self,
@@ -21,21 +25,27 @@ class Roles(Protocol):
         dry_run: bool,
         wait: bool,
         force: bool,
-    ) -> ExitCode: ...
+    ) -> ExitCode:
+        """Makes the cluster `target` the primary cluster, by a switchover."""
 
-    def promote(self, context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> ExitCode: ...
+    def promote(self, context: CommandContext, cluster: Cluster, *, dry_run: bool, force: bool) -> ExitCode:
+        """Makes this cluster accept writes in an emergency, without the consent of its partner."""
 
-    def warn_of_waiting_restart(self, context: CommandContext, cluster: Cluster) -> None: ...
+    def warn_of_waiting_restart(self, context: CommandContext, cluster: Cluster) -> None:
+        """Warns if this cluster would have to wait for its partner after an outage."""
 
-    def withdraw(self, context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode: ...
+    def withdraw(self, context: CommandContext, cluster: Cluster, *, force: bool) -> ExitCode:
+        """Withdraws this cluster's emergency promotion, which its partner has not confirmed."""
 
 
 class Remote(Protocol):
-    """Precedes and follows the promotion of a standby cluster whose remote primary is no partner."""
+    """The module `pair.cli.remote` helps to promote a standby cluster that is not part of a pair."""
 
-    def check(self, context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> str | None: ...
+    def check(self, context: CommandContext, cluster: Cluster, *, allow_hazard: bool) -> str | None:
+        """Refuses an unsafe promotion. Returns a sentence if the remote primary has stopped and all its WAL is here."""
 
-    def finish(self, context: CommandContext, cluster: Cluster) -> None: ...
+    def finish(self, context: CommandContext, cluster: Cluster) -> None:
+        """After the promotion, gives the agents' superuser its password if the data came from a plain server."""
 
 
 def roles() -> Roles:

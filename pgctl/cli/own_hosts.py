@@ -1,4 +1,7 @@
-"""What the core's commands use of the hosts that `pgctl setup` made. That feature is imported only when it is asked for."""
+"""Gives the core's commands access to the etcd and the proxies that `pgctl setup` has installed on the cluster's hosts.
+
+The core must not import a feature. So the modules of `pgctl.setup.cli` are imported only when a command asks for them.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Protocol, cast
@@ -12,12 +15,19 @@ from pgctl.verdict.finding import Finding
 
 
 class EtcdHosts(Protocol):
-    """The members of etcd on the cluster's hosts. `options` is the section `etcd3`."""
+    """The module `setup.cli.etcd_hosts` manages the members of etcd. `options` is the configuration's section `etcd3`."""
 
-    def read(self, context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdStatus, ...]: ...
-    def line(self, context: CommandContext, options: Mapping[str, object]) -> str: ...
-    def names(self, context: CommandContext, options: Mapping[str, object]) -> set[str]: ...
-    def remove(self, context: CommandContext, options: Mapping[str, object], name: str) -> str | None: ...
+    def read(self, context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdStatus, ...]:
+        """Reads the status of each host's etcd member."""
+
+    def line(self, context: CommandContext, options: Mapping[str, object]) -> str:
+        """Returns the line for `pgctl list` that says how many etcd members may fail."""
+
+    def names(self, context: CommandContext, options: Mapping[str, object]) -> set[str]:
+        """Returns the names of the etcd members, including learners."""
+
+    def remove(self, context: CommandContext, options: Mapping[str, object], name: str) -> str | None:
+        """Removes a lost host from etcd. Returns the message to print, or None if the host is not an etcd member."""
 
 
 def etcd_hosts() -> EtcdHosts:
@@ -30,7 +40,7 @@ def forget_proxies(context: CommandContext, cluster: Cluster, names: Sequence[st
 
 
 def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Finding]:
-    """Connects through the proxies as a client would. `name` is this host's member."""
+    """Connects through the proxies as a client would, and yields what is wrong. `name` is this host's member."""
     yield from features.load_setup("proxy_faults").faults(postgres, cluster, name)
 
 
@@ -39,5 +49,6 @@ def read_etcd_members(context: CommandContext) -> tuple[tuple[EtcdStatus, ...], 
     if context.relayed_store is not None:
         reading = context.relayed_store.poll_servers(context.budget())
         return reading.etcd_members, reading.etcd_age
-    etcd = context.own_etcd
-    return etcd_hosts().read(context, etcd) if etcd else (), 0.0
+    etcd_options = context.own_etcd
+    etcd_members = etcd_hosts().read(context, etcd_options) if etcd_options else ()
+    return etcd_members, 0.0

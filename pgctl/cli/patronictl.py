@@ -1,6 +1,7 @@
 """The command line when it is called as `patronictl`. It asks and answers in the words that scripts for that tool expect.
 
-No other module knows these words. The commands, and the fields of JSON and YAML, are the same under either name.
+A *question* asks for a parameter that was left out. An *answer* rewrites a command's result in the pretty format. No other
+module knows their wording. The commands, and the fields of JSON and YAML, are the same under either name.
 """
 
 import sys
@@ -22,8 +23,8 @@ from pgctl.rest.schema import COMPATIBLE_VERSION
 Parameters = Mapping[str, Any]
 Question = Callable[[CommandContext, Parameters], str]
 Answer = Callable[[CommandContext, Parameters, CommandOutput], Iterable[Table | str]]
-_HINT = "Give it as an option, or use --force."
-_LISTS = ("list", "topology")
+_MISSING_ANSWER_HINT = "Give it as an option, or use --force."
+_LIST_COMMANDS = ("list", "topology")
 
 
 def _as_python(value: object) -> str:
@@ -43,21 +44,24 @@ class PatronictlContext(CommandContext):
 
     def complete_parameters(self, command: str, parameters: Parameters) -> Parameters:
         """Asks for missing parameters, in the order in which scripts pipe answers to `patronictl`."""
-        if not (parameters.get("force") or parameters.get("dry_run") or prompt.assumes_yes()):
+        skips_questions = parameters.get("force") or parameters.get("dry_run") or prompt.assumes_yes()
+        if not skips_questions:
             for name, question in QUESTIONS.get(command, {}).items():
-                site_chooses = name == "candidate" and parameters.get("site") is not None
-                if parameters.get(name) is None and not site_chooses:
-                    answer = prompt.ask(question(self, parameters), _HINT).strip()
+                is_chosen_by_site = name == "candidate" and parameters.get("site") is not None
+                if parameters.get(name) is None and not is_chosen_by_site:
+                    answer = prompt.ask(question(self, parameters), _MISSING_ANSWER_HINT).strip()
                     parameters = {**parameters, name: answer or None}
-        self._command, self._parameters = command, parameters
+        self._command = command
+        self._parameters = parameters
         return parameters
 
     def read_keys(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
-        """Lists and removes a cluster without keys as an empty one, so that a playbook can run twice."""
+        """Reads the cluster. To the lists and `remove`, one without keys is empty, so that a playbook can run twice."""
         try:
             cluster = super().read_keys(name, event_history=event_history)
         except NoSuchCluster:
-            if self._command not in (*_LISTS, "remove") or self._parameters.get("check"):
+            accepts_empty_cluster = self._command in (*_LIST_COMMANDS, "remove") and not self._parameters.get("check")
+            if not accepts_empty_cluster:
                 raise
             cluster = Cluster(self.scope(name))
         self._has_read_keys = True
@@ -70,14 +74,17 @@ class PatronictlContext(CommandContext):
 
     def print_message(self, *lines: str) -> None:
         """Prints without wrapping lines."""
-        for line in () if self.quiet else lines:
+        if self.quiet:
+            return
+        for line in lines:
             messages.write(self.message_stream, escape_lines(line) + "\n")
 
     def print_output(self, output: CommandOutput) -> ExitCode:
         # While the DCS is unavailable, an empty list would claim that all members have stopped.
-        if self._command in _LISTS and self._has_read_keys:
-            output = _without_silent(output)
-        if self.output_format is Format.PRETTY and self._command in ANSWERS and not self._parameters.get("dry_run"):
+        if self._command in _LIST_COMMANDS and self._has_read_keys:
+            output = _without_unreachable_members(output)
+        has_answer = self._command in ANSWERS and not self._parameters.get("dry_run")
+        if self.output_format is Format.PRETTY and has_answer:
             output = output._replace(pretty=tuple(ANSWERS[self._command](self, self._parameters, output)))
         return super().print_output(output)
 
@@ -85,16 +92,17 @@ class PatronictlContext(CommandContext):
 # --- questions --------------------------------------------------------------------------------------------------------
 
 
-def _ask_leader(context: CommandContext, parameters: Parameters) -> str:
+def _leader_question(context: CommandContext, parameters: Parameters) -> str:
     return f"Primary [{context.read_cluster(parameters['cluster']).leader_name}]: "
 
 
-def _ask_candidate(context: CommandContext, parameters: Parameters) -> str:
+def _candidate_question(context: CommandContext, parameters: Parameters) -> str:
     cluster = context.read_cluster(parameters["cluster"])
-    return f"Candidate {[str(member.name) for member in cluster.members if member.name != cluster.leader_name]} []: "
+    standbys = [str(member.name) for member in cluster.members if member.name != cluster.leader_name]
+    return f"Candidate {standbys} []: "
 
 
-def _ask_time(context: CommandContext, _: Parameters) -> str:
+def _time_question(context: CommandContext, _: Parameters) -> str:
     return f"When should it take place (e.g. {context.local_time():%Y-%m-%dT%H:%M})  [now]: "
 
 
@@ -106,9 +114,9 @@ REMOVAL = (
 """The questions of `remove`, which playbooks recognize by their text."""
 
 QUESTIONS: Mapping[str, Mapping[str, Question]] = {
-    "switchover": {"leader": _ask_leader, "candidate": _ask_candidate, "scheduled": _ask_time},
-    "failover": {"candidate": _ask_candidate},
-    "restart": {"scheduled": _ask_time},
+    "switchover": {"leader": _leader_question, "candidate": _candidate_question, "scheduled": _time_question},
+    "failover": {"candidate": _candidate_question},
+    "restart": {"scheduled": _time_question},
 }
 """Command → parameter → its question. The command itself asks for confirmation afterwards."""
 
@@ -116,10 +124,10 @@ QUESTIONS: Mapping[str, Mapping[str, Question]] = {
 # --- answers ----------------------------------------------------------------------------------------------------------
 
 
-def _switched(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
+def _switchover_answer(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
     result = output.value
     verb = "failed" if result["action"] == "failover" else "switched"
-    now = f"{context.local_time():%Y-%m-%d %H:%M:%S.%f}"[:-1]
+    now = f"{context.local_time():%Y-%m-%d %H:%M:%S.%f}"[:-1]  # with five decimals
     match result["result"]:
         case "done":
             yield f'{now} Successfully {verb} over to "{result["to"]}"'
@@ -130,13 +138,16 @@ def _switched(context: CommandContext, parameters: Parameters, output: CommandOu
         case _:
             yield f"{now} {result['action'].capitalize()} failed, details: {result.get('detail', '')}"
     with suppress(StoreUnreachable):  # the switchover has happened all the same
-        yield from _listed(
-            context, parameters, cluster_view.render((pictures.draw(context.read_cluster(result["cluster"])),))
-        )
+        picture = pictures.draw(context.read_cluster(result["cluster"]))
+        yield from _list_answer(context, parameters, cluster_view.render((picture,)))
 
 
-def _of_members(done: str, *, action: str, scheduled: str = "", already: str = "") -> Answer:
-    """Returns an answer that prints a line for each member's result. `action` names the request in a failure."""
+def _answer_per_member(done: str, *, action: str, scheduled: str = "", already: str = "") -> Answer:
+    """Returns an answer that prints a line for each member's result.
+
+    `done`, `scheduled` and `already` are the lines for these results, with {} for the member's name. `action` names the
+    request in the line for a failure.
+    """
 
     def answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
         for result in output.value:
@@ -154,13 +165,15 @@ def _of_members(done: str, *, action: str, scheduled: str = "", already: str = "
     return answer
 
 
-def _reinitialized(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
-    yield from _of_members("Success: reinitialize for member {}", action="reinitialize")(context, parameters, output)
+def _reinit_answer(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
+    yield from _answer_per_member("Success: reinitialize for member {}", action="reinitialize")(context, parameters, output)
     if parameters["wait"]:
-        yield from (f"Reinitialize is completed on: {each['member']}" for each in output.value if each["result"] == "done")
+        yield from (
+            f"Reinitialize is completed on: {result['member']}" for result in output.value if result["result"] == "done"
+        )
 
 
-def _flushed(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterable[Table | str]:
+def _flush_answer(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterable[Table | str]:
     if parameters["words"][-1] == "switchover":
         done = "Success: scheduled switchover deleted"
         already = "No pending scheduled switchover"
@@ -169,87 +182,90 @@ def _flushed(context: CommandContext, parameters: Parameters, output: CommandOut
     else:
         done = "Success: flush scheduled restart for member {}"
         already = "No scheduled restart for member {}"
-    answer = _of_members(done, already=already, action="flush")
+    answer = _answer_per_member(done, already=already, action="flush")
     return answer(context, parameters, output)
 
 
-def _paused(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
+def _pause_answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
     yield f"Success: cluster management is {output.value['result']}"
 
 
-def _edited(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
+def _edit_config_answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[str]:
     yield "Configuration changed" if output.value["changed"] else "Not changed"
 
 
-def _without_silent(output: CommandOutput) -> CommandOutput:
+def _without_unreachable_members(output: CommandOutput) -> CommandOutput:
     """Leaves out the members that have no key, because scripts wait for a stopped member to leave the list."""
 
-    def shortened(table: Table) -> Table:
-        state = table.columns.index("State")
-        return table._replace(rows=tuple(row for row in table.rows if row[state] != SILENT))
+    def without_unreachable_rows(table: Table) -> Table:
+        state_column = table.columns.index("State")
+        return table._replace(rows=tuple(row for row in table.rows if row[state_column] != SILENT))
 
     return output._replace(
-        pretty=tuple(shortened(block) if isinstance(block, Table) else block for block in output.pretty),
-        rows=output.rows and shortened(output.rows),
+        pretty=tuple(without_unreachable_rows(block) if isinstance(block, Table) else block for block in output.pretty),
+        rows=None if output.rows is None else without_unreachable_rows(output.rows),
         value=[member for member in output.value if not member.get("silent")],
     )
 
 
-def _listed(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
+def _list_answer(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
     """Shows lag in whole MB, as TSV does."""
     if output.rows is None:
         yield from output.pretty
         return
-    members = iter(output.rows.rows)
+    tsv_rows = iter(output.rows.rows)
     for block in output.pretty:
         if isinstance(block, Table):
             block = block._replace(
-                rows=tuple(_with_megabytes(output.rows.columns, row, next(members)) for row in block.rows)
+                rows=tuple(_with_megabytes(output.rows.columns, row, next(tsv_rows)) for row in block.rows)
             )
         yield block
 
 
-def _with_megabytes(titles: Sequence[str], cells: Sequence[str], member: Sequence[str]) -> tuple[str, ...]:
-    """Replaces the lag in `cells` with that of the TSV row `member`, whose `titles` begin with the cluster."""
-    plain = zip(titles[1:], member[1:], strict=True)
-    return tuple(value if title.endswith("Lag") else cell for cell, (title, value) in zip(cells, plain, strict=False))
+def _with_megabytes(tsv_titles: Sequence[str], pretty_row: Sequence[str], tsv_row: Sequence[str]) -> tuple[str, ...]:
+    """Returns a member's `pretty_row` with the lag from its `tsv_row`, which has the cluster as an extra first cell."""
+    tsv_cells = zip(tsv_titles[1:], tsv_row[1:], strict=True)
+    return tuple(
+        tsv_cell if title.endswith("Lag") else pretty_cell
+        for pretty_cell, (title, tsv_cell) in zip(pretty_row, tsv_cells, strict=False)
+    )
 
 
-def _tree(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
+def _topology_answer(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
     """Removes the first level of indentation, so that the leader has no plus sign."""
-    for block in _listed(context, parameters, output):
+    for block in _list_answer(context, parameters, output):
         if isinstance(block, Table):
             block = block._replace(rows=tuple((name[2:], *others) for name, *others in block.rows))
         yield block
 
 
-def _past(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[Table | str]:
+def _history_answer(_: CommandContext, __: Parameters, output: CommandOutput) -> Iterator[Table | str]:
     """Shows positions in bytes, as TSV does."""
     if output.rows is not None:
         yield output.rows
 
 
-def _version(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
+def _version_answer(_: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
     yield f"patronictl version {COMPATIBLE_VERSION}"
     if parameters["cluster"] is not None:
         yield from ("", *output.pretty)
 
 
 ANSWERS: Mapping[str, Answer] = {
-    "switchover": _switched,
-    "failover": _switched,
-    "restart": _of_members(
+    "switchover": _switchover_answer,
+    "failover": _switchover_answer,
+    "restart": _answer_per_member(
         "Success: restart on member {}", scheduled="Success: restart scheduled on member {}", action="restart"
     ),
-    "reload": _of_members("Reload request received for member {} and has been processed", action="reload"),
-    "reinit": _reinitialized,
-    "flush": _flushed,
-    "pause": _paused,
-    "resume": _paused,
-    "edit-config": _edited,
-    "list": _listed,
-    "topology": _tree,
-    "history": _past,
-    "version": _version,
+    "reload": _answer_per_member("Reload request received for member {} and has been processed", action="reload"),
+    "reinit": _reinit_answer,
+    "flush": _flush_answer,
+    "pause": _pause_answer,
+    "resume": _pause_answer,
+    "edit-config": _edit_config_answer,
+    "list": _list_answer,
+    "topology": _topology_answer,
+    "history": _history_answer,
+    "version": _version_answer,
 }
 """Command → the function that rewrites its result in the pretty format."""

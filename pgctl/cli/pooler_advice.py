@@ -1,6 +1,6 @@
-"""What `pgctl dsn --pooler` says: the gain and the loss of transaction pooling, and what each driver sets by itself. Pure.
+"""Holds the advice that `pgctl dsn --pooler` prints: what transaction pooling gains and loses, in general and by driver.
 
-No string can make transaction pooling safe, because that depends on what the application does with its sessions.
+No connection string can make transaction pooling safe, because that depends on what the application does with its sessions.
 """
 
 from collections.abc import Mapping
@@ -41,4 +41,5 @@ _SET_BY_DRIVER: Mapping[str, str] = {
 
 def remarks(driver: str, *, resets: bool) -> tuple[str, ...]:
     """Returns the paragraphs that follow a string for the pooler. `resets` is the setting `pooler_reset`."""
-    return _GAINED, _LOST, _WITH_RESET if resets else _WITHOUT_RESET, _SET_BY_DRIVER[driver]
+    reset_remark = _WITH_RESET if resets else _WITHOUT_RESET
+    return _GAINED, _LOST, reset_remark, _SET_BY_DRIVER[driver]

@@ -21,20 +21,21 @@ if TYPE_CHECKING:
 
     from pgctl.cli.context import CommandContext
 
-_WIDEST_HELP, _NARROWEST_HELP = 100, 50
+_WIDEST_HELP = 100
+_NARROWEST_HELP = 50
 
 
-class _Run:
-    """One run of the program. It stands in for the `CommandContext` until a command or an error needs that."""
+class _LazyContext:
+    """This stands in for the `CommandContext` until a command or an error needs that, which is slow to import."""
 
-    def __init__(self, called: str, context: "CommandContext | None") -> None:
-        self._called = called
+    def __init__(self, program_name: str, context: "CommandContext | None") -> None:
+        self._program_name = program_name
         self._context = context
 
     def context(self) -> "CommandContext":
         from pgctl.cli import invocation
 
-        self._context = self._context or invocation.new_context(self._called)
+        self._context = self._context or invocation.new_context(self._program_name)
         return self._context
 
     def report(self, error: Exception, *, debug: bool) -> ExitCode:
@@ -55,15 +56,16 @@ class Program(click.Group):
 
         `obj` may be a `CommandContext` for the command to run in, as in the simulator.
         """
-        run = _Run(os.path.basename(extra.get("prog_name") or sys.argv[0]), extra.pop("obj", None))
+        program_name = os.path.basename(extra.get("prog_name") or sys.argv[0])
+        lazy_context = _LazyContext(program_name, extra.pop("obj", None))
         extra["standalone_mode"] = False
         extra["terminal_width"] = max(min(shutil.get_terminal_size().columns, _WIDEST_HELP) - 2, _NARROWEST_HELP)
         try:
-            code = super().main(*args, obj=run, **extra)
+            code = super().main(*args, obj=lazy_context, **extra)
         except Exception as error:  # noqa: BLE001 - also a bug becomes a message
-            code = run.report(error, debug="--debug" in (extra.get("args") or sys.argv[1:]))
+            code = lazy_context.report(error, debug="--debug" in (extra.get("args") or sys.argv[1:]))
         finally:
-            run.close()
+            lazy_context.close()
         sys.exit(int(code or 0))
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -79,20 +81,20 @@ class Program(click.Group):
         return list(all_commands())
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if isinstance(ctx.obj, _Run):
+        if isinstance(ctx.obj, _LazyContext):
             ctx.obj = ctx.obj.context()
         return load_command(cmd_name)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
-        known = name in CORE or name in all_commands()  # the first test spares `list` the import of the features
-        if not known and not name.startswith("-") and not ctx.resilient_parsing:
+        is_known = name in CORE or name in all_commands()  # the first test spares `list` the import of the features
+        if not is_known and not name.startswith("-") and not ctx.resilient_parsing:
             hint = did_you_mean(name, all_commands()) or "`pgctl --help` lists the commands."
             raise UsageError(f'there is no command "{name}"', hint=hint)
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Uses the table, so that help imports no command."""
+        """Writes the list of commands for --help. It uses the table of commands, so that none is imported."""
         for title, commands in sections().items():
             with formatter.section(title):
                 formatter.write_dl([(name, summary) for name, (_, summary) in commands.items()])
@@ -106,10 +108,10 @@ class Program(click.Group):
         return commands + click.Command.shell_complete(self, ctx, incomplete)
 
 
-_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": _WIDEST_HELP}
+_CLICK_SETTINGS = {"help_option_names": ["-h", "--help"], "max_content_width": _WIDEST_HELP}
 
 
-@click.group(cls=Program, no_args_is_help=True, context_settings=_SETTINGS)
+@click.group(cls=Program, no_args_is_help=True, context_settings=_CLICK_SETTINGS)
 @click.option(
     "-c",
     "--config-file",

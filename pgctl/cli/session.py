@@ -43,31 +43,35 @@ class Login:
 
 
 def login(context: CommandContext, username: str | None, password: str | None, database: str | None) -> Login:
-    """Returns the login by libpq's own rules. Unless the user names one, that of this host's agent is its fallback.
+    """Returns the login for a user's session. What the arguments leave open is left to libpq's own rules.
 
-    Call it before the configuration is read, because root may become another user then.
+    Unless the user names a role, a password or a service, the login of this host's agent is the fallback. Call this before
+    the configuration is read, because root may become another user then.
     """
     privileges.keep_login()
     environment = load.environment()
     agent = agent_login(context, database or environment.get("PGDATABASE", "postgres"))
-    if username or password or not agent.username or environment.get("PGUSER") or environment.get("PGSERVICE"):
+    is_chosen_by_user = username or password or environment.get("PGUSER") or environment.get("PGSERVICE")
+    if is_chosen_by_user or not agent.username:
         return Login(username, password, database, host_certificate(context))
     return Login(database=database, options=host_certificate(context), fallback=agent)
 
 
 def agent_login(context: CommandContext, database: str) -> Login:
     """Returns the login of this host's agent, without a role if there is no agent here."""
-    name, password = context.configuration().superuser
+    username, password = context.configuration().superuser
     certificate, key = context.configuration().superuser_certificate
-    own = {"sslcert": certificate, "sslkey": key} if certificate and os.access(key, os.R_OK) else {}
-    return Login(name or None, password or None, database, own or host_certificate(context))
+    superuser_certificate = {"sslcert": certificate, "sslkey": key} if certificate and os.access(key, os.R_OK) else {}
+    return Login(username or None, password or None, database, superuser_certificate or host_certificate(context))
 
 
 def host_certificate(context: CommandContext) -> dict[str, str]:
-    """Returns the options that present this host's certificate, for which a cluster from `pgctl setup` asks superusers."""
+    """Returns libpq's options for this host's certificate, which a cluster from `pgctl setup` requires of superusers."""
     layout = Layout()
-    own = context.configuration().ctl.cacert == layout.ca_certificate and os.access(layout.key, os.R_OK)
-    return {"sslcert": layout.certificate, "sslkey": layout.key} if own and "PGSSLCERT" not in load.environment() else {}
+    uses_cluster_ca = context.configuration().ctl.cacert == layout.ca_certificate
+    if uses_cluster_ca and os.access(layout.key, os.R_OK) and "PGSSLCERT" not in load.environment():
+        return {"sslcert": layout.certificate, "sslkey": layout.key}
+    return {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +91,7 @@ class Session:
         self._clock = SystemClock()
         self._host = host
         try:  # libpq's own lookup ends neither at a deadline nor by Ctrl-C
-            self._resolved = resolver.addresses_for_libpq(host, _CONNECT_TIMEOUT)
+            self._resolved_addresses = resolver.addresses_for_libpq(host, _CONNECT_TIMEOUT)
         except ServerError as error:
             raise SqlError(error.detail) from None
         try:
@@ -99,29 +103,31 @@ class Session:
 
     @classmethod
     def open_internal(cls, host: str, port: int, login: Login, database: str) -> Self:
-        """A session for pgctl's own statements, which the defaults of a database or role do not affect. Raises SqlError."""
+        """Opens a session for pgctl's own statements, unaffected by the defaults of a database or role. Raises SqlError."""
 
-        def adapted(given: Login) -> Login:
-            options = {**given.options, "options": own_sessions.options()}
-            return replace(given, database=database, options=options, fallback=given.fallback and adapted(given.fallback))
+        def with_fixed_settings(original: Login) -> Login:
+            options = {**original.options, "options": own_sessions.options()}
+            fallback = with_fixed_settings(original.fallback) if original.fallback else None
+            return replace(original, database=database, options=options, fallback=fallback)
 
         with ExitStack() as stack:
-            session = cls(host, port, adapted(login))
-            stack.push(session)
-            if rest := own_sessions.statements_after_login(session._connection.server_version // 10000):
-                session.run(rest, _CONNECT_TIMEOUT)
+            session = cls(host, port, with_fixed_settings(login))
+            stack.push(session)  # closes the session if the statements fail
+            major_version = session._connection.server_version // 10000
+            if statements := own_sessions.statements_after_login(major_version):
+                session.run(statements, _CONNECT_TIMEOUT)
             stack.pop_all()
         return session
 
     def _connect(self, host: str, port: int, login: Login) -> None:
-        given: dict[str, Any] = {"user": login.username, "password": login.password, "dbname": login.database}
-        given |= {**login.options, **resolver.libpq_keywords(host, self._resolved)}
-        with self._at_most(_CONNECT_TIMEOUT):
+        parameters: dict[str, Any] = {"user": login.username, "password": login.password, "dbname": login.database}
+        parameters |= {**login.options, **resolver.libpq_keywords(host, self._resolved_addresses)}
+        with self._time_limit(_CONNECT_TIMEOUT):
             self._connection: Any = psycopg2.connect(
                 port=port,
                 connect_timeout=_CONNECT_TIMEOUT,
                 fallback_application_name="pgctl",
-                **{key: value for key, value in given.items() if value is not None},
+                **{key: value for key, value in parameters.items() if value is not None},
             )
         self._connection.autocommit = True
         self.login = replace(login, password=self._connection.info.password or None, fallback=None)
@@ -135,47 +141,47 @@ class Session:
 
     def run(self, sql: str, timeout: float = 0.0) -> QueryResult:
         """Runs one or more statements, for `timeout` seconds at most (0: no limit). Raises SqlError."""
-        with self._at_most(timeout), self._connection.cursor() as cursor:
+        with self._time_limit(timeout), self._connection.cursor() as cursor:
             cursor.execute(sql)
             columns = tuple(column.name for column in cursor.description or ())
             rows = tuple(cursor.fetchall()) if cursor.description else ()
             return QueryResult(columns, rows, cursor.statusmessage or "")
 
     def password_hash(self, password: str) -> str:
-        """The SCRAM secret for ALTER ROLE, so that neither the server nor its log sees the password."""
+        """Returns the SCRAM secret for ALTER ROLE, so that neither the server nor its log sees the password."""
         return str(psycopg2.extensions.encrypt_password(password, "", self._connection, "scram-sha-256"))
 
     @contextmanager
-    def _at_most(self, timeout: float) -> Iterator[None]:
+    def _time_limit(self, timeout: float) -> Iterator[None]:
         """Limits the block to `timeout` seconds. The wait callback is global, so only one session may run at a time."""
         self._deadline: Instant | None = Instant(self._clock.now() + timeout) if timeout else None
         self._timed_out = False
-        psycopg2.extensions.set_wait_callback(self._wait)
+        psycopg2.extensions.set_wait_callback(self._wait_for_server)
         try:
             yield
         except psycopg2.Error as error:
-            raise _explain(error, self._host, self._resolved) from None
+            raise _to_sql_error(error, self._host, self._resolved_addresses) from None
         finally:
             psycopg2.extensions.set_wait_callback(None)
 
-    def _wait(self, connection: Any) -> None:
+    def _wait_for_server(self, connection: Any) -> None:
         """Waits for the server until the deadline, because a frozen server does not enforce statement_timeout.
 
         Raises OperationalError after the deadline.
         """
         while (state := connection.poll()) != psycopg2.extensions.POLL_OK:
-            left = None if self._deadline is None else max(0.0, self._deadline - self._clock.now())
+            remaining_s = None if self._deadline is None else max(0.0, self._deadline - self._clock.now())
             reading = [connection.fileno()] if state == psycopg2.extensions.POLL_READ else []
             writing = [connection.fileno()] if state == psycopg2.extensions.POLL_WRITE else []
-            if select.select(reading, writing, [], left) == ([], [], []):
+            if select.select(reading, writing, [], remaining_s) == ([], [], []):
                 self._timed_out = True
                 raise psycopg2.OperationalError(_NO_ANSWER)
 
 
-def _explain(error: psycopg2.Error, host: str, resolved: tuple[str, ...]) -> SqlError:
+def _to_sql_error(error: psycopg2.Error, host: str, resolved_addresses: tuple[str, ...]) -> SqlError:
     diag = getattr(error, "diag", None)
-    primary = getattr(diag, "message_primary", None)
-    message = _without_repeated_attempts(resolver.restore_host_name(str(primary or error), host, resolved))
+    primary_message = getattr(diag, "message_primary", None)
+    message = _without_repeated_attempts(resolver.restore_host_name(str(primary_message or error), host, resolved_addresses))
     return SqlError(" ".join(message.split()), detail=f"SQLSTATE {error.pgcode}" if error.pgcode else "")
 
 

@@ -24,24 +24,24 @@ def read_target(
     The first word is a cluster, unless the configured cluster has a member of that name. `names_of` returns the names that
     count as members. Raises NoSuchCluster, StoreUnreachable, ConfigError.
     """
-    configured = context.configuration().scope
-    if not configured or not words or words[0] == configured:
+    configured_scope = context.configuration().scope
+    if not configured_scope or not words or words[0] == configured_scope:
         return context.read_cluster(words[0] if words else None), tuple(words[1:])
     try:
-        cluster = context.read_cluster(configured)
+        cluster = context.read_cluster(configured_scope)
     except NoSuchCluster:
         return context.read_cluster(words[0]), tuple(words[1:])
-    known = sorted(names_of(cluster))
-    if words[0] in known:
+    known_members = sorted(names_of(cluster))
+    if words[0] in known_members:
         return cluster, tuple(words)
     try:
         return context.read_cluster(words[0]), tuple(words[1:])
     except NoSuchCluster as error:
-        raise _unknown_word(words[0], configured, known, error) from None
+        raise _unknown_word_error(words[0], configured_scope, known_members, error) from None
 
 
 def cluster_and_member(
-    context: CommandContext, first: str | None, second: str | None, option: str | None
+    context: CommandContext, first_word: str | None, second_word: str | None, option: str | None
 ) -> tuple[str | None, str | None]:
     """Returns the names of the cluster and the member for a command that takes `[CLUSTER] [MEMBER]`.
 
@@ -49,54 +49,54 @@ def cluster_and_member(
     is one of that name, because scripts rely on that. Otherwise it is a member of the configured cluster. Raises UsageError
     if two different members are named, and the errors of `read_target`.
     """
-    cluster = first
-    member = second
-    if first is not None and second is None and _means_member(context, first):
+    cluster = first_word
+    member = second_word
+    if first_word is not None and second_word is None and _is_member_name(context, first_word):
         cluster = None
-        member = first
+        member = first_word
     if member is not None and option is not None and member != option:
         raise UsageError(f'two members are named, "{member}" and "{option}"', hint="Name only one of them.")
     return cluster, member or option
 
 
-def _means_member(context: CommandContext, word: str) -> bool:
+def _is_member_name(context: CommandContext, word: str) -> bool:
     """Whether the word names a member of the configured cluster, and no cluster. Raises PgctlError if it names neither."""
-    configured = context.configuration().scope
-    if not configured or word == configured:
+    configured_scope = context.configuration().scope
+    if not configured_scope or word == configured_scope:
         return False
     try:
         context.read_cluster(word, event_history=False)
     except NoSuchCluster as error:
         try:
-            known = sorted(member_names(context.read_cluster(configured)))
+            known_members = sorted(member_names(context.read_cluster(configured_scope)))
         except NoSuchCluster:
             raise error from None
-        if word not in known:
-            raise _unknown_word(word, configured, known, error) from None
+        if word not in known_members:
+            raise _unknown_word_error(word, configured_scope, known_members, error) from None
         return True
     return False
 
 
-def _unknown_word(word: str, configured: str, members: Sequence[str], error: NoSuchCluster) -> PgctlError:
-    hint = did_you_mean(word, [configured, *members]) or error.hint
+def _unknown_word_error(word: str, configured_scope: str, members: Sequence[str], error: NoSuchCluster) -> PgctlError:
+    hint = did_you_mean(word, [configured_scope, *members]) or error.hint
     return PgctlError(
-        f'"{word}" is neither a cluster nor a member of {configured}',
-        hint=f"{hint} Members of {configured}: {', '.join(members)}.",
+        f'"{word}" is neither a cluster nor a member of {configured_scope}',
+        hint=f"{hint} Members of {configured_scope}: {', '.join(members)}.",
     )
 
 
 def has_role(cluster: Cluster, member: Member, role: str) -> bool:
     """Whether the member has the role. The leader is the member that the leader key names."""
-    leads = member.name == cluster.leader_name
+    is_leader = member.name == cluster.leader_name
     match role:
         case "leader":
-            return leads
+            return is_leader
         case "primary":
-            return leads and member.role != Role.STANDBY_LEADER
+            return is_leader and member.role != Role.STANDBY_LEADER
         case "standby-leader":
-            return leads and member.role != Role.PRIMARY
+            return is_leader and member.role != Role.PRIMARY
         case "replica" | "standby":
-            return not leads and not cluster.upgrade.is_upgrade_subscriber(member.name)
+            return not is_leader and not cluster.upgrade.is_upgrade_subscriber(member.name)
     return True
 
 
@@ -106,17 +106,19 @@ def select_members(cluster: Cluster, names: Sequence[str] = (), role: str = "any
     Raises PgctlError for an unknown name, and UsageError when a named member has another role.
     """
     members = sorted(membership.with_silent(cluster), key=lambda member: member.name)
-    known = [member.name for member in members]
-    if unknown := [name for name in dict.fromkeys(names) if name not in known]:
+    known_names = [member.name for member in members]
+    if unknown := [name for name in dict.fromkeys(names) if name not in known_names]:
         quoted = ", ".join(f'"{name}"' for name in unknown)
-        hints = dict.fromkeys(filter(None, (did_you_mean(name, known) for name in unknown)))
-        listed = f"Members of {cluster.scope}: {', '.join(known) or 'none'}."
-        raise PgctlError(f"{cluster.scope} has no member {quoted}", hint=" ".join([*hints, listed]))
+        hints = dict.fromkeys(filter(None, (did_you_mean(name, known_names) for name in unknown)))
+        member_list = f"Members of {cluster.scope}: {', '.join(known_names) or 'none'}."
+        raise PgctlError(f"{cluster.scope} has no member {quoted}", hint=" ".join([*hints, member_list]))
     selected = [member for member in members if not names or member.name in names]
-    other = [member.name for member in selected if not has_role(cluster, member, role)]
-    if names and other:
-        raise UsageError(f"{', '.join(other)} does not have the role {role}", hint="Leave out the role, or the member.")
-    return tuple(member for member in selected if member.name not in other)
+    with_other_role = [member.name for member in selected if not has_role(cluster, member, role)]
+    if names and with_other_role:
+        raise UsageError(
+            f"{', '.join(with_other_role)} does not have the role {role}", hint="Leave out the role, or the member."
+        )
+    return tuple(member for member in selected if member.name not in with_other_role)
 
 
 def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tuple[tuple[str, str, int], ...]:
@@ -124,13 +126,22 @@ def server_addresses(cluster: Cluster, name: str | None, role: str | None) -> tu
 
     Raises PgctlError when there is no such server.
     """
-    selected = select_members(cluster, (name,) if name else (), role or ("any" if name else "leader"))
-    places = [(member.name, addresses.host_port(member.conn_url or "")) for member in selected]
-    found = tuple((member, place[0], place[1]) for member, place in places if place)
-    if not found and selected and selected[0].state == membership.SILENT:
+    default_role = "any" if name else "leader"
+    selected = select_members(cluster, (name,) if name else (), role or default_role)
+    servers: list[tuple[str, str, int]] = []
+    for member in selected:
+        if endpoint := addresses.host_port(member.conn_url or ""):
+            host, port = endpoint
+            servers.append((member.name, host, port))
+    if not servers and selected and selected[0].state == membership.SILENT:
         raise PgctlError(
             f"the address of {selected[0].name} is not known, as it is unreachable", hint="Check the agent on its host."
         )
-    if not found:
+    if not servers:
         raise PgctlError(f"{cluster.scope} has no {name or role or 'leader'} with a known address")
-    return found
+    return tuple(servers)
+
+
+def leader_first(cluster: Cluster, servers: Sequence[tuple[str, str, int]]) -> list[tuple[str, str, int]]:
+    """Returns the result of `server_addresses` with the leader's server moved to the front."""
+    return sorted(servers, key=lambda server: server[0] != cluster.leader_name)

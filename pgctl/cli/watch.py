@@ -12,14 +12,19 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.primitives.units import Seconds
 
-_PAUSE = 0.2
+_PAUSE_AFTER_CHANGE = 0.2
 """Seconds to wait after a change, so that keys that change together are drawn together."""
+
+_CLEAR_SCREEN = "\x1b[2J"
+_CURSOR_HOME = "\x1b[H"
+_CLEAR_REST_OF_LINE = "\x1b[K"
+_CLEAR_REST_OF_SCREEN = "\x1b[J"
 
 Draw = Callable[[], tuple[ExitCode, Cluster | None]]
 """Prints the output once. Returns the exit code, and the cluster if it was read."""
 
 
-class _Picture(io.StringIO):
+class _TerminalBuffer(io.StringIO):
     """A buffer that claims to be a terminal, so that output is formatted for one."""
 
     def isatty(self) -> bool:
@@ -32,58 +37,66 @@ def is_on_terminal(context: CommandContext) -> bool:
 
 
 def is_for_people(context: CommandContext) -> bool:
-    """Whether tables may have pgctl's own words, as no script reads them."""
+    """Whether a person reads the output, so that tables need not keep the wording that scripts expect."""
     return not context.is_patronictl and is_on_terminal(context)
 
 
 def lines_left() -> int:
-    """While a screen is drawn: how many more lines fit on it, below the time and above the cursor."""
-    used = sum(each.getvalue().count("\n") for each in (sys.stdout, sys.stderr) if isinstance(each, _Picture))
-    return (messages.terminal_size().lines or 24) - 2 - used
+    """Returns how many more lines fit on the screen that is being drawn, below the time and above the cursor."""
+    used_lines = sum(
+        stream.getvalue().count("\n") for stream in (sys.stdout, sys.stderr) if isinstance(stream, _TerminalBuffer)
+    )
+    return (messages.terminal_size().lines or 24) - 2 - used_lines
 
 
 def repeat(context: CommandContext, draw: Draw, interval: float | None) -> ExitCode:
     """Draws once, or with an `interval` until Ctrl-C, which then counts as success."""
     if interval is None:
-        return draw()[0]
-    redraw = _Screen().draw if is_on_terminal(context) else _print
+        exit_code, _ = draw()
+        return exit_code
+    redraw = _Screen().draw if is_on_terminal(context) else _draw_or_warn
     try:
         while True:
             cluster = redraw(context, draw)
             if cluster is None:
                 context.clock.sleep(Seconds(interval))
             elif context.wait_for_change(cluster, interval):
-                context.clock.sleep(Seconds(min(_PAUSE, interval)))
+                context.clock.sleep(Seconds(min(_PAUSE_AFTER_CHANGE, interval)))
     except KeyboardInterrupt:
         return ExitCode.DONE
 
 
-def _print(context: CommandContext, draw: Draw) -> Cluster | None:
+def _draw_or_warn(context: CommandContext, draw: Draw) -> Cluster | None:
+    """Draws once, and returns the cluster if it was read. An unreachable DCS is only a warning, so the watch continues."""
     try:
-        return draw()[1]
+        _, cluster = draw()
     except StoreUnreachable as error:
         context.warn(str(error))
         return None
+    return cluster
 
 
 class _Screen:
     """Keeps the last output on the screen until the next one is complete, also while the DCS does not answer."""
 
     def __init__(self) -> None:
-        self._last = ""
-        self._last_at = ""
-        messages.write(sys.stdout, "\x1b[2J")
+        self._last_output = ""
+        self._last_output_time = ""
+        messages.write(sys.stdout, _CLEAR_SCREEN)
 
     def draw(self, context: CommandContext, draw: Draw) -> Cluster | None:
-        picture = _Picture()
-        warnings = _Picture()
-        with redirect_stdout(picture), redirect_stderr(warnings):
-            cluster = _print(context, draw)
+        output = _TerminalBuffer()
+        warnings = _TerminalBuffer()
+        with redirect_stdout(output), redirect_stderr(warnings):
+            cluster = _draw_or_warn(context, draw)
         now = f"{context.local_time():%H:%M:%S %Z}"
-        if picture.getvalue():
-            self._last, self._last_at = picture.getvalue(), now
-        age = "" if now == self._last_at else f", the members as of {self._last_at}" if self._last_at else ""
-        lines = [f"{now}{age}", *warnings.getvalue().splitlines(), *self._last.splitlines()]
-        shown = lines[: max(1, (messages.terminal_size().lines or 24) - 1)]
-        messages.write(sys.stdout, "\x1b[H" + "".join(f"{line}\x1b[K\n" for line in shown) + "\x1b[J")
+        if output.getvalue():
+            self._last_output = output.getvalue()
+            self._last_output_time = now
+        is_outdated = self._last_output_time not in ("", now)
+        age = f", the members as of {self._last_output_time}" if is_outdated else ""
+        lines = [f"{now}{age}", *warnings.getvalue().splitlines(), *self._last_output.splitlines()]
+        visible_lines = lines[: max(1, (messages.terminal_size().lines or 24) - 1)]
+        text = "".join(f"{line}{_CLEAR_REST_OF_LINE}\n" for line in visible_lines)
+        messages.write(sys.stdout, _CURSOR_HOME + text + _CLEAR_REST_OF_SCREEN)
         return cluster

@@ -17,6 +17,7 @@ from pgctl.cli.demo.plan import Plan
 from pgctl.primitives.errors import ConfigError, ServerError, explained
 
 _OWNER_MARK = "# of the demo in "
+"""The last line of the user's configuration file has this text, and then the directory of the demo that wrote the file."""
 
 
 def read_plan(directory: str) -> Plan | None:
@@ -36,11 +37,11 @@ def write_all(plan: Plan) -> None:
         for part in ("dcs", *(node.name for node in plan.nodes)):
             os.makedirs(plan.path(part), mode=0o700, exist_ok=True)
         os.chmod(plan.directory, 0o700)
-        _write(plan.path("demo.json"), json.dumps({"version": plans.VERSION, **asdict(plan)}, indent=1) + "\n")
+        _write_private_file(plan.path("demo.json"), json.dumps({"version": plans.VERSION, **asdict(plan)}, indent=1) + "\n")
         for node in plan.nodes:
-            _write(plan.agent_file(node), _yaml(plans.agent_document(plan, node)))
-        _write(plan.ctl_file, _yaml(plans.ctl_document(plan)))
-        _write(plan.path("pgpass"), plans.pgpass_text(plan))
+            _write_private_file(plan.agent_file(node), _marked_yaml(plans.agent_document(plan, node)))
+        _write_private_file(plan.ctl_file, _marked_yaml(plans.ctl_document(plan)))
+        _write_private_file(plan.path("pgpass"), plans.pgpass_text(plan))
 
 
 def check_directory(directory: str) -> None:
@@ -55,14 +56,16 @@ def check_directory(directory: str) -> None:
         )
 
 
-_ERROR = r"(?<=error: ).*|^[\w.]*(Error|Exception)\b.*"
+_ERROR_IN_LOG = r"(?<=error: ).*|^[\w.]*(Error|Exception)\b.*"
+"""This matches the text after "error: ", or the last line of a traceback."""
 
 
 def last_error(plan: Plan) -> str | None:
     """Returns the last error in the log of the first member that has one, else None. A traceback's counts too."""
     for node in plan.nodes:
         with suppress(OSError), open(plan.log_file(node.name), encoding="utf-8", errors="replace") as log:
-            if errors := [found[0].strip() for line in log if (found := re.search(_ERROR, line))]:
+            matches = (re.search(_ERROR_IN_LOG, line) for line in log)
+            if errors := [match[0].strip() for match in matches if match]:
                 return f"{node.name}: {errors[-1]}"
     return None
 
@@ -91,7 +94,8 @@ def supervisor_pid(directory: str) -> int:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             text = file.read()
-            if pid := int(text) if text.isdecimal() else recorded_processes(directory).get("supervisor"):
+            pid = int(text) if text.isdecimal() else recorded_processes(directory).get("supervisor")
+            if pid:
                 return pid
             raise ServerError(f"the demo in {directory} is starting or stopping", hint="Try again.") from None
     return 0
@@ -104,20 +108,21 @@ def recorded_processes(directory: str) -> dict[str, int]:
     """
     with suppress(OSError, ValueError, TypeError, AttributeError):
         recorded = json.loads(Path(directory, "processes.json").read_text(encoding="utf-8"))
-        return {name: int(pid) for name, (pid, started) in recorded.items() if _started(int(pid)) == started}
+        return {name: int(pid) for name, (pid, started) in recorded.items() if _process_start_time(int(pid)) == started}
     return {}
 
 
-def _started(pid: int) -> int:
+def _process_start_time(pid: int) -> int:
     """Returns when a process started, in clock ticks since boot, or -1 if it has ended. Source: proc(5)."""
     with suppress(OSError):
         fields = Path(f"/proc/{pid}/stat").read_text(encoding="latin-1").rpartition(")")[2].split()
-        return -1 if fields[0] in "ZX" else int(fields[19])
+        is_zombie_or_dead = fields[0] in "ZX"
+        return -1 if is_zombie_or_dead else int(fields[19])
     return -1
 
 
 def wait_for_end(directory: str) -> None:
-    """Returns once no supervisor runs there."""
+    """Waits until no supervisor holds the lock of the demo in `directory`."""
     with open(Path(directory, "demo.lock"), encoding="utf-8") as file:
         fcntl.flock(file, fcntl.LOCK_SH)
 
@@ -125,41 +130,44 @@ def wait_for_end(directory: str) -> None:
 # --- the user's own configuration file --------------------------------------------------------------------------------
 
 
-def read_demo_directory(target: str) -> str | None:
+def read_demo_directory(user_file: str) -> str | None:
     """Returns the directory of the demo that wrote this configuration file, or None if no demo did."""
     with suppress(OSError, UnicodeDecodeError):
-        text = Path(target).read_text(encoding="utf-8")
+        text = Path(user_file).read_text(encoding="utf-8")
         return text.rpartition(_OWNER_MARK)[2].rstrip("\n") if text.startswith(plans.MARK) else None
     return None
 
 
-def write_user_file(plan: Plan, target: str) -> None:
-    """Writes the user's configuration file `target`, if given, so that plain `pgctl list` finds this demo.
+def write_user_file(plan: Plan, user_file: str) -> None:
+    """Writes the user's configuration file, if one is given, so that plain `pgctl list` finds this demo.
 
     A file is left alone if no demo wrote it, or if it points to another demo that is running.
     """
-    other = read_demo_directory(target)
-    free = not os.path.exists(target) if other is None else other == plan.directory or not supervisor_pid(other)
-    if target and free:
+    owner_directory = read_demo_directory(user_file)
+    if owner_directory is None:
+        may_write = not os.path.exists(user_file)
+    else:
+        may_write = owner_directory == plan.directory or not supervisor_pid(owner_directory)
+    if user_file and may_write:
         with suppress(OSError):
-            os.makedirs(os.path.dirname(target), mode=0o700, exist_ok=True)
-            _write(target, f"{_yaml(plans.ctl_document(plan))}{_OWNER_MARK}{plan.directory}\n")
+            os.makedirs(os.path.dirname(user_file), mode=0o700, exist_ok=True)
+            _write_private_file(user_file, f"{_marked_yaml(plans.ctl_document(plan))}{_OWNER_MARK}{plan.directory}\n")
 
 
-def remove_user_file(plan: Plan, target: str) -> None:
+def remove_user_file(plan: Plan, user_file: str) -> None:
     """Removes what `write_user_file` wrote."""
-    if read_demo_directory(target) == plan.directory:
+    if read_demo_directory(user_file) == plan.directory:
         with suppress(OSError):
-            os.unlink(target)
+            os.unlink(user_file)
 
 
-def _yaml(document: Mapping[str, object]) -> str:
+def _marked_yaml(document: Mapping[str, object]) -> str:
     return f"{plans.MARK}\n{yaml.safe_dump(document, sort_keys=False)}"
 
 
-def _write(path: str, text: str) -> None:
+def _write_private_file(path: str, text: str) -> None:
     """Replaces the file by rename: a reader sees the old text or the new one."""
-    new = f"{path}.new"
-    with open(new, "w", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
+    temporary_path = f"{path}.new"
+    with open(temporary_path, "w", encoding="utf-8", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
         file.write(text)
-    os.replace(new, path)
+    os.replace(temporary_path, path)

@@ -10,8 +10,8 @@ from pgctl.primitives.errors import ServerError
 
 _PORTS = range(15000, 32000)
 """Linux gives higher ports to outgoing connections, so a server could find its port taken after a restart."""
-_tried = count(secrets.randbelow(len(_PORTS)))
-"""Starts at random, so that two demos that are built at the same time do not choose the same ports."""
+_port_counter = count(secrets.randbelow(len(_PORTS)))
+"""This counts through `_PORTS`. It starts at random, so that two demos that are built at once choose different ports."""
 
 
 def find_postgres() -> str:
@@ -22,18 +22,18 @@ def find_postgres() -> str:
 
 def find(program: str, hint: str, *directories: str) -> str:
     """Finds a program in the search path, else in these directories. Raises ServerError when there is none."""
-    if found := shutil.which(program) or shutil.which(program, path=os.pathsep.join(directories)):
-        return found
+    if path := shutil.which(program) or shutil.which(program, path=os.pathsep.join(directories)):
+        return path
     raise ServerError(f"{program} is not installed", hint=hint)
 
 
 def free_ports(number: int) -> tuple[int, ...]:
     """Returns distinct loopback ports on which no server listens."""
-    ports = (_PORTS[each % len(_PORTS)] for each in islice(_tried, len(_PORTS)))
-    found = tuple(islice(filter(port_free, ports), number))
-    if len(found) < number:
+    candidates = (_PORTS[index % len(_PORTS)] for index in islice(_port_counter, len(_PORTS)))
+    ports = tuple(islice(filter(port_free, candidates), number))
+    if len(ports) < number:
         raise ServerError(f"there are no {number} free ports", hint="Look at what listens there: `ss -ltn`.")
-    return found
+    return ports
 
 
 def port_free(port: int) -> bool:

@@ -14,7 +14,7 @@ MARK = "# written by pgctl demo"
 """First line of every file that the demo writes, and may therefore write again."""
 
 VERSION = 1
-"""Of `demo.json`. A file without a version has the same fields."""
+"""This is the version of the format of `demo.json`. A file without a version has the same fields."""
 SCOPE = "demo"
 SUPERUSER = "postgres"
 KINDS: Mapping[str, tuple[str, int]] = {"etcd3": ("etcd", 2), "etcd": ("etcd", 2), "consul": ("consul", 4)}
@@ -35,20 +35,24 @@ class StoreServer:
         return KINDS[self.kind][0]
 
     def command(self, directory: str) -> list[str]:
-        """Returns the command that starts it with its data below `directory`."""
-        data = os.path.join(directory, self.name)
-        if self.name == "consul":
-            http, lan, wan, server = self.ports
-            ports = [f"-http-port={http}", f"-serf-lan-port={lan}", f"-serf-wan-port={wan}", f"-server-port={server}"]
-            more = 'session_ttl_min = "1s"\nperformance { raft_multiplier = 1 }\ndisable_update_check = true'
-            alone = ["-server", "-bootstrap-expect=1", "-node=demo", "-disable-host-node-id"]
-            place = [f"-data-dir={data}", "-bind=127.0.0.1", "-client=127.0.0.1", "-dns-port=-1", "-grpc-port=-1"]
-            return [self.binary, "agent", *alone, *place, *ports, "-hcl", more]
+        """Returns the command that starts the server with its data below `directory`."""
+        data_dir = os.path.join(directory, self.name)
+        return self._consul_command(data_dir) if self.name == "consul" else self._etcd_command(data_dir)
+
+    def _consul_command(self, data_dir: str) -> list[str]:
+        http, lan, wan, server = self.ports
+        ports = [f"-http-port={http}", f"-serf-lan-port={lan}", f"-serf-wan-port={wan}", f"-server-port={server}"]
+        tuning = 'session_ttl_min = "1s"\nperformance { raft_multiplier = 1 }\ndisable_update_check = true'
+        single_server = ["-server", "-bootstrap-expect=1", "-node=demo", "-disable-host-node-id"]
+        listeners = ["-bind=127.0.0.1", "-client=127.0.0.1", "-dns-port=-1", "-grpc-port=-1"]
+        return [self.binary, "agent", *single_server, f"-data-dir={data_dir}", *listeners, *ports, "-hcl", tuning]
+
+    def _etcd_command(self, data_dir: str) -> list[str]:
         client, peer = (f"http://127.0.0.1:{port}" for port in self.ports)
         clients = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
         peers = [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", f"--initial-cluster=demo={peer}"]
-        v2 = ["--enable-v2"] if self.kind == "etcd" else []
-        return [self.binary, "--name=demo", f"--data-dir={data}", *clients, *peers, *v2]
+        v2_api = ["--enable-v2"] if self.kind == "etcd" else []
+        return [self.binary, "--name=demo", f"--data-dir={data_dir}", *clients, *peers, *v2_api]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +79,7 @@ class Plan:
     dcs_settings: Mapping[str, object] = field(default_factory=dict)
     """Cluster-wide settings that override the demo's own, for tests and benchmarks."""
     outside: Mapping[str, dict[str, object]] = field(default_factory=dict)
-    """The configuration's section of a DCS that runs already, for tests."""
+    """Tests give the configuration's section of an external DCS here, which the demo then uses and does not start."""
 
     @property
     def dcs(self) -> str:
@@ -96,7 +100,9 @@ class Plan:
 
     def log_file(self, name: str) -> str:
         """The log file of an agent or of the DCS."""
-        return self.path("dcs", f"{name}.log") if self.server and name == self.server.name else self.path(name, "agent.log")
+        if self.server and name == self.server.name:
+            return self.path("dcs", f"{name}.log")
+        return self.path(name, "agent.log")
 
     def is_standby(self, name: str) -> bool:
         """Whether a member's server was last started as a standby."""
@@ -112,37 +118,41 @@ class Plan:
         return store | {node.name: [*agent, self.agent_file(node)] for node in self.nodes}
 
 
-def new(directory: str, members: int, dcs: str) -> Plan:
-    """A plan with free ports and new passwords. Raises ServerError if a program is missing."""
-    binaries = host.find_postgres()
+def new(directory: str, member_count: int, dcs: str) -> Plan:
+    """Returns a plan with free ports and new passwords. Raises ServerError if a program is missing."""
+    bin_dir = host.find_postgres()
     server = None
     if dcs in KINDS:
-        program, needed = KINDS[dcs]
-        server = StoreServer(dcs, host.find(program, "Install its server, or use --dcs sqlite."), host.free_ports(needed))
-    nodes = tuple(Node(f"pg{number}", *host.free_ports(2)) for number in range(1, members + 1))
+        program, port_count = KINDS[dcs]
+        server = StoreServer(
+            dcs, host.find(program, "Install its server, or use --dcs sqlite."), host.free_ports(port_count)
+        )
+    nodes = tuple(Node(f"pg{number}", *host.free_ports(2)) for number in range(1, member_count + 1))
     passwords = {role: secrets.token_urlsafe(12) for role in ("superuser", "replication", "rewind", "restapi")}
-    return Plan(os.path.abspath(directory), binaries, nodes, server, passwords=passwords)
+    return Plan(os.path.abspath(directory), bin_dir, nodes, server, passwords=passwords)
 
 
 def refresh(plan: Plan) -> Plan:
-    """The plan of a stopped demo, with new ports in place of those that another program uses now."""
+    """Returns the plan of a stopped demo, with new ports in place of those that another program uses now."""
 
-    def usable(port: int) -> int:
+    def keep_or_replace(port: int) -> int:
         return port if host.port_free(port) else host.free_ports(1)[0]
 
-    nodes = tuple(Node(node.name, usable(node.port), usable(node.rest_port)) for node in plan.nodes)
-    server = plan.server and replace(plan.server, ports=tuple(map(usable, plan.server.ports)))
+    nodes = tuple(Node(node.name, keep_or_replace(node.port), keep_or_replace(node.rest_port)) for node in plan.nodes)
+    server = replace(plan.server, ports=tuple(map(keep_or_replace, plan.server.ports))) if plan.server else None
     return replace(plan, nodes=nodes, server=server)
 
 
 def from_document(document: Any, directory: str) -> Plan:
-    """The plan in `document`, moved to `directory`. Raises ConfigError when it is not one."""
+    """Parses the content of `demo.json`, for a demo that is in `directory` now. Raises ConfigError if it is no plan."""
     try:
         document = {**document}
         if document.pop("version", VERSION) != VERSION:
             raise KeyError("version")
-        nodes, server = tuple(Node(**node) for node in document["nodes"]), document["server"]
-        server = server and StoreServer(**{**server, "ports": tuple(server["ports"])})
+        nodes = tuple(Node(**node) for node in document["nodes"])
+        server = document["server"]
+        if server:
+            server = StoreServer(**{**server, "ports": tuple(server["ports"])})
         return Plan(**{**document, "directory": directory, "nodes": nodes, "server": server})
     except (KeyError, TypeError):
         raise ConfigError(
@@ -162,7 +172,7 @@ def store_section(plan: Plan) -> dict[str, dict[str, object]]:
 
 def settings(plan: Plan) -> dict[str, object]:
     """The cluster-wide settings that the new cluster gets."""
-    own: dict[str, object] = {
+    demo_settings: dict[str, object] = {
         **NEW_CLUSTER,
         "failover_on_crash": False,  # so that the quick start goes the same way on a slow machine
         "maximum_lag_on_failover": 1048576,
@@ -178,26 +188,30 @@ def settings(plan: Plan) -> dict[str, object]:
             },
         },
     }
-    return own | dict(plan.dcs_settings)
+    return demo_settings | dict(plan.dcs_settings)
 
 
 def agent_document(plan: Plan, node: Node) -> dict[str, object]:
     """The agent's whole configuration. Everything listens on the loopback only and asks for a password."""
-    rest = f"127.0.0.1:{node.rest_port}"
-    server = f"127.0.0.1:{node.port}"
+    rest_address = f"127.0.0.1:{node.rest_port}"
+    server_address = f"127.0.0.1:{node.port}"
     return {
         "scope": plan.scope,
         "name": node.name,
         "pgctl": {"run_dir": plan.path(node.name, "run")},
         **store_section(plan),
-        "restapi": {"listen": rest, "connect_address": rest, "authentication": _login(plan, "restapi", "pgctl")},
+        "restapi": {
+            "listen": rest_address,
+            "connect_address": rest_address,
+            "authentication": _login(plan, "restapi", "pgctl"),
+        },
         "bootstrap": {
             "dcs": settings(plan),
             "initdb": [{"encoding": "UTF8"}, {"locale": "C"}, {"auth": "scram-sha-256"}, "data-checksums"],
         },
         "postgresql": {
-            "listen": server,
-            "connect_address": server,
+            "listen": server_address,
+            "connect_address": server_address,
             "bin_dir": plan.bin_dir,
             "data_dir": plan.data_dir(node),
             "pgpass": plan.path(node.name, "pgpass"),

@@ -21,42 +21,44 @@ from pgctl.cli.demo.plan import Plan
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Seconds
 
-_STOP_TIME = 40.0
+_STOP_TIMEOUT = 40.0
 """Seconds after which a process is killed. An agent needs them to stop its server after a checkpoint."""
-_ATTEMPTS = 5
-_STARTED_AFTER = 20
-"""Rounds of a second. A command that has run for so long is known to work."""
-_END_WITH_PARENT = 1
-"""PR_SET_PDEATHSIG of prctl(2)."""
+_MAX_START_FAILURES = 5
+_ROUNDS_UNTIL_WORKING = 20
+"""A command that has run for so many rounds, of a second each, is known to work."""
+_PR_SET_PDEATHSIG = 1
+"""With this option of prctl(2), a process gets a signal when its parent ends."""
 _LIBC = ctypes.CDLL(None)
 
 Child = subprocess.Popen[bytes]
 
 
-def run(plan: Plan, commands: Mapping[str, list[str]], ended: threading.Event) -> None:
-    """Keeps the commands running until `ended` is set. One that ends is started again within a second.
+def run(plan: Plan, commands: Mapping[str, list[str]], should_stop: threading.Event) -> None:
+    """Keeps the commands running until `should_stop` is set. A command that ends is started again within a second.
 
-    Stops all if one has never worked, and keeps failing at its start.
+    All are stopped if one command has never worked, and keeps failing at its start.
     """
     children: dict[str, Child] = {}
-    rounds = Counter[str]()
-    failures = Counter[str]()
-    working = set[str]()
-    while not ended.is_set():
+    rounds_running = Counter[str]()
+    start_failures = Counter[str]()
+    known_to_work = set[str]()
+    while not should_stop.is_set():
         for name, command in commands.items():
             if name in children and children[name].poll() is None:
-                rounds[name] += 1
-                working |= {name} if rounds[name] >= _STARTED_AFTER else set()
+                rounds_running[name] += 1
+                if rounds_running[name] >= _ROUNDS_UNTIL_WORKING:
+                    known_to_work.add(name)
                 continue
-            if name in children and children[name].returncode > 0 and name not in working:
-                failures[name] += 1
-            if failures[name] >= _ATTEMPTS:
-                print(f"giving up: {name} has failed at its start {_ATTEMPTS} times", flush=True)
-                ended.set()
+            if name in children and children[name].returncode > 0 and name not in known_to_work:
+                start_failures[name] += 1
+            if start_failures[name] >= _MAX_START_FAILURES:
+                print(f"giving up: {name} has failed at its start {_MAX_START_FAILURES} times", flush=True)
+                should_stop.set()
                 break
             print(f"starting {name}", flush=True)
-            children[name], rounds[name] = _start(command, plan.log_file(name)), 0
-        ended.wait(1.0)
+            children[name] = _start(command, plan.log_file(name))
+            rounds_running[name] = 0
+        should_stop.wait(1.0)
     stop(plan, children)
 
 
@@ -68,7 +70,7 @@ def _start(command: list[str], log_file: str) -> Child:
             stdout=log,
             stderr=log,
             start_new_session=True,
-            preexec_fn=lambda: _LIBC.prctl(_END_WITH_PARENT, signal.SIGTERM),
+            preexec_fn=lambda: _LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGTERM),
         )
 
 
@@ -76,31 +78,39 @@ def stop(plan: Plan, children: Mapping[str, Child]) -> None:
     """Stops the children, and kills those that do not end in time."""
     for name in _stop_order(plan, children):
         children[name].terminate()
-        children[name].send_signal(signal.SIGCONT)
+        children[name].send_signal(signal.SIGCONT)  # a suspended process cannot handle SIGTERM
         try:
-            children[name].wait(_STOP_TIME)
+            children[name].wait(_STOP_TIMEOUT)
         except subprocess.TimeoutExpired:
             children[name].kill()
     _stop_servers(plan)
 
 
 def stop_orphans(plan: Plan, clock: Clock) -> None:
-    """As `stop`, for the processes that the supervisor of an earlier release has left. Raises OSError."""
+    """Stops the processes that the supervisor of an earlier release has left behind, as `stop` would. Raises OSError."""
     orphans = files.recorded_processes(plan.directory)
-    for name in _stop_order(plan, orphans):
-        for numbers in ((signal.SIGTERM, signal.SIGCONT), (signal.SIGKILL,)):
-            deadline = clock.now() + _STOP_TIME
-            for number in numbers if name in files.recorded_processes(plan.directory) else ():
+
+    def is_running(name: str) -> bool:
+        return name in files.recorded_processes(plan.directory)
+
+    def signal_and_wait(name: str, *signals: signal.Signals) -> None:
+        deadline = clock.now() + _STOP_TIMEOUT
+        if is_running(name):
+            for number in signals:
                 with suppress(ProcessLookupError):
                     os.kill(orphans[name], number)
-            while name in files.recorded_processes(plan.directory) and clock.now() < deadline:
-                clock.sleep(Seconds(0.05))
+        while is_running(name) and clock.now() < deadline:
+            clock.sleep(Seconds(0.05))
+
+    for name in _stop_order(plan, orphans):
+        signal_and_wait(name, signal.SIGTERM, signal.SIGCONT)
+        signal_and_wait(name, signal.SIGKILL)
     if orphans:
         _stop_servers(plan)
 
 
 def _stop_order(plan: Plan, names: Iterable[str]) -> list[str]:
-    """The standbys come first, so that none is promoted when the leader stops, and the DCS last."""
+    """Sorts the processes: the standbys first, so that none is promoted when the leader stops, and the DCS last."""
     members = {node.name for node in plan.nodes}
     return sorted(names, key=lambda name: (name not in members, not plan.is_standby(name)))
 
@@ -109,12 +119,14 @@ def _stop_servers(plan: Plan) -> None:
     for node in plan.nodes:  # an agent that was killed has left its server
         if Path(plan.data_dir(node), "postmaster.pid").exists():
             command = [f"{plan.bin_dir}/pg_ctl", "stop", "-m", "immediate", "-D", plan.data_dir(node)]
-            subprocess.run(command, capture_output=True, input=b"", start_new_session=True, check=False, timeout=_STOP_TIME)
+            subprocess.run(
+                command, capture_output=True, input=b"", start_new_session=True, check=False, timeout=_STOP_TIMEOUT
+            )
 
 
-def _wait_for_owner(ended: threading.Event) -> None:
+def _wait_for_end_of_stdin(should_stop: threading.Event) -> None:
     sys.stdin.read()
-    ended.set()
+    should_stop.set()
 
 
 def main(directory: str, *options: str) -> int:
@@ -124,13 +136,13 @@ def main(directory: str, *options: str) -> int:
     if plan is None or lock is None:
         print("there is no demo here, or it runs already", flush=True)
         return 1
-    ended = threading.Event()
+    should_stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, lambda *_: ended.set())
+        signal.signal(number, lambda *_: should_stop.set())
     if "--detached" not in options:
-        threading.Thread(target=_wait_for_owner, args=(ended,), daemon=True).start()
+        threading.Thread(target=_wait_for_end_of_stdin, args=(should_stop,), daemon=True).start()
     with lock:
-        run(plan, plan.commands([sys.executable, "-m", "pgctl.agent.main"]), ended)
+        run(plan, plan.commands([sys.executable, "-m", "pgctl.agent.main"]), should_stop)
     return 0
 
 

@@ -34,43 +34,43 @@ class NarrowLayout(NamedTuple):
 
 
 class Table(NamedTuple):
-    """A table of text. `right` holds the indices of right-aligned columns. A `title` is drawn in the top border.
-
-    `below` are the lines that `fit` has put in the place of columns.
-    """
+    """This is a table of text."""
 
     columns: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
     right: frozenset[int] = frozenset()
+    """The indices of the right-aligned columns."""
     title: str = ""
+    """The text in the top border."""
     narrow: NarrowLayout = NarrowLayout()
-    below: tuple[str, ...] = ()
+    footnotes: tuple[str, ...] = ()
+    """The lines below the table that stand for the columns that `fit` has left out."""
 
 
 def draw(table: Table) -> str:
     """Draws the table with ASCII borders."""
     columns, *rows = (tuple(map(escape_lines, row)) for row in (table.columns, *table.rows))
     table = Table(columns, tuple(rows), table.right, escape(table.title))
-    return _titled(table) if table.title else _simple(table)
+    return _draw_with_title(table) if table.title else _draw_without_title(table)
 
 
-def _titled(table: Table) -> str:
+def _draw_with_title(table: Table) -> str:
     """Draws a table with the title in its top border, cut to fit. Rows are ruled if any cell has a line break."""
     from prettytable import HRuleStyle, PrettyTable
 
-    between = any("\n" in cell for row in table.rows for cell in row)
-    rules = HRuleStyle.ALL if between else HRuleStyle.FRAME
+    has_line_breaks = any("\n" in cell for row in table.rows for cell in row)
+    rules = HRuleStyle.ALL if has_line_breaks else HRuleStyle.FRAME
     box = PrettyTable([str(index) for index in range(len(table.columns))], align="l", header=False, hrules=rules)
     for index in table.right:
         box.align[str(index)] = "r"
-    box.add_row(list(table.columns), divider=not between)
+    box.add_row(list(table.columns), divider=not has_line_breaks)
     box.add_rows([list(row) for row in table.rows])
-    border, _, rest = str(box.get_string()).partition("\n")
-    first = f"+{table.title}"[: len(border) - 1]
-    return f"{first}{border[len(first) :]}\n{rest}\n"
+    top_border, _, body = str(box.get_string()).partition("\n")
+    title = f"+{table.title}"[: len(top_border) - 1]
+    return f"{title}{top_border[len(title) :]}\n{body}\n"
 
 
-def _simple(table: Table) -> str:
+def _draw_without_title(table: Table) -> str:
     from tabulate import tabulate
 
     align = ["right" if index in table.right else "left" for index in range(len(table.columns))]
@@ -81,11 +81,11 @@ def _simple(table: Table) -> str:
 _FORMULA = r'[ "]*[=+@-]'
 """A spreadsheet computes a cell that begins like this, after it has taken quotes away."""
 _SIGNED_VALUE = r"[+-]([\d.:]+(e[+-]?\d+)?( [\w :.+-]+)?|[Ii]nfinity)?"
-"""A number, an offset or an interval. Programs read these, and they can call no function."""
+"""This matches a signed number, offset or interval. It is not escaped: programs read it, and it can call no function."""
 
 
 def to_tsv(table: Table, delimiter: str = "\t") -> str:
-    r"""A header and one line a row: backslashes and control characters are written as `\\`, `\t`, `\x1b`.
+    r"""Returns a header and a line for each row. Backslashes and control characters are written as `\\`, `\t`, `\x1b`.
 
     A cell that a spreadsheet would take for a formula begins with a backslash.
     """
@@ -99,7 +99,7 @@ def _tsv_cell(cell: str, delimiter: str) -> str:
     return f"\\{text}" if is_formula else text
 
 
-_NARROWEST = 12
+_MIN_WRAP_WIDTH = 12
 """The least width of a wrapped column. A narrower one is harder to read than a row that the terminal wraps."""
 
 _LONGEST_WORD = 40
@@ -107,39 +107,57 @@ _LONGEST_WORD = 40
 
 
 def fit(table: Table, width: int) -> Table:
-    """Fits the table into `width` columns, as far as its `narrow` allows. A spare column stays if there is room for it."""
+    """Fits the table into a terminal of that width, as far as its `NarrowLayout` allows."""
     narrow = table.narrow
-    if _width(table) <= width:
+    if _table_width(table) <= width:
         return table
     table = table._replace(columns=narrow.headings or table.columns)
+    left_out = _columns_to_leave_out(table, width)
+    excess = _table_width(table, left_out) - width
+    if narrow.wrapped_column is not None and excess > 0:
+        wrap_width = _wrap_width(table, narrow.wrapped_column, excess)
+        table = _wrap_column(table, narrow.wrapped_column, wrap_width)
+    return _drop_columns(table, left_out)
+
+
+def _columns_to_leave_out(table: Table, width: int) -> set[int]:
+    """Leaves out groups of optional columns until the table fits, and then takes back those for which there is space."""
     left_out: set[int] = set()
-    for group in narrow.optional_columns:
-        if _width(table, left_out) > width:
+    for group in table.narrow.optional_columns:
+        if _table_width(table, left_out) > width:
             left_out.update(group)
-    for group in reversed(narrow.optional_columns):
-        if _width(table, left_out.difference(group)) <= width:
+    for group in reversed(table.narrow.optional_columns):
+        if _table_width(table, left_out.difference(group)) <= width:
             left_out.difference_update(group)
-    if narrow.wrapped_column is not None and (excess := _width(table, left_out) - width) > 0:
-        cells = [row[narrow.wrapped_column] for row in table.rows]
-        longest = max((len(word) for cell in cells for word in cell.split()), default=0)
-        room = max(map(len, (table.columns[narrow.wrapped_column], *cells))) - excess
-        table = _wrapped(table, narrow.wrapped_column, max(_NARROWEST, min(_LONGEST_WORD, longest), room))
-    return _without(table, left_out)
+    return left_out
 
 
-def _width(table: Table, left_out: Collection[int] = ()) -> int:
-    """The width of a box: a bar and two blanks for each column, and the last bar."""
+def _wrap_width(table: Table, column: int, excess: int) -> int:
+    """Returns the width of a column that has become narrower by `excess`, or as narrow as is still readable."""
+    cells = [row[column] for row in table.rows]
+    longest_word = max((len(word) for cell in cells for word in cell.split()), default=0)
+    present_width = max(map(len, (table.columns[column], *cells)))
+    return max(_MIN_WRAP_WIDTH, min(_LONGEST_WORD, longest_word), present_width - excess)
+
+
+def _table_width(table: Table, left_out: Collection[int] = ()) -> int:
+    """Returns the width of the drawn table. Each column has a bar and two blanks, and there is one closing bar."""
     columns = zip(table.columns, *table.rows, strict=True)
-    shown = [cells for index, cells in enumerate(columns) if index not in left_out]
-    return 1 + sum(3 + max(_letters(line) for cell in cells for line in cell.split("\n")) for cells in shown)
+    return 1 + sum(3 + _column_width(cells) for index, cells in enumerate(columns) if index not in left_out)
 
 
-def _letters(text: str) -> int:
-    """Returns the display width of a line. Wide characters take two columns."""
-    return len(text) if text.isascii() else sum(2 if east_asian_width(letter) in "WF" else 1 for letter in text)
+def _column_width(cells: Collection[str]) -> int:
+    return max(_display_width(line) for cell in cells for line in cell.split("\n"))
 
 
-def _wrapped(table: Table, column: int, width: int) -> Table:
+def _display_width(text: str) -> int:
+    """Returns the display width of a line. Wide (W) and full-width (F) characters take two columns."""
+    if text.isascii():
+        return len(text)
+    return sum(2 if east_asian_width(letter) in "WF" else 1 for letter in text)
+
+
+def _wrap_column(table: Table, column: int, width: int) -> Table:
     rows = (
         (*row[:column], "\n".join(textwrap.wrap(row[column], width, break_on_hyphens=False)), *row[column + 1 :])
         for row in table.rows
@@ -147,12 +165,12 @@ def _wrapped(table: Table, column: int, width: int) -> Table:
     return table._replace(rows=tuple(rows))
 
 
-def _without(table: Table, left_out: Collection[int]) -> Table:
-    kept = [index for index in range(len(table.columns)) if index not in left_out]
-    columns, *rows = (tuple(row[index] for index in kept) for row in (table.columns, *table.rows))
-    right = frozenset(new for new, old in enumerate(kept) if old in table.right)
-    below = tuple(line for index, line in table.narrow.footnotes if index in left_out)
-    return Table(columns, tuple(rows), right, table.title, below=below)
+def _drop_columns(table: Table, left_out: Collection[int]) -> Table:
+    kept_indices = [index for index in range(len(table.columns)) if index not in left_out]
+    columns, *rows = (tuple(row[index] for index in kept_indices) for row in (table.columns, *table.rows))
+    right = frozenset(new for new, old in enumerate(kept_indices) if old in table.right)
+    footnotes = tuple(line for index, line in table.narrow.footnotes if index in left_out)
+    return Table(columns, tuple(rows), right, table.title, footnotes=footnotes)
 
 
 _COLOURS = (
@@ -190,11 +208,16 @@ def single_result(line: str, value: Mapping[str, object], code: ExitCode = ExitC
     """
     value = {name: field for name, field in value.items() if field is not None}
     table = Table(tuple(value), (tuple(map(str, value.values())),))
-    return CommandOutput((), table, value, (line,), code) if code else CommandOutput((line,), table, value)
+    if code:
+        return CommandOutput(rows=table, value=value, warnings=(line,), code=code)
+    return CommandOutput(pretty=(line,), rows=table, value=value)
 
 
 def describe_change(subject: str, result: str, detail: str) -> str:
-    """Returns the result of a change such as "promotion of prod" for people. An unknown one follows `warning:`."""
+    """Returns the sentence for the result of a change, whose `subject` is like "promotion of prod".
+
+    The sentence for an unknown result is in lower case, because it is printed after `warning:`.
+    """
     sentences = {
         "done": f"The {subject} is complete: {detail}.",
         "already so": f"No {subject} is needed: {detail}.",
@@ -213,28 +236,29 @@ def format_output(output: CommandOutput, output_format: Format, *, colours: bool
         return escape_json(json.dumps(output.value, ensure_ascii=False, default=json_values.plain)) + "\n"
     if output_format is Format.YAML:
         return to_yaml(output.value)
-    return "".join(_block(block, colours) for block in output.pretty)
+    return "".join(_format_block(block, colours) for block in output.pretty)
 
 
-def _block(block: Table | str, colours: bool) -> str:
+def _format_block(block: Table | str, colours: bool) -> str:
     """Formats a table or a line to fit the terminal."""
-    block = escape(block) if isinstance(block, str) else block
-    if width := terminal_width():
-        block = messages.wrap_line(block, width) if isinstance(block, str) else fit(block, width)
+    width = terminal_width()
     if isinstance(block, str):
-        return f"{block}\n"
-    coloured = colours and width and messages.can_redraw() and not load.environment().get("NO_COLOR")  # see no-color.org
-    below = "".join(_block(line, colours) for line in block.below)
-    return (highlight(draw(block)) if coloured else draw(block)) + below
+        line = escape(block)
+        return f"{messages.wrap_line(line, width) if width else line}\n"
+    table = fit(block, width) if width else block
+    is_coloured = colours and width and messages.can_redraw() and not load.environment().get("NO_COLOR")  # see no-color.org
+    footnotes = "".join(_format_block(line, colours) for line in table.footnotes)
+    return (highlight(draw(table)) if is_coloured else draw(table)) + footnotes
 
 
 def highlight(table: str) -> str:
     """Adds colours to a drawn table: for the leader, for failures and for lag."""
-    headings = table.find("\n+") + 1
-    rows = table[headings:]
-    for cells, colour in _COLOURS:
-        rows = re.sub(rf"(?<=\| )(?:{cells})(?= *\|)", f"\x1b[{colour}m\\g<0>\x1b[0m", rows)
-    return table[:headings] + rows
+    end_of_headings = table.find("\n+") + 1
+    rows = table[end_of_headings:]
+    for cell_pattern, colour in _COLOURS:
+        whole_cell = rf"(?<=\| )(?:{cell_pattern})(?= *\|)"
+        rows = re.sub(whole_cell, f"\x1b[{colour}m\\g<0>\x1b[0m", rows)
+    return table[:end_of_headings] + rows
 
 
 def terminal_width() -> int:

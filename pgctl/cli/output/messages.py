@@ -11,7 +11,7 @@ from pgctl.config import load
 from pgctl.primitives.escapes import escape_lines
 
 _TABLE_OR_DIFF_MARKS = "|+-"
-_COMMAND = r"`[^`]*`"
+_COMMAND_IN_BACKQUOTES = r"`[^`]*`"
 _UNBREAKABLE_SPACE = "\0"
 """This character replaces the blanks of a command in backquotes while a line is wrapped."""
 
@@ -26,8 +26,8 @@ def can_redraw() -> bool:
     return load.environment().get("TERM", "dumb") != "dumb"
 
 
-class _Status:
-    """The last line of the terminal, while a command waits."""
+class _StatusLine:
+    """This remembers the status line: the terminal's last line, which says what a command waits for."""
 
     shown = ""
 
@@ -42,16 +42,18 @@ def write(stream: TextIO, text: str) -> None:
 
 def show_status(text: str) -> None:
     """Shows a status line if stderr is a terminal. The next output replaces it."""
-    if text == _Status.shown or not (sys.stderr and sys.stderr.isatty() and can_redraw()):
+    if text == _StatusLine.shown:
         return
-    _Status.shown = text
+    if not (sys.stderr and sys.stderr.isatty() and can_redraw()):
+        return
+    _StatusLine.shown = text
     line = escape_lines(text)[: max(0, (terminal_size().columns or 80) - 1)]
     print(f"\r{line}\x1b[K", end="", file=sys.stderr, flush=True)
 
 
 def end_line() -> None:
     """Ends the line on which the terminal has echoed ^C."""
-    write(sys.stderr, "\n" if sys.stderr.isatty() and not _Status.shown else "")
+    write(sys.stderr, "\n" if sys.stderr.isatty() and not _StatusLine.shown else "")
     show_status("")
 
 
@@ -59,7 +61,9 @@ def write_lines(stream: TextIO, text: str, end: str = "\n") -> None:
     """Writes prose, and on a terminal wraps it between words."""
     text = escape_lines(text)
     width = terminal_size().columns if stream.isatty() else 0
-    write(stream, ("\n".join(wrap_line(line, width) for line in text.split("\n")) if width else text) + end)
+    if width:
+        text = "\n".join(wrap_line(line, width) for line in text.split("\n"))
+    write(stream, text + end)
 
 
 def print_error(message: str, *, detail: str = "", hint: str = "") -> None:
@@ -77,9 +81,12 @@ def wrap_line(line: str, width: int) -> str:
     if len(line) <= width or line[0] in _TABLE_OR_DIFF_MARKS:
         return line
     indent = " " * (len(line) - len(line.lstrip()) + 4)
-    room = width - len(indent) - 1
-    protected = re.sub(
-        _COMMAND, lambda found: found[0].replace(" ", _UNBREAKABLE_SPACE) if len(found[0]) <= room else found[0], line
-    )
+    longest_command = width - len(indent) - 1
+
+    def protect_blanks(match: re.Match[str]) -> str:
+        command = match[0]
+        return command.replace(" ", _UNBREAKABLE_SPACE) if len(command) <= longest_command else command
+
+    protected = re.sub(_COMMAND_IN_BACKQUOTES, protect_blanks, line)
     lines = textwrap.wrap(protected, width, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False)
     return "\n".join(lines).replace(_UNBREAKABLE_SPACE, " ")

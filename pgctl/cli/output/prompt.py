@@ -35,8 +35,8 @@ class Declined(PgctlError):
 
 def assumes_yes() -> bool:
     """Whether the running command was given `--yes`."""
-    running = click.get_current_context(silent=True)
-    return running is not None and YES in running.meta
+    click_context = click.get_current_context(silent=True)
+    return click_context is not None and YES in click_context.meta
 
 
 def confirm(question: str, hint: str = "Use --force or --yes to go ahead without confirmation.") -> None:
@@ -61,7 +61,7 @@ def ask(question: str, hint: str, *, wraps: bool = True) -> str:
         _await_reader_of_stdout()
     if wraps:
         messages.write_lines(sys.stderr, escape(question.rstrip()), end=" ")
-    else:  # a program on a terminal looks for its text
+    else:  # a program such as expect looks for the exact text
         messages.write(sys.stderr, escape(question))
     if not _can_read():
         messages.write(sys.stderr, "\n")
@@ -87,9 +87,9 @@ def ask_password() -> str:
 
 
 def _await_reader_of_stdout() -> None:
-    """Lets a program such as `tee` show what was printed, or the question would reach the terminal before that.
+    """Waits until a program such as `tee` has read stdout, so that the question appears after the earlier output.
 
-    Linux has no event for a pipe that has become empty, so this polls. The last pause is for the reader to write.
+    Linux has no event for a pipe that has become empty, so this polls. The last pause gives the reader time to write.
     """
     with suppress(OSError, ValueError):
         if not stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode):
@@ -102,6 +102,7 @@ def _await_reader_of_stdout() -> None:
 
 
 def _can_read() -> bool:
+    """Whether an answer can be read: stdin is a terminal, or it has data or ends within a moment."""
     if sys.stdin is None or sys.stdin.closed:
         return False
     try:

@@ -7,7 +7,10 @@ from typing import NamedTuple
 from zoneinfo import ZoneInfo, available_timezones
 
 OFFSET = r"(?:utc|gmt)?([+-])(\d{1,2}):?([0-5]\d)?(?::([0-5]\d))?"
-"""`UTC+1` is an hour ahead of UTC, as people mean it. POSIX has the opposite sign."""
+"""This matches an offset such as +01:00, -0530 or UTC+1. The groups are the sign, hours, minutes and seconds.
+
+`UTC+1` is an hour ahead of UTC, as people mean it. POSIX has the opposite sign.
+"""
 
 
 class Zone(NamedTuple):
@@ -18,51 +21,58 @@ class Zone(NamedTuple):
     abbreviation: str | None = None
     """If this is set, the zone is meant only on dates on which it has this abbreviation."""
 
-    def moments(self, clock: datetime) -> list[datetime]:
+    def moments(self, wall_clock: datetime) -> list[datetime]:
         """Returns the moments at which the zone's clocks show this date and time.
 
         There is none in the hour that is skipped when summer time begins, and there are two in the hour that is repeated.
         """
-        return [moment for moment in self.near(clock) if moment.replace(tzinfo=None) == clock]
+        return [moment for moment in self.nearest_moments(wall_clock) if moment.replace(tzinfo=None) == wall_clock]
 
-    def near(self, clock: datetime) -> list[datetime]:
+    def nearest_moments(self, wall_clock: datetime) -> list[datetime]:
         """Returns the same as `moments`, but for a skipped time the moments an hour before and after it."""
-        seconds = {clock.replace(tzinfo=self.rules, fold=fold, microsecond=0).timestamp() for fold in (0, 1)}
-        in_utc = (datetime.fromtimestamp(each, UTC).replace(microsecond=clock.microsecond) for each in sorted(seconds))
-        return [_with_fixed_offset(each.astimezone(self.rules)) for each in in_utc]
+        # `fold` chooses between the offsets from before and after a change of summer time.
+        timestamps = {wall_clock.replace(tzinfo=self.rules, fold=fold, microsecond=0).timestamp() for fold in (0, 1)}
+        moments = []
+        for timestamp in sorted(timestamps):
+            in_utc = datetime.fromtimestamp(timestamp, UTC).replace(microsecond=wall_clock.microsecond)
+            moments.append(_with_fixed_offset(in_utc.astimezone(self.rules)))
+        return moments
 
-    def fits(self, moment: datetime) -> bool:
-        """Whether the zone has the abbreviation that was typed at that moment."""
+    def matches_abbreviation(self, moment: datetime) -> bool:
+        """Whether at that moment the zone has the abbreviation that the user typed, if one was typed."""
         return self.abbreviation in (None, str(moment.tzname()).upper())
 
 
 def _with_fixed_offset(moment: datetime) -> datetime:
-    """Python compares two times of one zone by their clocks, so the two readings of a repeated hour would be equal."""
+    """Returns the same moment with a fixed offset from UTC in place of its zone.
+
+    Python compares two times of one zone by their clocks, so the two moments of a repeated hour would otherwise be equal.
+    """
     return moment.replace(tzinfo=timezone(moment.utcoffset() or timedelta(), str(moment.tzname())), fold=0)
 
 
-def meanings(word: str | None, year: int) -> list[Zone]:
+def possible_zones(word: str | None, year: int) -> list[Zone]:
     """Returns the zones that an offset, an abbreviation or a name can mean. There is none for an unknown word.
 
     No word means this host's zone, and so does an abbreviation that this host uses.
     """
     if word is None:
         return [Zone(None)]
-    capitals = word.upper()
-    if capitals in ("Z", "UTC", "GMT"):
+    upper_word = word.upper()
+    if upper_word in ("Z", "UTC", "GMT"):
         return [Zone(UTC)]
     if offset := re.fullmatch(OFFSET, word, re.IGNORECASE):
         sign, hours, minutes, seconds = offset.groups("0")
         distance = timedelta(hours=int(hours), minutes=int(minutes), seconds=int(seconds))
         return [Zone(timezone(-distance if sign == "-" else distance))]
-    if capitals in _abbreviations(None, year):
-        return [Zone(None, capitals)]
-    known = _known_zones()
-    named = [Zone(ZoneInfo(known[capitals]))] if capitals in known else []
+    if upper_word in _abbreviations(None, year):
+        return [Zone(None, upper_word)]
+    zone_names = _known_zones()
+    zones_by_name = [Zone(ZoneInfo(zone_names[upper_word]))] if upper_word in zone_names else []
     if "/" in word:
-        return named
+        return zones_by_name
     # CET is both an abbreviation and the name of a zone with summer time. In summer they differ, and the time is refused.
-    return [*named, *(Zone(rules, capitals) for rules in _by_abbreviation(year).get(capitals, ()))]
+    return [*zones_by_name, *(Zone(rules, upper_word) for rules in _zones_by_abbreviation(year).get(upper_word, ()))]
 
 
 @cache
@@ -72,7 +82,7 @@ def _known_zones() -> dict[str, str]:
 
 
 @cache
-def _by_abbreviation(year: int) -> dict[str, list[ZoneInfo]]:
+def _zones_by_abbreviation(year: int) -> dict[str, list[ZoneInfo]]:
     """Returns for each abbreviation the zones that use it in that year."""
     zones: dict[str, list[ZoneInfo]] = {}
     for rules in map(ZoneInfo, _known_zones().values()):

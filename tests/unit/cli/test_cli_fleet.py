@@ -223,10 +223,10 @@ def test_the_link_patronictl_changes_nothing(fleet, command):
 
 
 def test_a_long_survey_reads_the_keys_again(fleet, monkeypatch):
-    monkeypatch.setattr(fleet_reader, "CURRENT_FOR", 0.0)
+    monkeypatch.setattr(fleet_reader, "_MAX_SNAPSHOT_AGE", 0.0)
     context = CommandContext()
     context.options = GlobalOptions(str(fleet[0].config))
-    entries = fleet_reader.read(context, (), to_judge=True)
+    entries = fleet_reader.read(context, (), for_verdict=True)
     next(entries)
     fleet[1].put("leader", "b")
     assert next(entries).cluster.leader_name == "b"

@@ -15,13 +15,17 @@ from pgctl.cli.output.formats import CommandOutput, Table
 from pgctl.model.stored import drains
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
-_member = click.argument("words", nargs=-1, metavar="[CLUSTER] [MEMBER]", shell_complete=choices.clusters_and_members)
-_host = click.option("--host", metavar="HOST", help="The members of all clusters on the host with this name or address.")
+_member_argument = click.argument(
+    "words", nargs=-1, metavar="[CLUSTER] [MEMBER]", shell_complete=choices.clusters_and_members
+)
+_host_option = click.option(
+    "--host", metavar="HOST", help="The members of all clusters on the host with this name or address."
+)
 
 
 @options.command("drain")
-@_member
-@_host
+@_member_argument
+@_host_option
 @click.option(
     "--for",
     "seconds",
@@ -55,40 +59,52 @@ def drain(
     ends its sessions. It is refused if the cluster needs the member. On a terminal it asks before a switchover. The command
     ends when the host may go down. The member stays drained until `pgctl undrain`, also across a reboot.
     """
-    targets, doubts = _targets(context, words, host)
-    wanted = {each: DrainOptions(each.name, seconds, grace, bool(context.own_etcd)) for each in targets}
-    leaders = []
-    for index, each in enumerate(targets):  # a host that cannot be freed costs no cluster a switchover
-        planned = tuple(earlier.name for earlier in targets[:index] if earlier.scope == each.scope)
-        if Stage.MOVED in drain_operations.preview(context, each.scope, wanted[each], planned):
-            leaders.append(each)
+    members, doubts = _select_members(context, words, host)
+    drain_options = {
+        member: DrainOptions(member.name, seconds, grace, has_own_etcd=bool(context.own_etcd)) for member in members
+    }
+    needing_switchover = []
+    # All members are checked before any is drained, so that no cluster switches over for a host that cannot be freed.
+    for index, member in enumerate(members):
+        drained_earlier = tuple(earlier.name for earlier in members[:index] if earlier.scope == member.scope)
+        if Stage.MOVED in drain_operations.preview(context, member.scope, drain_options[member], drained_earlier):
+            needing_switchover.append(member)
 
-    def forecast(each: MemberOfCluster) -> str:
-        how = ", by a switchover" if each in leaders else ""
-        return f"{each.name} of {each.scope} can be drained{how}. Nothing was changed."
+    def describe_forecast(member: MemberOfCluster) -> str:
+        switchover_note = ", by a switchover" if member in needing_switchover else ""
+        return f"{member.name} of {member.scope} can be drained{switchover_note}. Nothing was changed."
 
     if dry_run:
-        return _run(context, targets, "possible", forecast)
-    if leaders and not force and prompt.is_interactive():
-        prompt.confirm(f"Writes pause for a switchover of {', '.join(each.scope for each in leaders)}. Continue?")
-    code = _run(context, targets, "drained", lambda each: drain_operations.drain(context, each.scope, wanted[each]))
+        return _act_on_each(context, members, "possible", describe_forecast)
+    if needing_switchover and not force and prompt.is_interactive():
+        prompt.confirm(
+            f"Writes pause for a switchover of {', '.join(member.scope for member in needing_switchover)}. Continue?"
+        )
+    code = _act_on_each(
+        context, members, "drained", lambda member: drain_operations.drain(context, member.scope, drain_options[member])
+    )
     if host is None:
         return code
+    return _report_on_host(context, host, OnHost(members, doubts), code)
+
+
+def _report_on_host(context: CommandContext, host: str, on_host: OnHost, code: ExitCode) -> ExitCode:
+    """Says whether the host may go down after its members' drains have ended with `code`. Returns the exit code."""
     if code is not ExitCode.DONE:
         context.print_message(f"{host} must stay up.")
-    elif doubts:
+    elif on_host.doubts:
         context.print_message(f"It is not known whether {host} may go down. Give --host its address, or drain by name.")
         return ExitCode.UNKNOWN
     elif context.relayed_store is not None:
-        context.print_message(f"{targets[0].scope} no longer needs {host}. An access file shows no other cluster.")
+        context.print_message(f"{on_host.members[0].scope} no longer needs {host}. An access file shows no other cluster.")
     else:
         context.print_message(f"{host} may go down now.")
     return code
 
 
 @options.command("undrain")
-@_member
-@_host
+@_member_argument
+@_host_option
 @click.option("--no-wait", is_flag=True, help="End the drain at once, even if the member is not back.")
 @options.yes
 def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, no_wait: bool) -> ExitCode:
@@ -97,34 +113,42 @@ def undrain(context: CommandContext, words: tuple[str, ...], host: str | None, n
     It first waits up to two minutes for the member's host to be back. The command ends when the member streams and serves
     reads. The primary stays where it is.
     """
-    targets = _targets(context, words, host).members
-    return _run(context, targets, "undrained", lambda each: undrain_operations.undrain(context, *each, wait=not no_wait))
+    members = _select_members(context, words, host).members
+
+    def undrain_member(member: MemberOfCluster) -> str:
+        return undrain_operations.undrain(context, member.scope, member.name, wait=not no_wait)
+
+    return _act_on_each(context, members, "undrained", undrain_member)
 
 
-def _run(
-    context: CommandContext, targets: Sequence[MemberOfCluster], success: str, act: Callable[[MemberOfCluster], str]
+def _act_on_each(
+    context: CommandContext, members: Sequence[MemberOfCluster], success_result: str, act: Callable[[MemberOfCluster], str]
 ) -> ExitCode:
-    """Acts on one member after another. Of several, one that fails holds up no other."""
+    """Calls `act` for one member after another, prints the sentence that it returns, and returns the exit code.
+
+    If there are several members, a failure of one is a warning, and the others still have their turn.
+    """
     rows = []
     code = ExitCode.DONE
-    for each in targets:
+    for member in members:
         try:
-            sentence = act(each)
+            sentence = act(member)
         except PgctlError as error:
-            if len(targets) == 1:
+            if len(members) == 1:
                 raise
-            context.warn(f"{each.scope}: {error.with_hint}")
-            rows.append((*each, "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "failed", str(error)))
+            context.warn(f"{member.scope}: {error.with_hint}")
+            rows.append((*member, "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "failed", str(error)))
             code = code or error.exit_code
         else:
             context.print_message(sentence)
-            rows.append((*each, success, sentence))
+            rows.append((*member, success_result, sentence))
     fields = ("cluster", "member", "result", "detail")
     value = [dict(zip(fields, row, strict=True)) for row in rows]
     return context.print_output(CommandOutput((), Table(fields, tuple(rows)), value, code=code))
 
 
-def _targets(context: CommandContext, words: Sequence[str], host: str | None) -> OnHost:
+def _select_members(context: CommandContext, words: Sequence[str], host: str | None) -> OnHost:
+    """Returns the members on `host`, or else the one member that `words` name. Raises PgctlError if there is none."""
     hint = "Name one member, or with --host the host of several."
     if host is not None:
         if words:
@@ -139,5 +163,5 @@ def _targets(context: CommandContext, words: Sequence[str], host: str | None) ->
     if len(names) != 1:
         raise UsageError("several members are named" if names else "no member is named", hint=hint)
     if names[0] not in cluster.drains:
-        target.select_members(cluster, names)
-    return OnHost((MemberOfCluster(cluster.scope, names[0]),), ())
+        target.select_members(cluster, names)  # raises an error for an unknown name
+    return OnHost(members=(MemberOfCluster(cluster.scope, names[0]),), doubts=())

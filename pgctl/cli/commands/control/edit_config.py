@@ -29,14 +29,14 @@ from pgctl.primitives.units import show_list
 _NOT_AWAITED = "Each running agent now applies the change; this command does not wait for that."
 
 
-def document(context: CommandContext, text: str, source: str) -> dict[str, object]:
+def parse_settings(context: CommandContext, text: str, source: str) -> dict[str, object]:
     """Parses settings in YAML, and warns of repeated keys. Raises ConfigError with the line and the column."""
-    repeated: list[yaml_text.Repeated] = []
+    repeated_keys: list[yaml_text.Repeated] = []
     try:
-        value = typed_settings.read(text, repeated=repeated)
+        value = typed_settings.read(text, repeated=repeated_keys)
     except ValueError as error:
         raise ConfigError(f"{source} is not valid YAML", detail=str(error)) from error
-    context.warn(*(f"{each.key_path} {each.warning(source)}" for each in repeated))
+    context.warn(*(f"{key.key_path} {key.warning(source)}" for key in repeated_keys))
     if not isinstance(value, dict):
         raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
     return value
@@ -44,10 +44,10 @@ def document(context: CommandContext, text: str, source: str) -> dict[str, objec
 
 def assign(stored: Mapping[str, object], assignment: str) -> dict[str, object]:
     """Applies `a.b=value`, where null deletes. A name below postgresql.parameters may have dots. Raises ConfigError."""
-    place, separator, text = assignment.partition("=")
-    if not separator or not place.strip():
+    dotted_path, separator, text = assignment.partition("=")
+    if not separator or not dotted_path.strip():
         raise ConfigError(f'--set needs path=value, not "{assignment}"')
-    path = tuple(place.strip().split("."))
+    path = tuple(dotted_path.strip().split("."))
     try:
         if typed_settings.is_parameter(path):
             path = (*path[:2], ".".join(path[2:]))
@@ -55,46 +55,54 @@ def assign(stored: Mapping[str, object], assignment: str) -> dict[str, object]:
         else:
             value = typed_settings.read(text, path)
     except ValueError as error:
-        raise ConfigError(f"the value of {place.strip()} is not valid YAML", detail=str(error)) from error
-    return _put(stored, path, value)
+        raise ConfigError(f"the value of {dotted_path.strip()} is not valid YAML", detail=str(error)) from error
+    return _with_value(stored, path, value)
 
 
-def _put(stored: Mapping[str, object], names: Sequence[str], value: object) -> dict[str, object]:
-    first, *rest = names
-    inner = stored.get(first)
-    new = _put(inner if isinstance(inner, Mapping) else {}, rest, value) if rest else value
-    kept = {name: old for name, old in stored.items() if name != first}
-    return kept if new is None or (rest and new == {}) else {**stored, first: new}
+def _with_value(mapping: Mapping[str, object], path: Sequence[str], value: object) -> dict[str, object]:
+    """Returns a copy with `value` at `path`. None deletes the value, and any section that this leaves empty."""
+    name, *inner_path = path
+    if inner_path:
+        section = mapping.get(name)
+        value = _with_value(section if isinstance(section, Mapping) else {}, inner_path, value) or None
+    if value is None:
+        return {key: old_value for key, old_value in mapping.items() if key != name}
+    return {**mapping, name: value}
 
 
 def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tuple[str, ...]:
     """Returns the errors that `before` did not have, so that one error can be fixed while another remains."""
-    old = set(settings_document.errors(before))
-    return tuple(error for error in settings_document.errors(after) if error not in old)
+    old_errors = set(settings_document.errors(before))
+    return tuple(error for error in settings_document.errors(after) if error not in old_errors)
 
 
-def _blocked_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[str, ...]:
-    """Returns an error if the sites would leave the primary no standby in strict mode, unless they do so already."""
+def _errors_that_block_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[str, ...]:
+    """Returns an error if with the changed settings no standby is in a site from which it could be synchronous.
+
+    In strict synchronous mode that blocks all writes. It is no error if the present settings have the same effect.
+    """
     leader = cluster.leader_name
     if leader is None or sync_eligibility.why_sites_leave_no_standby(cluster, leader):
         return ()
-    lack = sync_eligibility.why_sites_leave_no_standby(
-        cluster._replace(settings=settings_document.read(changed, cluster.settings)[0]), leader
-    )
-    return (f"the primary {leader} {lack}",) if lack else ()
+    new_settings, _ = settings_document.read(changed, cluster.settings)
+    problem = sync_eligibility.why_sites_leave_no_standby(cluster._replace(settings=new_settings), leader)
+    return (f"the primary {leader} {problem}",) if problem else ()
 
 
 def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
     """Returns a unified diff of both as YAML with sorted keys. It is empty when they are equal."""
-    texts = [formats.to_yaml(config, sort=True).splitlines(keepends=True) if config else [] for config in (before, after)]
-    return "".join(difflib.unified_diff(texts[0], texts[1], "stored", "new"))
+
+    def yaml_lines(config: Mapping[str, object]) -> list[str]:
+        return formats.to_yaml(config, sort=True).splitlines(keepends=True) if config else []
+
+    return "".join(difflib.unified_diff(yaml_lines(before), yaml_lines(after), "stored", "new"))
 
 
 def _offer_settings(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[CompletionItem]:
-    """Offers `name=` for each cluster-wide setting, with its meaning."""
-    rows = {row.name: row.meaning for row in settings_table.TABLE if row.name != "postgresql"}
-    rows |= {f"postgresql.{key.name}": key.meaning for key in postgresql_section.TABLE if key.scope != "L"}
-    return [CompletionItem(f"{name}=", help=meaning) for name, meaning in rows.items() if name.startswith(incomplete)]
+    """Offers `name=` for each cluster-wide setting, with its meaning. Keys with the scope L belong in the local file."""
+    meanings = {row.name: row.meaning for row in settings_table.TABLE if row.name != "postgresql"}
+    meanings |= {f"postgresql.{key.name}": key.meaning for key in postgresql_section.TABLE if key.scope != "L"}
+    return [CompletionItem(f"{name}=", help=meaning) for name, meaning in meanings.items() if name.startswith(incomplete)]
 
 
 def _offer_parameters(_ctx: click.Context, _: click.Parameter, incomplete: str) -> list[str]:
@@ -143,19 +151,23 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     """
     edits |= {name: _read_document(context, edits[name]) if edits[name] else None for name in ("replace", "apply")}
     context.require_dcs()
-    found = context.read_cluster(cluster)
-    if found.config is None and edits["replace"] is None:
-        raise PgctlError(f"{found.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
-    stored = found.config or {}
-    text = _open_editor(stored) if all(edit in (None, ()) for edit in edits.values()) else None
+    current = context.read_cluster(cluster)
+    if current.config is None and edits["replace"] is None:
+        raise PgctlError(f"{current.scope} has no settings in the DCS", hint="Write them all with --replace FILE.")
+    stored = current.config or {}
+    has_edit_options = any(edit not in (None, ()) for edit in edits.values())
+    editor_text = None if has_edit_options else _open_editor(stored)
     try:
-        changed = apply_edits(stored, **edits) if text is None else document(context, text, "the edited text")
-        kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
-        permitted = config_owners.permitted_document(found.config, settings_document.plain_numbers(changed), kind)
-        return _store(context, found, permitted, quiet, force)
+        if editor_text is None:
+            changed = apply_edits(stored, **edits)
+        else:
+            changed = parse_settings(context, editor_text, "the edited text")
+        change_kind = Change.EDIT if edits["replace"] is None else Change.REPLACEMENT
+        permitted = config_owners.permitted_document(current.config, settings_document.plain_numbers(changed), change_kind)
+        return _check_and_store(context, current, permitted, quiet, force)
     except PgctlError as error:
-        if text is not None:
-            error.hint = f"{error.hint} Your text is kept in {_keep(text)}.".strip()
+        if editor_text is not None:
+            error.hint = f"{error.hint} Your text is kept in {_save_to_temporary_file(editor_text)}.".strip()
         raise
 
 
@@ -169,7 +181,7 @@ def _open_editor(stored: Mapping[str, object]) -> str:
     return text if edited is None else edited
 
 
-def _keep(text: str) -> str:
+def _save_to_temporary_file(text: str) -> str:
     with tempfile.NamedTemporaryFile("w", encoding="utf-8", prefix="pgctl-config-", suffix=".yaml", delete=False) as file:
         file.write(text)
     return file.name
@@ -197,16 +209,19 @@ def apply_edits(
 
 def _read_document(context: CommandContext, path: str) -> dict[str, object]:
     text = options.read_file(path)
-    return document(context, text, "stdin" if path == "-" else path)
+    return parse_settings(context, text, "stdin" if path == "-" else path)
 
 
-def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, object], quiet: bool, force: bool) -> ExitCode:
+def _check_and_store(
+    context: CommandContext, cluster: Cluster, changed: Mapping[str, object], quiet: bool, force: bool
+) -> ExitCode:
+    """Checks the changed settings, shows the difference, asks for confirmation, stores them, and prints the result."""
     stored = cluster.config or {}
     if merge.equal_as_text(stored, changed):
         return context.print_output(render(cluster, changed, ParameterCheck((), {}), changed=False))
     context.store(cluster.scope).config_text(changed)  # refuses oversized settings before the diff
-    checked = settings_operations.check_parameters(context, cluster, stored, changed)
-    errors = (*new_errors(stored, changed), *_blocked_writes(cluster, changed), *checked.rejected)
+    parameter_check = settings_operations.check_parameters(context, cluster, stored, changed)
+    errors = (*new_errors(stored, changed), *_errors_that_block_writes(cluster, changed), *parameter_check.rejected)
     if not quiet and context.output_format is Format.PRETTY:
         context.print_message(diff(stored, changed).rstrip("\n"))
     if errors and not force:
@@ -214,8 +229,8 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
             "nothing was stored", detail="; ".join(errors), hint="Correct it, or use --force to store it anyway."
         )
     context.warn(*errors)
-    for each, members in checked.overridden.items():
-        context.warn(f"{each.name} is overridden on {show_list(members)}: {each.reason}")
+    for override, members in parameter_check.overridden.items():
+        context.warn(f"{override.name} is overridden on {show_list(members)}: {override.reason}")
     if not force:
         prompt.confirm("Store these settings?", "Use --yes to go ahead without confirmation.")
     store = context.store(cluster.scope)
@@ -226,20 +241,24 @@ def _store(context: CommandContext, cluster: Cluster, changed: Mapping[str, obje
             hint="Run the command again: it starts from the settings as they are now.",
         )
     context.sent_requests.append("the change of the settings")
-    if not checked.rejected:  # a value that a server rejects never becomes pending
-        settings_operations.await_pending_restarts(context, cluster, checked.restarts)
-    elif any(checked.restarts.values()):
+    if not parameter_check.rejected:  # a value that a server rejects never becomes pending
+        settings_operations.await_pending_restarts(context, cluster, parameter_check.restarts)
+    elif any(parameter_check.restarts.values()):
         context.warn("pending restarts were not awaited, because a value is rejected: check `pgctl list` before you restart")
-    return context.print_output(render(cluster, changed, checked, changed=True))
+    return context.print_output(render(cluster, changed, parameter_check, changed=True))
 
 
-def render(cluster: Cluster, config: Mapping[str, object], checked: ParameterCheck, *, changed: bool) -> CommandOutput:
+def render(
+    cluster: Cluster, config: Mapping[str, object], parameter_check: ParameterCheck, *, changed: bool
+) -> CommandOutput:
     """Returns the result. In `needs_restart`, null stands for a member that did not say whether it needs a restart."""
-    restarts = checked.restarts
+    restarts = parameter_check.restarts
     line = " ".join(("Stored.", *_describe_restarts(cluster.scope, restarts))) if changed else "Not changed"
-    all_need_restart = bool(restarts) and all(restarts.values())  # their reports were awaited
+    all_need_restart = bool(restarts) and all(restarts.values())  # then the command has waited for every member
     needs_restart = {member: names for member, names in restarts.items() if names != ()}
-    overridden = [{**each._asdict(), "members": list(members)} for each, members in checked.overridden.items()]
+    overridden = [
+        {**override._asdict(), "members": list(members)} for override, members in parameter_check.overridden.items()
+    ]
     value = {"cluster": cluster.scope, "changed": changed, "config": config}
     return CommandOutput(
         (line, _NOT_AWAITED) if changed and not all_need_restart else (line,),

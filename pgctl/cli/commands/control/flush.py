@@ -32,40 +32,43 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
     ends when the agent has confirmed that, and fails if it is too late. `switchover` also withdraws a failover. `restart`
     and `reinit` apply to the named members, by default to all.
     """
-    what = words[-1] if words else ""
-    if what not in choices.FLUSHABLE:
+    request_kind = words[-1] if words else ""
+    if request_kind not in choices.FLUSHABLE:
         raise UsageError(
             "the last word must be restart, switchover or reinit",
             hint=f"Such as `{' '.join(('pgctl flush', *words))} restart`.",
         )
     cluster, names = target.read_target(context, words[:-1])
-    if what == "switchover":
+    if request_kind == "switchover":
         results = [_cancel_switchover(context, cluster)]
-    elif what == "restart":
+    elif request_kind == "restart":
         results = _cancel_restarts(context, target.select_members(cluster, names, role), force)
     else:
-        what = "reinitialization"
+        request_kind = "reinitialization"
         context.sent_requests.append("withdrawal of the reinitialization")
         members = target.select_members(cluster, names, role)
-        results = list(map(_explain, member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)))
-    return context.print_output(member_operations.render([_with_sentence(result, what) for result in results]))
+        results = list(
+            map(_interpret_answer, member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None))
+        )
+    return context.print_output(member_operations.render([_with_sentence(result, request_kind) for result in results]))
 
 
-def _with_sentence(result: MemberResult, what: str) -> MemberResult:
-    subject = f"{what} of {result.member}"
+def _with_sentence(result: MemberResult, request_kind: str) -> MemberResult:
+    """Returns the result with the sentence that people read. `request_kind` is a noun such as "restart"."""
+    subject = f"{request_kind} of {result.member}"
     if result.answer is ApiAnswer.WITHDRAWN:
         return result._replace(sentence=f"The {subject} was withdrawn.")
-    how = "" if result.status is not None else " in the DCS itself, because no agent answered"
+    dcs_note = "" if result.status is not None else " in the DCS itself, because no agent answered"
     sentences = {
-        RequestOutcome.DONE: f"The scheduled {subject} was cancelled{how}.",
-        RequestOutcome.ALREADY: f"No {subject} is {'requested' if what == 'reinitialization' else 'scheduled'}.",
+        RequestOutcome.DONE: f"The scheduled {subject} was cancelled{dcs_note}.",
+        RequestOutcome.ALREADY: f"No {subject} is {'requested' if request_kind == 'reinitialization' else 'scheduled'}.",
         RequestOutcome.REFUSED: f"The {subject} was not withdrawn: {result.text}.",
         RequestOutcome.UNKNOWN: f"The {subject} may still happen: {result.text}. See `pgctl status`.",
     }
     return result._replace(sentence=sentences.get(result.outcome, ""))
 
 
-def _explain(result: MemberResult) -> MemberResult:
+def _interpret_answer(result: MemberResult) -> MemberResult:
     """Rewords an agent's answer. 404 is a success, because nothing is requested any more."""
     if result.status == 404:
         return result._replace(outcome=RequestOutcome.ALREADY)
@@ -79,20 +82,28 @@ def _explain(result: MemberResult) -> MemberResult:
 
 
 def _cancel_restarts(context: CommandContext, members: Sequence[Member], force: bool) -> list[MemberResult]:
-    """Asks every member, because its key does not show a restart that waits. patronictl asks only for scheduled ones."""
+    """Withdraws the members' restarts, and returns a result for each.
+
+    Every member is asked, because its key shows only a scheduled restart, and not one that is being prepared. Under the name
+    `patronictl`, only the members with a scheduled restart are asked.
+    """
     scheduled = [member for member in members if member.scheduled_restart is not None]
     if scheduled and not force:
         prompt.confirm(f"Cancel the scheduled restart of {', '.join(member.name for member in scheduled)}?")
     context.sent_requests.append("cancelling of restarts")
     sent = member_operations.send(context, scheduled if context.is_patronictl else members, operations.CANCEL_RESTART, None)
-    answers = {result.member: _explain(result) for result in sent}
-    others = [member for member in members if member not in scheduled]
-    results = [_of_unscheduled(context, member, answers.get(member.name)) for member in others]
+    answers = {result.member: _interpret_answer(result) for result in sent}
+    unscheduled = [member for member in members if member not in scheduled]
+    results = [_result_without_schedule(context, member, answers.get(member.name)) for member in unscheduled]
     return [*results, *(answers[member.name] for member in scheduled)]
 
 
-def _of_unscheduled(context: CommandContext, member: Member, answer: MemberResult | None) -> MemberResult:
-    """Returns the result for a member whose key has no scheduled restart. That stands unless its agent knows better."""
+def _result_without_schedule(context: CommandContext, member: Member, answer: MemberResult | None) -> MemberResult:
+    """Returns the result for a member whose key shows no scheduled restart.
+
+    It is "no restart is scheduled", unless the agent has withdrawn a restart (200) or says that it is too late (409). If the
+    member is restarting, a failure of the request is reported too.
+    """
     if answer is not None and answer.status in (200, 409):
         return answer
     if answer is not None and member.state == State.RESTARTING:
@@ -108,27 +119,31 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
     pair = cluster.settings.pair
     if pair is not None and pair.step is Step.HANDED_OVER and cluster.failover_request is None:
         return MemberResult(scope, RequestOutcome.REFUSED, f"it is too late: {scope} has handed over to {pair.partner}")
-    to_partner = pair is not None and bool(pair.stopping)
-    if cluster.failover_request is None and not to_partner:
+    is_to_partner = pair is not None and bool(pair.stopping)
+    if cluster.failover_request is None and not is_to_partner:
         if pair is not None and not pair.is_primary:
             context.warn(f"a switchover from {pair.partner} to {scope} can be withdrawn only on a member of {pair.partner}")
         return MemberResult(scope, RequestOutcome.ALREADY, "no switchover is scheduled")
-    if (why := request_conflicts.against_withdrawal(cluster, context.local_time())) is not None:
-        return MemberResult(scope, RequestOutcome.REFUSED, why)
-    is_under_way = to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
+    if (refusal := request_conflicts.against_withdrawal(cluster, context.local_time())) is not None:
+        return MemberResult(scope, RequestOutcome.REFUSED, refusal)
+    is_under_way = is_to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
     context.sent_requests.append(f"cancelling of the switchover of {scope}")
-    answered = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
+    answer = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
     # Patroni and earlier releases know only of scheduled requests, and delete one without regard to its progress.
-    if answered is not None and is_under_way and answered.status == 200 and answered.answer is not ApiAnswer.WITHDRAWN:
-        return MemberResult(scope, RequestOutcome.UNKNOWN, request_conflicts.UNCONFIRMED)
-    if answered is not None and not (is_under_way and answered.status == 404):
-        return _explain(answered)._replace(member=scope)
-    if to_partner:
+    if answer is not None:
+        is_deleted_unconfirmed = is_under_way and answer.status == 200 and answer.answer is not ApiAnswer.WITHDRAWN
+        is_overlooked = is_under_way and answer.status == 404
+        if is_deleted_unconfirmed:
+            return MemberResult(scope, RequestOutcome.UNKNOWN, request_conflicts.UNCONFIRMED)
+        if not is_overlooked:
+            return _interpret_answer(answer)._replace(member=scope)
+    if is_to_partner:
         return MemberResult(scope, RequestOutcome.UNKNOWN, "the leader's agent has not withdrawn it")
     return _delete_request(context, cluster, is_under_way=is_under_way)
 
 
 def _delete_request(context: CommandContext, cluster: Cluster, *, is_under_way: bool) -> MemberResult:
+    """Deletes the request from the DCS itself. If the switchover is under way, it may still happen."""
     store = context.store(cluster.scope)
     written = store.write_failover_request(None, expect=cluster.revision("failover"), budget=context.budget())
     if isinstance(written, Rejected):

@@ -19,8 +19,8 @@ from pgctl.rest import operations, schema
 from pgctl.rest.client import CallResult
 from pgctl.rest.operations import Forget
 
-_ASK_WITHIN = 3.0
-_AFTER_LEASE = 10.0
+_ANSWER_TIMEOUT = 3.0
+_KEY_EXPIRY_MARGIN = 10.0
 """Seconds beyond the `ttl` within which every DCS deletes a member's key."""
 
 
@@ -34,19 +34,21 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     agent and its server first: the command refuses a member that still runs. It ends when the leader keeps nothing for
     the member any more.
     """
-    etcd = context.own_etcd
+    etcd_options = context.own_etcd
     etcd_hosts = own_hosts.etcd_hosts()
-    witnesses = etcd_hosts.names(context, etcd) & set(words[-1:]) if etcd else set()
-    cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | witnesses)
-    if etcd and names and witnesses.issuperset(names) and witnesses.isdisjoint(known_names(cluster, words)):
-        return _remove_from_etcd(context, etcd, names[0], force)
+    # The last word may name a host that runs only etcd, and so is not a member of the cluster.
+    named_etcd_members = etcd_hosts.names(context, etcd_options) & set(words[-1:]) if etcd_options else set()
+    cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | named_etcd_members)
+    names_only_etcd_members = bool(names) and named_etcd_members.issuperset(names)
+    if etcd_options and names_only_etcd_members and named_etcd_members.isdisjoint(known_names(cluster, words)):
+        return _remove_from_etcd(context, etcd_options, names[0], force)
     names = tuple(dict.fromkeys(names))
     check_names(cluster, names)
-    if reasons := signs_of_life(cluster, names, _ask(context, cluster)):
-        program = agent_advice.describe_units(cluster, min(reasons))
+    if signs_by_member := signs_of_life(cluster, names, _ask_all_for_status(context, cluster)):
+        program = agent_advice.describe_units(cluster, min(signs_by_member))
         raise RequestRefused(
-            f"{', '.join(reasons)} cannot be forgotten while it runs",
-            detail="; ".join(reasons.values()),
+            f"{', '.join(signs_by_member)} cannot be forgotten while it runs",
+            detail="; ".join(signs_by_member.values()),
             hint=f"Stop {program} on its host, and its server, to remove it permanently.",
         )
     listed = ", ".join(names)
@@ -54,11 +56,10 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
         forecast.confirm(context, cluster, f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?")
     results = run(context, cluster, names)
     code = context.print_output(member_operations.render(results))
-    own_hosts.forget_proxies(
-        context, cluster, [result.member for result in results if result.outcome is RequestOutcome.DONE]
-    )
-    for result in results:
-        if etcd and result.outcome is RequestOutcome.DONE and (line := etcd_hosts.remove(context, etcd, result.member)):
+    forgotten = [result.member for result in results if result.outcome is RequestOutcome.DONE]
+    own_hosts.forget_proxies(context, cluster, forgotten)
+    for name in forgotten:
+        if etcd_options and (line := etcd_hosts.remove(context, etcd_options, name)):
             context.print_message(line)
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is forgotten: correct its tag replicatefrom")
@@ -67,28 +68,31 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
 
 def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list[MemberResult]:
     """Has the leader forget these members, once their keys are gone. Raises RequestRefused."""
-    _await_keys(context, cluster, names)
+    _await_expiry_of_keys(context, cluster, names)
     context.sent_requests.append(f"forgetting of {', '.join(names)}")
     leader = cluster.leader_member
     assert leader is not None
     results = []
     for name in names:
-        within = cluster.settings.ttl + _ASK_WITHIN
-        answer = member_operations.call(context, leader, operations.FORGET, Forget(name), within)
+        timeout = cluster.settings.ttl + _ANSWER_TIMEOUT
+        answer = member_operations.call(context, leader, operations.FORGET, Forget(name), timeout)
         results.append(explain_result(name, answer))
     return results
 
 
-def _remove_from_etcd(context: CommandContext, etcd: Mapping[str, object], name: str, force: bool) -> ExitCode:
+def _remove_from_etcd(context: CommandContext, etcd_options: Mapping[str, object], name: str, force: bool) -> ExitCode:
     """Removes a host that is only an etcd member: a witness, or a member that was forgotten while its etcd ran."""
     if not force:
         prompt.confirm(f"Remove {name} from etcd?")
-    context.print_message(own_hosts.etcd_hosts().remove(context, etcd, name) or "")
+    context.print_message(own_hosts.etcd_hosts().remove(context, etcd_options, name) or "")
     return ExitCode.DONE
 
 
 def known_names(cluster: Cluster, words: Sequence[str]) -> frozenset[str]:
-    """Returns the names of current and former members, and the `words` whose slot is retained. A slot's name may differ."""
+    """Returns the names for which the cluster keeps anything: a member's key, a place in the proxies, a drain or a slot.
+
+    A member's name cannot be derived from that of its slot. So slots are looked up only for the `words` that the user typed.
+    """
     slots = cluster.status.retain_slots
     proxy = cluster.settings.proxy
     with_slot = (word for word in words if slot_name(word) in slots)
@@ -115,45 +119,47 @@ def check_names(cluster: Cluster, names: Sequence[str]) -> None:
         raise RequestRefused("no slot is dropped in maintenance mode", hint="Use `pgctl resume` first.")
 
 
-def _ask(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
+def _ask_all_for_status(context: CommandContext, cluster: Cluster) -> Sequence[CallResult]:
     """Asks all members for their status, including those to forget."""
     members = [member for member in membership.with_silent(cluster) if member.api_url]
     calls = [member_operations.get_call(member, schema.STATUS) for member in members]
-    return context.client.call_all(calls, budget=context.budget(_ASK_WITHIN))
+    return context.client.call_all(calls, budget=context.budget(_ANSWER_TIMEOUT))
 
 
 def signs_of_life(cluster: Cluster, names: Sequence[str], answers: Sequence[CallResult]) -> Mapping[str, str]:
     """Returns name → why that member is not gone: its agent answers, or its server streams from another member."""
-    found: dict[str, str] = {}
+    signs: dict[str, str] = {}
     for answer in answers:
         if answer.response is None:
             continue
         if answer.call.name in names:
-            found[answer.call.name] = f"the agent of {answer.call.name} answers at {answer.call.api_url}"
+            signs[answer.call.name] = f"the agent of {answer.call.name} answers at {answer.call.api_url}"
             continue
         for sender in report_document.read(answer.document).replication or ():
             name = sender.application_name
             if name and name in names:
-                found.setdefault(name, f"the server of {name} streams from {answer.call.name}")
-    return found
+                signs.setdefault(name, f"the server of {name} streams from {answer.call.name}")
+    return signs
 
 
-def _await_keys(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
+def _await_expiry_of_keys(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
     """Waits until the members' keys expire with their leases, which proves that no agent renews them.
 
     Raises RequestRefused if a key stays.
     """
 
-    def left(cluster: Cluster) -> str:
+    def names_with_key(cluster: Cluster) -> str:
         return ", ".join(name for name in names if cluster.member(name) is not None)
 
-    if there := left(cluster):
-        context.print_message(f"waiting for the lease of {there} to end, {cluster.settings.ttl:.0f} s at most")
-        deadline = context.deadline(cluster.settings.ttl + _AFTER_LEASE)
-        there = left(context.read_until(cluster.scope, deadline, lambda now: not left(now), 1.0))
-    if there:
+    if remaining := names_with_key(cluster):
+        context.print_message(f"waiting for the lease of {remaining} to end, {cluster.settings.ttl:.0f} s at most")
+        deadline = context.deadline(cluster.settings.ttl + _KEY_EXPIRY_MARGIN)
+        remaining = names_with_key(
+            context.read_until(cluster.scope, deadline, lambda latest: not names_with_key(latest), 1.0)
+        )
+    if remaining:
         raise RequestRefused(
-            f"nothing was forgotten: {there} is unreachable, and its key is still in the DCS",
+            f"nothing was forgotten: {remaining} is unreachable, and its key is still in the DCS",
             hint="It ends with the lease, unless an agent renews it: stop that one, or in Kubernetes delete its pod.",
         )
 
@@ -169,6 +175,6 @@ def explain_result(name: str, result: MemberResult) -> MemberResult:
 
 
 def followers(cluster: Cluster, names: Sequence[str]) -> tuple[str, ...]:
-    """Members that are tagged to replicate from one that is gone."""
+    """Returns the remaining members whose tag `replicatefrom` names one of the forgotten members."""
     staying = [member for member in cluster.members if member.name not in names]
     return tuple(member.name for member in staying if member.tags.replicatefrom in names)

@@ -1,4 +1,4 @@
-"""`pgctl notify --test`: try the way by which alerts reach a person."""
+"""`pgctl notify --test`: send a test alert, to see whether alerts reach a person."""
 
 import click
 
@@ -9,7 +9,7 @@ from pgctl.cli.output import formats
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 from pgctl.rest import operations
 
-_WITHIN = 20.0
+_SEND_TIMEOUT = 20.0
 
 
 @options.command("notify")
@@ -25,16 +25,20 @@ def notify(context: CommandContext, cluster: str | None, test: bool) -> ExitCode
     """
     if not test:
         raise UsageError("the agents send alerts by themselves", hint="Add --test to have one sent now.")
-    found = context.read_cluster(cluster)
-    if found.settings.notify is None:
+    current = context.read_cluster(cluster)
+    if current.settings.notify is None:
         hint = "Name a webhook: pgctl edit-config -s notify.url=https://..., or a program: -s notify.command=/path"
-        raise PgctlError(f"{found.scope} has no setting `notify`", hint=hint)
-    statuses = member_operations.ask_cluster(context, found)
-    able = [each for each in found.members if each.name in statuses and statuses[each.name].report.is_from_pgctl]
-    if not able:
-        raise PgctlError(f"no agent of pgctl answers in {found.scope}", hint="`pgctl doctor` says why.")
-    sender = min(able, key=lambda member: member.name)  # as for a real alert
-    failed = f"{sender.name} could not send the alert"
-    answers = context.client.ask(sender, operations.NOTIFY, None, budget=context.budget(_WITHIN), otherwise=failed).answers
-    value = {"cluster": found.scope, "action": "notify", "result": "done", "member": sender.name, "answers": list(answers)}
+        raise PgctlError(f"{current.scope} has no setting `notify`", hint=hint)
+    statuses = member_operations.ask_cluster(context, current)
+    senders = [
+        member for member in current.members if member.name in statuses and statuses[member.name].report.is_from_pgctl
+    ]
+    if not senders:
+        raise PgctlError(f"no agent of pgctl answers in {current.scope}", hint="`pgctl doctor` says why.")
+    sender = min(senders, key=lambda member: member.name)  # this member would send a real alert too
+    failure_message = f"{sender.name} could not send the alert"
+    answers = context.client.ask(
+        sender, operations.NOTIFY, None, budget=context.budget(_SEND_TIMEOUT), otherwise=failure_message
+    ).answers
+    value = {"cluster": current.scope, "action": "notify", "result": "done", "member": sender.name, "answers": list(answers)}
     return context.print_output(formats.single_result("; ".join((f"{sender.name} has sent a test alert", *answers)), value))

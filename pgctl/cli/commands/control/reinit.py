@@ -1,6 +1,6 @@
 """`pgctl reinit`: replace a member's data by a new clone."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -30,17 +30,24 @@ from pgctl.rest.operations import Reinitialize
 _NO_PLAN = "its agent does not say that it can keep them"
 
 
-class Plans(NamedTuple):
-    """What the members have found by measuring their disks and the source. Each mapping has a reason by member name."""
+class ClonePlans(NamedTuple):
+    """This is what the members would do with their present data, after measuring their disks and the source.
+
+    Each mapping gives a reason by member name.
+    """
 
     refusals: dict[str, str]
+    """These members cannot be cloned."""
     data_go_first: dict[str, str]
+    """These members must delete their data before the clone begins."""
     unknown: dict[str, str]
+    """These members have not sent a plan."""
     set_aside: set[str]
+    """These members keep their former data after the clone, because it may hold commits that no other member has."""
 
     @property
     def at_risk(self) -> dict[str, str]:
-        """An agent without a plan may be Patroni, which always deletes first."""
+        """The members that may delete their data first. One without a plan may run Patroni, which always does."""
         return self.unknown | self.data_go_first
 
 
@@ -57,7 +64,7 @@ class Reinitialization(Step[list[MemberResult]]):
 
     members: Sequence[Member]
     body: Reinitialize
-    plans: Plans
+    plans: ClonePlans
 
     def titles(self) -> tuple[str, str]:
         return f"reinitialization of {', '.join(member.name for member in self.members)}", ""
@@ -66,13 +73,13 @@ class Reinitialization(Step[list[MemberResult]]):
         return *(member.name for member in self.members), "reinit"
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        """A member may delete its data first only if it has planned that, and the operator was told."""
-        bodies = (self.body._replace(keep_data=each.name not in self.plans.data_go_first) for each in self.members)
-        calls = [
-            ApiCall.for_operation(each, operations.REINITIALIZE, body)
-            for each, body in zip(self.members, bodies, strict=True)
-        ]
-        return [member_operations.read_answer(each) for each in context.client.call_all(calls, budget=context.budget(35.0))]
+        """Sends the requests. A member may delete its data first only if it has planned that, and the user was told."""
+        calls = []
+        for member in self.members:
+            body = self.body._replace(keep_data=member.name not in self.plans.data_go_first)
+            calls.append(ApiCall.for_operation(member, operations.REINITIALIZE, body))
+        answers = context.client.call_all(calls, budget=context.budget(35.0))
+        return [member_operations.read_answer(answer) for answer in answers]
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)
@@ -108,8 +115,7 @@ def reinit(
     """
     cluster, names = target.read_target(context, words)
     members = select_members(cluster, names)
-    listed = ", ".join(member.name for member in members)
-    body = Reinitialize(force, from_leader, accept_data_loss)
+    body = Reinitialize(force=force, from_leader=from_leader, accept_data_loss=accept_data_loss)
     plans = _ask_for_plans(context, members, body)
     refusals = {name: f"cannot be cloned: {reason}" for name, reason in plans.refusals.items()}
     if dry_run:
@@ -122,28 +128,48 @@ def reinit(
         raise PgctlError(
             "the reinitialization is not possible, and nothing was changed", detail=detail, hint=clone_plan.HINT
         )
-    risks = [_risk(cluster, member) for member in members if accept_data_loss]
-    steps = {
-        str(each.name): reinit_step(each.name, plans.at_risk.get(each.name), sets_aside=each.name in plans.set_aside)
-        for each in members
-    }
-    if force:
-        context.print_message(*(steps[name] for name in (*plans.data_go_first, *sorted(plans.set_aside))), *risks)
-    else:
-        forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps.values(), *risks)
+    _announce_or_confirm(context, cluster, members, body, plans)
     before = _read_before(context, members) if wait else {}
     results = Runner(context, cluster).take(Reinitialization(members, body, plans))
     if wait:
-        started = [
-            member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
-        ]
-        final = jobs.follow(
-            context, cluster, started, lambda now, explained: judge_progress(before[now.name], now, explained)
-        )
-        ended = _await_streams(context, cluster, [final.get(result.member, result) for result in results])
-        worded = [each.with_sentence_if(RequestOutcome.DONE, f"{each.member} {each.text}.") for each in ended]
-        return context.print_output(member_operations.render(worded))
-    return context.print_output(member_operations.render([_only_started(result) for result in results]))
+        return context.print_output(member_operations.render(_await_clones(context, cluster, members, results, before)))
+    return context.print_output(member_operations.render([_word_as_started(result) for result in results]))
+
+
+def _announce_or_confirm(
+    context: CommandContext, cluster: Cluster, members: Sequence[Member], body: Reinitialize, plans: ClonePlans
+) -> None:
+    """Says what happens to each member's data, and asks. With --force it only prints what the user may not expect."""
+    risks = [_describe_possible_loss(cluster, member) for member in members] if body.accept_data_loss else []
+    steps = {
+        str(member.name): reinit_step(member.name, plans.at_risk.get(member.name), sets_aside=member.name in plans.set_aside)
+        for member in members
+    }
+    if body.force:
+        context.print_message(*(steps[name] for name in (*plans.data_go_first, *sorted(plans.set_aside))), *risks)
+    else:
+        listed = ", ".join(member.name for member in members)
+        forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps.values(), *risks)
+
+
+def _await_clones(
+    context: CommandContext,
+    cluster: Cluster,
+    members: Sequence[Member],
+    results: Sequence[MemberResult],
+    before: Mapping[str, StateBefore],
+) -> list[MemberResult]:
+    """Follows the clones of the members that have accepted the request, and returns each member's final result."""
+    started = [
+        member for member, result in zip(members, results, strict=True) if result.outcome in member_operations.SUCCESSFUL
+    ]
+
+    def progress(status: PeerStatus, explanation: Explanation) -> JobState:
+        return judge_progress(before[status.name], status, explanation)
+
+    job_results = jobs.follow(context, cluster, started, progress)
+    final_results = _await_streams(context, cluster, [job_results.get(result.member, result) for result in results])
+    return [result.with_sentence_if(RequestOutcome.DONE, f"{result.member} {result.text}.") for result in final_results]
 
 
 def _await_streams(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> list[MemberResult]:
@@ -151,23 +177,23 @@ def _await_streams(context: CommandContext, before: Cluster, results: Sequence[M
     cloned = [result.member for result in results if result.outcome is RequestOutcome.DONE]
     if not cloned:
         return list(results)
-    unseen = outcome.await_service(context, before, cloned)
-    now = context.read_cluster(before.scope) if unseen is None else before
+    what_is_missing = outcome.await_service(context, before, cloned)
+    latest = context.read_cluster(before.scope) if what_is_missing is None else before
 
-    def completed(result: MemberResult) -> MemberResult:
-        if unseen is not None:
-            text = f"has a new clone, but {unseen}"
+    def with_stream_state(result: MemberResult) -> MemberResult:
+        if what_is_missing is not None:
+            text = f"has a new clone, but {what_is_missing}"
             return MemberResult(result.member, RequestOutcome.UNKNOWN, text, sentence=f"{result.member} {text}.")
-        return result._replace(text=f"{result.text} and streams") if is_streaming(now.member(result.member)) else result
+        return result._replace(text=f"{result.text} and streams") if is_streaming(latest.member(result.member)) else result
 
-    return [completed(result) if result.member in cloned else result for result in results]
+    return [with_stream_state(result) if result.member in cloned else result for result in results]
 
 
-def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Reinitialize) -> Plans:
+def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Reinitialize) -> ClonePlans:
     """Asks what the request would do with each member's data. Measuring may take long, so only live agents are asked."""
     statuses = member_operations.ask_status(context, members)
     alive = [member for member, status in zip(members, statuses, strict=True) if status.answered]
-    plans = Plans({}, {}, {member.name: _NO_PLAN for member in members}, set())
+    plans = ClonePlans(refusals={}, data_go_first={}, unknown={member.name: _NO_PLAN for member in members}, set_aside=set())
     for result in member_operations.send(context, alive, operations.PLAN_CLONE, body):
         if plan := result.read(operations.PLAN_CLONE):
             del plans.unknown[result.member]
@@ -180,7 +206,7 @@ def _ask_for_plans(context: CommandContext, members: Sequence[Member], body: Rei
     return plans
 
 
-def _risk(cluster: Cluster, member: Member) -> str:
+def _describe_possible_loss(cluster: Cluster, member: Member) -> str:
     """Says what --accept-data-loss may lose on this member."""
     if cluster.synchronous and cluster.sync.lists(member.name):
         return (
@@ -213,8 +239,8 @@ def select_members(cluster: Cluster, names: Sequence[str]) -> tuple[Member, ...]
     members = target.select_members(cluster, names)
     if any(member.name == cluster.leader_name for member in members):
         has_candidate = any(
-            each.name != cluster.leader_name and each.state == State.RUNNING and not each.tags.nofailover
-            for each in cluster.members
+            member.name != cluster.leader_name and member.state == State.RUNNING and not member.tags.nofailover
+            for member in cluster.members
         )
         hint = "Use `pgctl switchover` first." if has_candidate else "No standby could take over from it."
         raise PgctlError(f"{cluster.leader_name} is the leader: its data cannot be deleted", hint=hint)
@@ -228,16 +254,19 @@ def explain_result(result: MemberResult) -> MemberResult:
     return result
 
 
-def _only_started(result: MemberResult) -> MemberResult:
+def _word_as_started(result: MemberResult) -> MemberResult:
     """Reports to people that the clone has only started, as it may still fail. For programs the request is `done`."""
     sentence = f"The reinitialization of {result.member} has started. With --wait the command reports how it ends."
     return result.with_sentence_if(RequestOutcome.DONE, sentence)
 
 
-def judge_progress(before: StateBefore, now: PeerStatus, explanation: Explanation) -> JobState:
-    """Returns a member's progress. While the server from before the request runs, nothing has begun."""
-    if not now.answered:
-        return RequestOutcome.UNKNOWN, f"is unreachable ({now.problem})" if now.problem else "is unreachable"
+def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explanation) -> JobState:
+    """Returns how far a member's reinitialization has got, by comparing its present status with that before the request.
+
+    While the server from before the request still runs, nothing has begun.
+    """
+    if not status.answered:
+        return RequestOutcome.UNKNOWN, f"is unreachable ({status.problem})" if status.problem else "is unreachable"
     if (job := member_operations.describe_job(explanation)) is not None:
         return RequestOutcome.STARTED, job
     attempt = _last_attempt(explanation)
@@ -249,14 +278,14 @@ def judge_progress(before: StateBefore, now: PeerStatus, explanation: Explanatio
             return RequestOutcome.FAILED, failure or attempt.failed
     if explanation.withheld:
         return RequestOutcome.STARTED, f"waits, because {explanation.withheld}"
-    if now.patroni and is_failed_start(now.state):
-        return RequestOutcome.FAILED, f"its server {state_phrase(now.state)}"
-    if now.patroni and now.state == State.STARTING:  # it says the same while it tries again and again
-        return RequestOutcome.UNKNOWN, now.state
-    if now.state != "running":
-        failed = failure and now.state != "creating replica"
-        return (RequestOutcome.FAILED, failure) if failed else (RequestOutcome.STARTED, now.state)
-    if now.report.postmaster_start_time != before.status.report.postmaster_start_time:
+    if status.patroni and is_failed_start(status.state):
+        return RequestOutcome.FAILED, f"its server {state_phrase(status.state)}"
+    if status.patroni and status.state == State.STARTING:  # Patroni also reports this while it retries a failing start
+        return RequestOutcome.UNKNOWN, status.state
+    if status.state != "running":
+        has_failed = failure and status.state != "creating replica"
+        return (RequestOutcome.FAILED, failure) if has_failed else (RequestOutcome.STARTED, status.state)
+    if status.report.postmaster_start_time != before.status.report.postmaster_start_time:
         return RequestOutcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed
         return RequestOutcome.FAILED, f"{failure}; its data is as it was"

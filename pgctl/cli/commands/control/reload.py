@@ -30,12 +30,15 @@ def reload(context: CommandContext, words: tuple[str, ...], role: str, force: bo
 
 
 def explain_result(result: MemberResult) -> MemberResult:
-    """Reports 202 as done. Agents answer 202, or 200 when there is nothing to apply. Patroni reloads a moment later."""
+    """Reports an accepted reload as done, with a sentence for people.
+
+    An agent answers 202, or 200 if there is nothing to apply. Patroni answers before it reloads.
+    """
     if result.outcome not in (RequestOutcome.SCHEDULED, RequestOutcome.DONE):
         return result
     result = result._replace(outcome=RequestOutcome.DONE)
     if result.answer is ApiAnswer.RELOAD_SCHEDULED:
         return result._replace(text="reads its file again now", sentence=f"{result.member} is reloading its configuration.")
-    reloaded = f"{result.member} has reloaded its configuration"
+    sentence = f"{result.member} has reloaded its configuration"
     is_complete = result.answer is ApiAnswer.RELOADED or not result.text
-    return result._replace(sentence=f"{reloaded}." if is_complete else f"{reloaded}: {result.text}.")
+    return result._replace(sentence=f"{sentence}." if is_complete else f"{sentence}: {result.text}.")

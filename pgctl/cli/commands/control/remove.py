@@ -13,7 +13,7 @@ from pgctl.model.overview import pictures
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 
-SENTENCE = "Yes I am aware"
+CONFIRMATION_SENTENCE = "Yes I am aware"
 _QUESTIONS = (
     "Name of the cluster to remove: ",
     'This deletes all of its keys from the DCS. Type "{sentence}": ',
@@ -39,25 +39,28 @@ def remove(context: CommandContext, cluster: str | None, confirm: str | None, co
             raise UsageError("--yes needs the name of the cluster to remove", hint="Write `pgctl remove CLUSTER --yes`.")
         confirm = cluster
     context.require_dcs()
-    found = context.read_cluster(cluster)
+    current = context.read_cluster(cluster)
     if context.output_format is Format.PRETTY:
-        context.print_tables(cluster_view.render((pictures.draw(found),), for_people=watch.is_for_people(context)))
-    check_names(found, *(_ask_names(context, found) if confirm is None else (confirm, confirm_leader)))
-    context.sent_requests.append(f"removal of {found.scope}")
-    count = context.store(found.scope).remove_cluster(budget=context.budget())
-    return context.print_output(render(found, count))
+        context.print_tables(cluster_view.render((pictures.draw(current),), for_people=watch.is_for_people(context)))
+    if confirm is None:
+        confirm, confirm_leader = _ask_names(context, current)
+    check_names(current, confirm, confirm_leader)
+    context.sent_requests.append(f"removal of {current.scope}")
+    key_count = context.store(current.scope).remove_cluster(budget=context.budget())
+    return context.print_output(render(current, key_count))
 
 
 def _ask_names(context: CommandContext, cluster: Cluster) -> tuple[str, str | None]:
     """Asks for the names of the cluster and of its leader."""
-    for_name, for_sentence, for_leader = patronictl.REMOVAL if context.is_patronictl else _QUESTIONS
+    name_question, sentence_question, leader_question = patronictl.REMOVAL if context.is_patronictl else _QUESTIONS
     ask = partial(prompt.ask, hint=_HINT, wraps=not context.is_patronictl)
-    name = ask(for_name)
+    name = ask(name_question)
     if name != cluster.scope:
         return name, None
-    if ask(for_sentence.format(cluster=name, sentence=SENTENCE)) != SENTENCE:
+    if ask(sentence_question.format(cluster=name, sentence=CONFIRMATION_SENTENCE)) != CONFIRMATION_SENTENCE:
         raise PgctlError("nothing was removed: that was not the sentence")
-    return name, ask(for_leader) if cluster.leader else None
+    leader_name = ask(leader_question) if cluster.leader else None
+    return name, leader_name
 
 
 def check_names(cluster: Cluster, name: str, leader: str | None) -> None:
@@ -65,18 +68,18 @@ def check_names(cluster: Cluster, name: str, leader: str | None) -> None:
     if name != cluster.scope:
         raise PgctlError(f'nothing was removed: "{name}" is not the cluster {cluster.scope}')
     if cluster.leader_name is not None and leader != cluster.leader_name:
-        given = f'"{leader}" is not its leader' if leader else "it has a leader, whose name was not given"
+        problem = f'"{leader}" is not its leader' if leader else "it has a leader, whose name was not given"
         raise PgctlError(
-            f"nothing was removed: {given}", hint="Make sure that it is the right cluster, and stop its agents."
+            f"nothing was removed: {problem}", hint="Make sure that it is the right cluster, and stop its agents."
         )
 
 
-def render(cluster: Cluster, count: int) -> CommandOutput:
+def render(cluster: Cluster, key_count: int) -> CommandOutput:
     members = ", ".join(sorted(member.name for member in cluster.members))
     warning = f"the agents of {members} ran a moment ago: they write their keys again unless they are stopped"
     return CommandOutput(
-        (f"Removed {cluster.scope}: {count} keys.",),
-        Table(("Cluster", "Keys"), ((cluster.scope, str(count)),)),
-        {"cluster": cluster.scope, "keys_removed": count},
+        (f"Removed {cluster.scope}: {key_count} keys.",),
+        Table(("Cluster", "Keys"), ((cluster.scope, str(key_count)),)),
+        {"cluster": cluster.scope, "keys_removed": key_count},
         (warning,) if members else (),
     )

@@ -20,6 +20,7 @@ from pgctl.cli.operations.runner import Runner
 from pgctl.cli.output import prompt, times
 from pgctl.cli.output.formats import Format
 from pgctl.model.overview import restarts
+from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 from pgctl.primitives.units import parse_duration
 from pgctl.rest import schema
@@ -48,7 +49,7 @@ def restart(
     verbose: bool,
     everything: bool,
     patterns: Sequence[str],
-    **how: Any,
+    **other_options: Any,
 ) -> ExitCode:
     """Restart the servers, the leader's last.
 
@@ -61,85 +62,100 @@ def restart(
 
     With --all, a cluster that is not fit is skipped and named, and a server that does not start again stops the whole run.
     """
-    at = times.parse(scheduled, context.local_time())
-    wanted = RestartOptions(scheduled_at=at, **how)
-    _check_options(wanted, context.local_time())
-    for_cron = wanted.pending and (wanted.force or prompt.assumes_yes()) and not verbose
-    context.quiet = for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
+    scheduled_at = times.parse(scheduled, context.local_time())
+    restart_options = RestartOptions(scheduled_at=scheduled_at, **other_options)
+    _check_options(restart_options, context.local_time())
+    is_for_cron = restart_options.pending and (restart_options.force or prompt.assumes_yes()) and not verbose
+    context.quiet = is_for_cron and context.output_format is Format.PRETTY and not sys.stdout.isatty()
     if options.is_for_fleet(everything, patterns, words):
-        return _restart_fleet(context, patterns, role, wanted, dry_run=dry_run)
+        return _restart_fleet(context, patterns, role, restart_options, dry_run=dry_run)
     cluster, names = target.read_target(context, words)
-    chosen = {member.name for member in target.select_members(cluster, names, role)}
-    wanted = replace(wanted, leader_only=chosen <= {cluster.leader_name})
+    chosen_names = {member.name for member in target.select_members(cluster, names, role)}
+    restart_options = replace(restart_options, leader_only=chosen_names <= {cluster.leader_name})
     runner = Runner(context, cluster)
-    is_unattended = for_cron and not sys.stdout.isatty()
-    plan = runner.wait(partial(_plan, chosen, wanted, is_unattended), Detail.KEYS if at else Detail.STATUSES)
-    members = plan.members
-    if not members:
-        context.print_message(
-            "No restart is pending." if wanted.pending else f"{cluster.scope} has no member with the role {role}."
-        )
-        if wanted.pending and (held := restarts.held_by_remote_primary(cluster)):
-            context.print_message(f"In {cluster.scope} {held}: {restarts.LOWER_THERE_FIRST}.")
-        context.print_output(member_operations.render((), already_printed=True))
-        if wanted.pending and runner.seen.restarted and not dry_run:
+    is_unattended = is_for_cron and not sys.stdout.isatty()
+    detail = Detail.KEYS if scheduled_at else Detail.STATUSES
+    plan = runner.wait(partial(_plan, chosen_names, restart_options, is_unattended), detail)
+    if not plan.members:
+        _report_nothing_to_restart(context, cluster, role, pending=restart_options.pending)
+        if restart_options.pending and runner.seen.restarted and not dry_run:  # somebody else has restarted servers
             return outcome.confirm(context, plan.before, runner.seen.restarted)
-        return ExitCode.DONE if wanted.pending else ExitCode.FAILED
-    down = {} if at else restart_forecast.down_members(context, runner.seen)
+        return ExitCode.DONE if restart_options.pending else ExitCode.FAILED
+    down_members = {} if scheduled_at else restart_forecast.down_members(context, runner.seen)
     if dry_run:
-        permission.check(context, members, schema.RESTART)
-        context.warn(*restart_forecast.warnings(plan, down))
-        expected = restart_forecast.predict(context, plan, runner.seen, down)
+        permission.check(context, plan.members, schema.RESTART)
+        context.warn(*restart_forecast.warnings(plan, down_members))
+        expected = restart_forecast.predict(context, plan, runner.seen, down_members)
         return context.print_output(forecast.render(cluster.scope, expected))
-    if wanted.force or context.quiet:
-        context.warn(*restart_forecast.warnings(plan, down))
+    if restart_options.force or context.quiet:
+        context.warn(*restart_forecast.warnings(plan, down_members))
     else:
-        restart_forecast.confirm(context, plan, runner.seen, down)
+        restart_forecast.confirm(context, plan, runner.seen, down_members)
     results = plan.run(context, runner)
     output = member_operations.render(results, already_printed=True)
-    if output.code is ExitCode.DONE and at is None:
+    if output.code is ExitCode.DONE and scheduled_at is None:
         output = output._replace(code=rolling_restart.await_service(context, plan.before, results))
     return context.print_output(output)
 
 
-def _plan(chosen: Collection[str], wanted: RestartOptions, is_unattended: bool, seen: Observation) -> Wait | RollingRestart:
-    """Returns the turns of the chosen members, by what they have just answered. Raises as `select_members` does."""
+def _report_nothing_to_restart(context: CommandContext, cluster: Cluster, role: str, *, pending: bool) -> None:
+    context.print_message("No restart is pending." if pending else f"{cluster.scope} has no member with the role {role}.")
+    if pending and (held_limits := restarts.held_by_remote_primary(cluster)):
+        context.print_message(f"In {cluster.scope} {held_limits}: {restarts.LOWER_THERE_FIRST}.")
+    context.print_output(member_operations.render((), already_printed=True))
+
+
+def _plan(
+    chosen_names: Collection[str], restart_options: RestartOptions, is_unattended: bool, seen: Observation
+) -> Wait | RollingRestart:
+    """Returns which of the chosen members restart and in what order, or a `Wait` if it is too early to decide that.
+
+    `is_unattended` means that cron runs the command, and would mail any warning. Raises PgctlError if the restart is
+    refused.
+    """
     if seen.store_error is not None:
         raise seen.store_error
-    plan = RollingRestart.of(
-        seen, [each for each in target.select_members(current_cluster(seen)) if each.name in chosen], wanted
-    )
-    rolling_restart.check_no_failure(plan.before, plan.members, wanted)
-    if wanted.pending and not plan.members and (others := await_others(seen, wanted)) is not None:
-        if isinstance(others, Wait):  # a server that starts has nothing pending, and has not had its turn yet
-            return others
-        raise RequestRefused(f"nothing is restarted: {others}", hint="`pgctl status` says more.")
-    may_mail = is_unattended and plan.members and wanted.scheduled_at is None
-    wait = restart_forecast.await_streams(seen) if may_mail else None
-    return wait or rolling_restart.await_late_members(seen, wanted) or plan
+    chosen_members = [member for member in target.select_members(current_cluster(seen)) if member.name in chosen_names]
+    plan = RollingRestart.of(seen, chosen_members, restart_options)
+    rolling_restart.check_no_failure(plan.before, plan.members, restart_options)
+    if restart_options.pending and not plan.members and (obstacle := await_others(seen, restart_options)) is not None:
+        if isinstance(obstacle, Wait):  # a server that starts has nothing pending, and has not had its turn yet
+            return obstacle
+        raise RequestRefused(f"nothing is restarted: {obstacle}", hint="`pgctl status` says more.")
+    would_mail_warnings = is_unattended and plan.members and restart_options.scheduled_at is None
+    wait = restart_forecast.await_streams(seen) if would_mail_warnings else None
+    return wait or rolling_restart.await_late_members(seen, restart_options) or plan
 
 
 def _restart_fleet(
-    context: CommandContext, patterns: Sequence[str], role: str, wanted: RestartOptions, *, dry_run: bool
+    context: CommandContext, patterns: Sequence[str], role: str, restart_options: RestartOptions, *, dry_run: bool
 ) -> ExitCode:
+    """Carries out the pending restarts of all clusters that match the patterns, for --all and --match."""
     option = "--match" if patterns else "--all"
-    if not wanted.pending:
+    if not restart_options.pending:
         raise UsageError(f"{option} needs --pending", hint="To restart servers that do not need it, name their cluster.")
-    for other, is_given in {"--scheduled": wanted.scheduled_at, "--insist": wanted.insist, "--any": wanted.any_one}.items():
+    single_cluster_options = {
+        "--scheduled": restart_options.scheduled_at,
+        "--insist": restart_options.insist,
+        "--any": restart_options.any_one,
+    }
+    for other_option, is_given in single_cluster_options.items():
         if is_given:
-            raise UsageError(f"{option} and {other} exclude each other", hint=f"Use {other} on one cluster at a time.")
-    wanted = replace(wanted, leader_only=role in ("leader", "primary", "standby-leader"))
-    restart_of_fleet = FleetRestart(context, patterns, role, wanted)
+            raise UsageError(
+                f"{option} and {other_option} exclude each other", hint=f"Use {other_option} on one cluster at a time."
+            )
+    restart_options = replace(restart_options, leader_only=role in ("leader", "primary", "standby-leader"))
+    fleet_restart = FleetRestart(context, patterns, role, restart_options)
     if dry_run:
-        return context.print_output(restart_of_fleet.predict())
-    if not wanted.force:
-        restart_of_fleet.confirm()
-    output = restart_of_fleet.run()
+        return context.print_output(fleet_restart.predict())
+    if not restart_options.force:
+        fleet_restart.confirm()
+    output = fleet_restart.run()
     return output.code if context.quiet else context.print_output(output)
 
 
 def _check_options(options: RestartOptions, now: datetime) -> None:
-    """Refuses what every agent would, so that a dry run does too."""
+    """Raises PgctlError for options that every agent would refuse, so that a dry run refuses them too."""
     _check_timeout(options.timeout)
     if options.scheduled_at is not None and options.insist:
         raise UsageError("--insist and --scheduled exclude each other")
@@ -151,8 +167,8 @@ def _check_options(options: RestartOptions, now: datetime) -> None:
 
 def _check_timeout(text: str | None) -> None:
     try:
-        valid = text is None or parse_duration(text) > 0
+        is_valid = text is None or parse_duration(text) > 0
     except ValueError:
-        valid = False
-    if not valid:
+        is_valid = False
+    if not is_valid:
         raise UsageError("--timeout must be a positive number of seconds", hint="Such as 60, 60s or 5m.")

@@ -19,16 +19,20 @@ from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
 _STOP_TIMEOUT = 300.0
 """Seconds that a primary may take to shut down."""
-_INTERVAL = 5.0
+_POLL_INTERVAL = 5.0
 
 
 class RoleChange(NamedTuple):
-    """The leader's new role, and the new value of the setting standby_cluster. None makes the cluster independent."""
+    """This is the demotion of a cluster to a standby cluster, or the promotion of a standby cluster."""
 
     action: str
+    """The noun for messages: "demotion" or "promotion"."""
     leader_role: Role
+    """The role that the leader has afterwards."""
     leader_title: str
+    """That role, as messages spell it."""
     section: Mapping[str, object] | None = None
+    """The new value of the setting `standby_cluster`. It is None for a promotion."""
 
     def is_complete(self, leader: Member) -> bool:
         return leader.role == self.leader_role and leader.state == State.RUNNING
@@ -53,11 +57,12 @@ def demote_cluster(context: CommandContext, cluster: str | None, force: bool, **
     has not learned of it.
     """
     section = {key: value for key, value in remote.items() if value is not None}
-    if not section and (found := context.read_cluster(cluster)).settings.pair is not None:
-        return other_site.roles().withdraw(context, found, force=force)
+    if not section and (current := context.read_cluster(cluster)).settings.pair is not None:
+        return other_site.roles().withdraw(context, current, force=force)
     if not any(remote[key] for key in ("host", "port", "restore_command")):
         raise UsageError("no remote primary is named", hint="Give --host, --port or --restore-command.")
-    return run(context, cluster, RoleChange("demotion", Role.STANDBY_LEADER, "standby leader", section), force)
+    demotion = RoleChange("demotion", Role.STANDBY_LEADER, leader_title="standby leader", section=section)
+    return run(context, cluster, demotion, force)
 
 
 @options.command("promote-cluster")
@@ -74,9 +79,8 @@ def promote_cluster(
     answers. Any other remote primary is not stopped. The command refuses if that still accepts writes, or has stopped with
     WAL that is missing here, or if the leader here has a hazard. It ends when commits work and the standbys stream.
     """
-    return run(
-        context, cluster, RoleChange("promotion", Role.PRIMARY, "primary"), force, allow_hazard=allow_hazard, dry_run=dry_run
-    )
+    promotion = RoleChange("promotion", Role.PRIMARY, leader_title="primary")
+    return run(context, cluster, promotion, force, allow_hazard=allow_hazard, dry_run=dry_run)
 
 
 def run(
@@ -88,59 +92,71 @@ def run(
     allow_hazard: bool = False,
     dry_run: bool = False,
 ) -> ExitCode:
+    """Checks that the change is possible and needed, asks for confirmation, and carries it out. Raises PgctlError."""
     cluster = context.read_cluster(name)
-    promotes = change.section is None
+    is_promotion = change.section is None
     if (pair := cluster.settings.pair) is not None:
-        if promotes:
+        if is_promotion:
             return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
         raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
-    if settings_document.read({"standby_cluster": change.section})[0].standby_cluster == cluster.settings.standby_cluster:
-        if promotes and not dry_run:  # an earlier run may have been interrupted
+    new_settings, _ = settings_document.read({"standby_cluster": change.section})
+    if new_settings.standby_cluster == cluster.settings.standby_cluster:
+        if is_promotion and not dry_run:  # an earlier run may have been interrupted
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))
     check_possible(cluster, change)
-    is_checked = promotes and not context.is_patronictl and not force
-    complete = other_site.remote().check(context, cluster, allow_hazard=allow_hazard) if is_checked else None
-    steps = plan(cluster, change) if complete is None else (complete, f"{cluster.leader_name} will be promoted.")
+    checks_remote_primary = is_promotion and not context.is_patronictl and not force
+    no_loss_sentence = None
+    if checks_remote_primary:
+        no_loss_sentence = other_site.remote().check(context, cluster, allow_hazard=allow_hazard)
+    if no_loss_sentence is None:
+        steps = describe_steps(cluster, change)
+    else:
+        steps = (no_loss_sentence, f"{cluster.leader_name} will be promoted.")
     if dry_run:
         context.print_message(*steps)
         return context.print_output(render(cluster, change, "would be done", "nothing was changed"))
     if not force:
         forecast.confirm(context, cluster, f"{change.action.capitalize()} of {cluster.scope}?", *steps)
+    return _carry_out(context, cluster, change)
+
+
+def _carry_out(context: CommandContext, cluster: Cluster, change: RoleChange) -> ExitCode:
+    """Stores the new setting `standby_cluster`, waits until the agents have acted on it, and prints the result."""
     started = context.clock.now()
     action = f"{change.action} of {cluster.scope}"
     remark = settings_operations.change(context, cluster, {"standby_cluster": change.section}, action)
-    now, missing = _follow(context, cluster, change)
+    latest, missing = _await_change(context, cluster, change)
     seconds = f"{context.clock.now() - started:.1f} s"
     if missing is not None:
         detail = f"after {seconds} still missing: {missing}; `pgctl explain` says why, and it may still happen"
-        return context.print_output(render(now, change, "unknown", detail, ExitCode.UNKNOWN))
-    if promotes:
-        other_site.remote().finish(context, now)
-    detail = f"{now.leader_name} is the {change.leader_title} after {seconds}"
-    output = render(now, change, "done", f"{detail}, {remark}" if remark else detail)
-    return outcome.conclude(context, output, now)
+        return context.print_output(render(latest, change, "unknown", detail, ExitCode.UNKNOWN))
+    if change.section is None:  # a promotion
+        other_site.remote().finish(context, latest)
+    detail = f"{latest.leader_name} is the {change.leader_title} after {seconds}"
+    output = render(latest, change, "done", f"{detail}, {remark}" if remark else detail)
+    return outcome.conclude(context, output, latest)
 
 
 def check_possible(cluster: Cluster, change: RoleChange) -> None:
     """Raises RequestRefused if the cluster already follows another primary, has no leader, or is paused."""
-    refused = f"no {change.action} of {cluster.scope}"
-    current = cluster.settings.standby_cluster
-    if change.section is not None and current is not None:
-        listed = ", ".join(f"{key} {value}" for key, value in current._asdict().items() if value)
+    refusal = f"no {change.action} of {cluster.scope}"
+    present_section = cluster.settings.standby_cluster
+    if change.section is not None and present_section is not None:
+        listed = ", ".join(f"{key} {value}" for key, value in present_section._asdict().items() if value)
         raise RequestRefused(
-            refused,
+            refusal,
             detail=f"it is a standby cluster already, with {listed}",
             hint="Change its standby_cluster with `pgctl edit-config`.",
         )
     if cluster.leader is None:
-        raise RequestRefused(refused, detail="it has no leader", hint="`pgctl explain` says why.")
+        raise RequestRefused(refusal, detail="it has no leader", hint="`pgctl explain` says why.")
     if cluster.settings.pause:
-        raise RequestRefused(refused, detail="it is paused, so no agent would act", hint="Use `pgctl resume` first.")
+        raise RequestRefused(refusal, detail="it is paused, so no agent would act", hint="Use `pgctl resume` first.")
 
 
-def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
+def describe_steps(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
     """Returns the steps to show before the confirmation."""
     leader = cluster.leader_name
     if change.section is not None:
@@ -151,9 +167,9 @@ def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
             "Transactions that the remote primary does not have are lost here: servers are rewound where they must be.",
         )
     remote = cluster.settings.standby_cluster
-    where = f" ({remote.host}:{remote.port or 5432})" if remote is not None and remote.host else ""
+    address = f" ({remote.host}:{remote.port or 5432})" if remote is not None and remote.host else ""
     lines = [
-        f"{leader} will be promoted. The remote primary that it follows{where} is not stopped: "
+        f"{leader} will be promoted. The remote primary that it follows{address} is not stopped: "
         "make sure that it accepts no more writes."
     ]
     member = cluster.leader_member
@@ -162,40 +178,42 @@ def plan(cluster: Cluster, change: RoleChange) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def _follow(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str | None]:
-    """Follows the change. Returns the last reading, and what has not happened in time."""
+def _await_change(context: CommandContext, cluster: Cluster, change: RoleChange) -> tuple[Cluster, str | None]:
+    """Prints the progress until the change is complete. Returns the last reading, and what has not happened in time."""
     phases = partial(describe_phases, cluster, change)
     waiting_for = partial(find_missing, cluster, change)
-    following = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
+    cluster_monitor = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
     stop_timeout = _STOP_TIMEOUT if change.section is not None else 0
     deadline = context.deadline(2 * cluster.settings.ttl + 30 + stop_timeout)
     while True:
-        now = following.read()
-        missing = waiting_for(now)
+        latest = cluster_monitor.read()
+        missing = waiting_for(latest)
         if missing is None or context.clock.now() >= deadline:
-            return now, missing
-        context.wait_for_change(now, context.time_left(deadline, _INTERVAL))
+            return latest, missing
+        context.wait_for_change(latest, context.time_left(deadline, _POLL_INTERVAL))
 
 
-def describe_phases(before: Cluster, change: RoleChange, now: Cluster) -> tuple[str, ...]:
+def describe_phases(before: Cluster, change: RoleChange, latest: Cluster) -> tuple[str, ...]:
     """Returns a sentence for each phase that has been reached."""
-    leader = now.leader_member
+    leader = latest.leader_member
     if leader is None:
         return ("No member holds the leader lock.",)
     if not change.is_complete(leader):
         return (f"{leader.name} {state_phrase(leader.state)}.",) if leader.state != State.RUNNING else ()
+    streaming, _ = monitor.split_standbys(before, latest)
     return (
         f"{leader.name} is the {change.leader_title} now, on timeline {leader.timeline or 'unknown'}.",
-        *(f"{name} streams from {leader.name}." for name in monitor.split_standbys(before, now)[0]),
+        *(f"{name} streams from {leader.name}." for name in streaming),
     )
 
 
-def find_missing(before: Cluster, change: RoleChange, now: Cluster) -> str | None:
+def find_missing(before: Cluster, change: RoleChange, latest: Cluster) -> str | None:
     """Returns what has not happened yet, or None when the change is complete."""
-    leader = now.leader_member
+    leader = latest.leader_member
     if leader is None or not change.is_complete(leader):
         return f"a {change.leader_title}"
-    return ", ".join(f"{name} following {leader.name}" for name in monitor.split_standbys(before, now)[1]) or None
+    _, not_streaming = monitor.split_standbys(before, latest)
+    return ", ".join(f"{name} following {leader.name}" for name in not_streaming) or None
 
 
 def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:

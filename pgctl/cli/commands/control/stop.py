@@ -28,21 +28,24 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
     servers stay down until `pgctl start`, also if their hosts reboot. The command ends when every server has stopped.
     """
     context.require_dcs()
-    found = context.read_cluster(cluster)
-    _check(context, found)
-    if found.settings.pair is not None:
-        other_site.roles().warn_of_waiting_restart(context, found)
+    current = context.read_cluster(cluster)
+    _check_can_stop(context, current)
+    if current.settings.pair is not None:
+        other_site.roles().warn_of_waiting_restart(context, current)
     if not force:
-        forecast.confirm(context, found, f"Stop all servers of {found.scope}? Applications lose their connections.")
+        forecast.confirm(context, current, f"Stop all servers of {current.scope}? Applications lose their connections.")
     context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_STOP
-    runner = Runner(context, found)
+    runner = Runner(context, current)
+    # A server that is started meanwhile is stopped again, so a member may have several results. Its last one counts.
     last_results = {result.member: result for step in runner.run(stop_and_start.next_stop) for result in step}
     results = list(last_results.values())
     if member_operations.exit_code(results) is not ExitCode.DONE:
-        context.warn(f"{found.scope} is in maintenance mode. {context.hint_if_interrupted}")
-    silent = membership.silent_members(runner.seen.keys)
-    results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in silent]
-    worded = [each.with_sentence_if(RequestOutcome.DONE, f"The server on {each.member} was stopped.") for each in results]
+        context.warn(f"{current.scope} is in maintenance mode. {context.hint_if_interrupted}")
+    unreachable = membership.silent_members(runner.seen.keys)
+    results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in unreachable]
+    worded = [
+        result.with_sentence_if(RequestOutcome.DONE, f"The server on {result.member} was stopped.") for result in results
+    ]
     return context.print_output(member_operations.render(worded))
 
 
@@ -55,36 +58,36 @@ def start(context: CommandContext, cluster: str | None) -> ExitCode:
     `pgctl resume` in that case, to let a standby take over. The command ends when commits work and the standbys stream.
     """
     context.require_dcs()
-    found = context.read_cluster(cluster)
+    current = context.read_cluster(cluster)
     context.hint_if_interrupted = stop_and_start.AFTER_PARTIAL_START
-    steps = Runner(context, found).run(stop_and_start.next_start) if found.settings.pause else ()
+    steps = Runner(context, current).run(stop_and_start.next_start) if current.settings.pause else ()
     results = [result for step in steps for result in step]
     code = member_operations.exit_code(results)
     if code is ExitCode.DONE:
-        code = outcome.confirm(context, found, [result.member for result in results])
-    context.warn(*availability.problems(pictures.draw(context.read_cluster(found.scope))))
+        code = outcome.confirm(context, current, [result.member for result in results])
+    context.warn(*availability.problems(pictures.draw(context.read_cluster(current.scope))))
     asked = {result.member for result in results}
-    rest = [
+    not_asked = [
         MemberResult(
             member.name, RequestOutcome.ALREADY, sentence=f"The server on {member.name} did not have to be started."
         )
-        for member in found.members
+        for member in current.members
         if member.name not in asked
     ]
-    return context.print_output(member_operations.render([*results, *rest])._replace(code=code))
+    return context.print_output(member_operations.render([*results, *not_asked])._replace(code=code))
 
 
-def _check(context: CommandContext, cluster: Cluster) -> None:
+def _check_can_stop(context: CommandContext, cluster: Cluster) -> None:
     """Raises RequestRefused unless every agent can stop its server now."""
     if cluster.upgrade.open:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
     if unready := forecast.find_unready_members(context, cluster.members):
         raise RequestRefused("nothing was stopped", detail="; ".join(f"{name} {why}" for name, why in unready.items()))
     answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(True), timeout=10.0)
-    if refused := [each for each in answers if each.outcome not in SUCCESSFUL]:
+    if refused := [answer for answer in answers if answer.outcome not in SUCCESSFUL]:
         hint = "Members that run Patroni or an earlier pgctl cannot: use `pgctl pause`, and then pg_ctl on each host."
         raise RequestRefused(
             "nothing was stopped",
             detail=" ".join(map(member_operations.describe, refused)),
-            hint=hint if any(each.is_unsupported for each in refused) else "",
+            hint=hint if any(answer.is_unsupported for answer in refused) else "",
         )

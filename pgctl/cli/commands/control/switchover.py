@@ -1,5 +1,7 @@
 """`pgctl switchover` and `pgctl failover`: make another member the leader."""
 
+from collections.abc import Mapping
+
 import click
 
 from pgctl.cli import choices, options, other_site, target
@@ -11,6 +13,7 @@ from pgctl.cli.output import formats, times
 from pgctl.cli.output.formats import CommandOutput
 from pgctl.model.failover import failover_checks, sites
 from pgctl.model.overview.forecast import cautions, describe_new_leader, of_switchover, switchover_steps
+from pgctl.model.reports.peer_status import PeerStatus
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
@@ -52,7 +55,7 @@ def switchover(
     allow_slot_loss: bool,
     allow_hazard: bool,
     to_cluster: str | None,
-    **how: bool,
+    **flags: bool,
 ) -> ExitCode:
     """Make another member the leader, without losing data.
 
@@ -60,25 +63,36 @@ def switchover(
     is stopped first, and the new leader receives all of its WAL before it is promoted. The command ends when commits work
     and all standbys stream again. It fails if another member than the named one was promoted.
     """
-    at = times.parse(scheduled, context.local_time())
+    scheduled_at = times.parse(scheduled, context.local_time())
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
     if site is not None and candidate is not None:
         raise UsageError("--site and a candidate exclude each other", hint="Name either the site or the member.")
     if site == "":
         raise UsageError("--site needs the name of a site")
-    found = switchover_operations.read_cluster(context, cluster)
+    current = switchover_operations.read_cluster(context, cluster)
     if to_cluster is not None:
         if leader or candidate or site or scheduled:
             hint = "The leader of that cluster is promoted, at once. Switch over inside it first to choose the member."
             raise UsageError("--to-cluster takes no member, site or time", hint=hint)
-        wait = not how["no_wait"]
+        wait = not flags["no_wait"]
         return other_site.roles().switch(
-            context, found, to_cluster, allow_hazard=allow_hazard, dry_run=how["dry_run"], wait=wait, force=how["force"]
+            context,
+            current,
+            to_cluster,
+            allow_hazard=allow_hazard,
+            dry_run=flags["dry_run"],
+            wait=wait,
+            force=flags["force"],
         )
     request = FailoverRequest(
-        leader or found.leader_name, candidate, at, allow_slot_loss=allow_slot_loss, allow_hazard=allow_hazard, site=site
+        leader=leader or current.leader_name,
+        candidate=candidate,
+        scheduled_at=scheduled_at,
+        allow_slot_loss=allow_slot_loss,
+        allow_hazard=allow_hazard,
+        site=site,
     )
-    return _request(context, found, request, "switchover", **how)
+    return _request(context, current, request, "switchover", **flags)
 
 
 @options.command("failover")
@@ -88,7 +102,7 @@ def switchover(
 @options.no_wait
 @options.force
 def failover(
-    context: CommandContext, cluster: str | None, member_argument: str | None, candidate: str | None, **how: bool
+    context: CommandContext, cluster: str | None, member_argument: str | None, candidate: str | None, **flags: bool
 ) -> ExitCode:
     """Promote a member even if data may be lost.
 
@@ -96,9 +110,8 @@ def failover(
     has not received are lost. If a leader still runs, its server is stopped first. The command ends when commits work.
     """
     cluster, candidate = target.cluster_and_member(context, cluster, member_argument, candidate)
-    return _request(
-        context, switchover_operations.read_cluster(context, cluster), FailoverRequest(None, candidate), "failover", **how
-    )
+    current = switchover_operations.read_cluster(context, cluster)
+    return _request(context, current, FailoverRequest(leader=None, candidate=candidate), "failover", **flags)
 
 
 def _request(
@@ -111,52 +124,71 @@ def _request(
     no_wait: bool,
     force: bool,
 ) -> ExitCode:
-    """Checks, says what will happen, and asks; `operations.switchover` does the rest."""
+    """Checks the request, says what will happen, asks for confirmation, has it carried out, and prints the result.
+
+    `action` is "switchover" or "failover".
+    """
     if dry_run:
         permission.check_leader(context, cluster, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
-    is_planned = request.switchover and not request.allow_hazard
-    statuses = (
-        member_operations.ask_cluster_after_trials(context, cluster)
-        if is_planned
-        else member_operations.ask_cluster(context, cluster)
-    )
+    refuses_hazards = request.switchover and not request.allow_hazard
+    read_statuses = member_operations.ask_cluster_after_trials if refuses_hazards else member_operations.ask_cluster
+    statuses = read_statuses(context, cluster)
     # A scheduled switchover to a site gets its candidate only when it is due. Its forecast is for the present best one.
-    as_of_now = sites.with_candidate(cluster, request, statuses)
+    request_if_due_now = sites.with_candidate(cluster, request, statuses)
     if request.scheduled_at is None:
-        request = as_of_now
+        request = request_if_due_now
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, own_words=not context.is_patronictl
     )
-    dangers = failover_checks.hazard_warnings(cluster, as_of_now, statuses)
-    if dangers and not context.is_patronictl and is_planned:
+    dangers = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
+    if dangers and not context.is_patronictl and refuses_hazards:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
         raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)
     context.warn(*cautions(cluster, request), *dangers)
     if request.site is not None:
-        chosen = f"The leader chooses a standby in site {request.site} when the switchover is due"
-        context.print_message(f"{chosen}. At present that would be {as_of_now.candidate}.")
+        site_note = f"The leader chooses a standby in site {request.site} when the switchover is due"
+        context.print_message(f"{site_note}. At present that would be {request_if_due_now.candidate}.")
     if dry_run:
         switchover_operations.rehearse(context, cluster, request, action)
-        return context.print_output(forecast.render(cluster.scope, of_switchover(cluster, as_of_now, statuses, action)))
-    at = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
-    if not force:
-        expected = of_switchover(cluster, as_of_now, statuses, action)
-        lines = (*switchover_steps(cluster, as_of_now, statuses), *forecast.costs(expected))
-        chosen = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
-        forecast.confirm(
-            context, cluster, f"{action.capitalize()} {cluster.scope} to {request.destination or chosen}{at}?", *lines
+        return context.print_output(
+            forecast.render(cluster.scope, of_switchover(cluster, request_if_due_now, statuses, action))
         )
-    context.sent_requests.append(f"{action} of {cluster.scope}{at}")
+    time_suffix = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
+    if not force:
+        expected = of_switchover(cluster, request_if_due_now, statuses, action)
+        lines = (*switchover_steps(cluster, request_if_due_now, statuses), *forecast.costs(expected))
+        new_leader = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
+        forecast.confirm(
+            context,
+            cluster,
+            f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{time_suffix}?",
+            *lines,
+        )
+    context.sent_requests.append(f"{action} of {cluster.scope}{time_suffix}")
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
     output = render(cluster.scope, action, request, result)
     if result.result == "done":
-        # After a failover the former primary may need a rewind or a clone, which is not part of the result.
-        expected_back = statuses.keys() - {leader_without_dcs(cluster, statuses)}
-        is_incomplete = request.switchover and any(statuses[name].answered for name in result.late if name in expected_back)
-        followers = tuple(member for member in cluster.members if member.name not in result.late)
-        code = ExitCode.UNKNOWN if is_incomplete else outcome.confirm(context, cluster._replace(members=followers))
-        output = output._replace(code=code)
+        output = output._replace(code=_await_service(context, cluster, request, statuses, result))
     return context.print_output(output)
+
+
+def _await_service(
+    context: CommandContext,
+    cluster: Cluster,
+    request: FailoverRequest,
+    statuses: Mapping[str, PeerStatus],
+    result: SwitchoverResult,
+) -> ExitCode:
+    """Waits until commits work on the new leader, and returns the exit code. `statuses` are from before the request.
+
+    After a switchover the outcome is unknown if a member that answered before is late to follow the new leader. After a
+    failover the former primary may need a rewind or a clone, which is not part of the result.
+    """
+    expected_back = statuses.keys() - {leader_without_dcs(cluster, statuses)}
+    if request.switchover and any(statuses[name].answered for name in result.late if name in expected_back):
+        return ExitCode.UNKNOWN
+    followers = tuple(member for member in cluster.members if member.name not in result.late)
+    return outcome.confirm(context, cluster._replace(members=followers))
 
 
 def render(scope: str, action: str, request: FailoverRequest, result: SwitchoverResult) -> CommandOutput:

@@ -32,35 +32,35 @@ def doctor(context: CommandContext, cluster: str | None, as_json: bool) -> ExitC
     if as_json:
         context.output_format = Format.JSON
     reading = read.read(context, cluster)
-    found = checks.findings(reading)
-    code = context.print_output(render(reading, found))
+    findings = checks.findings(reading)
+    code = context.print_output(render(reading, findings))
     return reading.store_error.exit_code if reading.store_error else code
 
 
-def render(reading: Reading, found: Sequence[Finding]) -> CommandOutput:
+def render(reading: Reading, findings: Sequence[Finding]) -> CommandOutput:
     """Returns a few lines for each finding and the totals, or for programs a list of findings."""
-    lines = [line for finding in found for line in describe_finding(finding)]
+    lines = [line for finding in findings for line in describe_finding(finding)]
     lines += differences.lines(reading)
-    counts = Counter(finding.severity for finding in found)
-    errors = counts[Severity.ERROR]
+    counts = Counter(finding.severity for finding in findings)
+    error_count = counts[Severity.ERROR]
     verdict = judge.judge(reading)
-    lines += [] if verdict.level is Level.HEALTHY else [verdict.headline]
-    total = f"{reading.scope}: {show_count(errors, 'error')}, {show_count(counts[Severity.WARNING], 'warning')}"
+    if verdict.level is not Level.HEALTHY:
+        lines.append(verdict.headline)
+    total = f"{reading.scope}: {show_count(error_count, 'error')}, {show_count(counts[Severity.WARNING], 'warning')}"
     if counts[Severity.ACCEPTED]:
         total += f", {counts[Severity.ACCEPTED]} accepted"
-    rows = tuple(tuple(map(str, finding.to_mapping().values())) for finding in found)
-    value = [finding.to_mapping() for finding in found]
-    code = ExitCode.FAILED if errors else ExitCode.DONE
-    return CommandOutput(
-        (*lines, total), Table(PUBLISHED_FIELDS, rows), value, (*_not_read(reading), *_unchecked_conditions(verdict)), code
-    )
+    rows = tuple(tuple(map(str, finding.to_mapping().values())) for finding in findings)
+    value = [finding.to_mapping() for finding in findings]
+    code = ExitCode.FAILED if error_count else ExitCode.DONE
+    warnings = (*_skipped_checks(reading), *_unchecked_conditions(verdict))
+    return CommandOutput((*lines, total), Table(PUBLISHED_FIELDS, rows), value, warnings=warnings, code=code)
 
 
 def describe_finding(finding: Finding) -> tuple[str, ...]:
-    """A finding as text."""
+    """Returns the lines of one finding for people: the problem, any quoted cause, the evidence, the risk and the fix."""
     return (
         f"{finding.severity}: {finding.problem}",
-        *(f"  {'said:' if place == 0 else '':<5} {line}" for place, line in enumerate(finding.cause_lines)),
+        *(f"  {'said:' if index == 0 else '':<5} {line}" for index, line in enumerate(finding.cause_lines)),
         f"  seen: {finding.evidence}",
         f"  risk: {finding.risk}",
         f"  do:   {finding.remedy}",
@@ -76,9 +76,9 @@ def _unchecked_conditions(verdict: Verdict) -> list[str]:
     ]
 
 
-def _not_read(reading: Reading) -> tuple[str, ...]:
+def _skipped_checks(reading: Reading) -> tuple[str, ...]:
     """Returns warnings about what could not be checked."""
-    missing = []
+    warnings = []
     if reading.host is None:
-        missing.append("no agent's configuration was checked: run it on a member's host, or name the file with -c")
-    return (*missing, *describe_skipped(checks.all_checks(), reading))
+        warnings.append("no agent's configuration was checked: run it on a member's host, or name the file with -c")
+    return (*warnings, *describe_skipped(checks.all_checks(), reading))

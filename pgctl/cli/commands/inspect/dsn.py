@@ -11,7 +11,7 @@ from pgctl.cli import connection_strings, options, pooler_advice, target
 from pgctl.cli.connection_strings import Destination
 from pgctl.cli.context import CommandContext
 from pgctl.cli.output import formats, messages
-from pgctl.model.settings.proxy_setting import POOLER_PORT, READ_PORT, WRITE_PORT, Proxy
+from pgctl.model.settings.proxy_setting import POOLER_PORT, READ_PORT, WRITE_PORT
 from pgctl.model.settings.settings_table import Consent
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.values import addresses, json_values
@@ -19,13 +19,13 @@ from pgctl.primitives.errors import UsageError
 
 _SESSION_ATTRS = {"leader": "read-write", "primary": "read-write", "replica": "standby", "standby": "standby"}
 _SERVICES = {"leader": "primary", "primary": "primary", "replica": "replica", "standby": "replica"}
-_OFFER = (
+_SHORT_TIMEOUTS_ADVICE = (
     "With these timeouts a client needs 5 s or more to leave a lost host. --short-timeouts keeps up with fast failover, "
     "but also ends some healthy sessions, and says which."
 )
 
 
-class _Client(NamedTuple):
+class _DriverOptions(NamedTuple):
     """The options that need --for."""
 
     database: str | None
@@ -73,7 +73,7 @@ def dsn(
     member: str | None,
     dsn_format: str,
     driver: str | None,
-    **more: Any,
+    **driver_options: Any,
 ) -> None:
     """Print how to connect to a server.
 
@@ -91,48 +91,71 @@ def dsn(
     if driver:
         if member or role == "any" or dsn_format != "libpq":
             raise UsageError("--for follows a role, in the driver's format", hint="Leave out --member, -r any and --format.")
-        _print_for(context, context.read_keys(cluster), driver, role in ("replica", "standby"), _Client(**more))
+        is_read_only = role in ("replica", "standby")
+        _print_for_driver(context, context.read_keys(cluster), driver, is_read_only, _DriverOptions(**driver_options))
         return
-    if given := [name for name, value in more.items() if value]:
-        raise UsageError(f"--{given[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
-    found = context.read_keys(cluster)
-    service = None if member or not context.dsn_lists_all_servers else _service(context, found, role)
-    hosts = [service] if service else select_hosts(found, role, member)
-    hosts = hosts if context.dsn_lists_all_servers else hosts[:1]
-    context.print_text(render(hosts, dsn_format, "any" if member else _SESSION_ATTRS.get(role or "leader", "any")))
+    if given_options := [name for name, value in driver_options.items() if value]:
+        raise UsageError(f"--{given_options[0].replace('_', '-')} needs --for", hint="Name the driver, such as --for libpq.")
+    current = context.read_keys(cluster)
+    may_name_service = context.dsn_lists_all_servers and not member
+    service = _kubernetes_service(context, current, role) if may_name_service else None
+    hosts = [service] if service else select_hosts(current, role, member)
+    if not context.dsn_lists_all_servers:
+        hosts = hosts[:1]
+    session_attrs = "any" if member else _SESSION_ATTRS.get(role or "leader", "any")
+    context.print_text(render(hosts, dsn_format, session_attrs))
 
 
-def _service(context: CommandContext, cluster: Cluster, role: str | None) -> tuple[str, int] | None:
-    """The Kubernetes Service that leads to this role. A Pod's address lasts only as long as the Pod."""
-    wanted = _SERVICES.get(role or "leader")
-    return context.store(cluster.scope).services(budget=context.budget()).get(wanted) if wanted else None
+def _kubernetes_service(context: CommandContext, cluster: Cluster, role: str | None) -> tuple[str, int] | None:
+    """Returns the host and port of the Service for this role, if there is one. A Pod's address ends with the Pod."""
+    service_role = _SERVICES.get(role or "leader")
+    return context.store(cluster.scope).services(budget=context.budget()).get(service_role) if service_role else None
 
 
-def _print_for(context: CommandContext, cluster: Cluster, driver: str, reads: bool, client: _Client) -> None:
-    """Remarks go to stderr, so that stdout is only the string."""
-    if client.pooler and client.no_pooler:
+def _print_for_driver(
+    context: CommandContext, cluster: Cluster, driver: str, is_read_only: bool, driver_options: _DriverOptions
+) -> None:
+    """Prints the string for a driver. The remarks on it go to stderr, so that stdout has only the string."""
+    if driver_options.pooler and driver_options.no_pooler:
         raise UsageError("--no-pooler contradicts --pooler", hint="Leave out one of them.")
-    if client.pooler and reads:
+    if driver_options.pooler and is_read_only:
         raise UsageError("the pooler leads only to the primary", hint="Leave out --pooler or --role.")
-    if service := _service(context, cluster, "replica" if reads else "primary"):
-        to = Destination(((client.host or service[0], service[1]),), tls=_has_tls(cluster))
+    if service := _kubernetes_service(context, cluster, "replica" if is_read_only else "primary"):
+        service_host, port = service
+        destination = Destination(((driver_options.host or service_host, port),), tls=_has_tls(cluster))
     else:
-        to = destination(cluster, reads, client.host, pooler=client.pooler)
-    if client.pooler and not to.pooled:
+        destination = find_destination(cluster, is_read_only, driver_options.host, pooler=driver_options.pooler)
+    if driver_options.pooler and not destination.pooled:
         lacking = "a site of this pair" if cluster.settings.pair else cluster.scope
         raise UsageError(f"{lacking} has no pooler", hint="Leave out --pooler, or install one by `pgctl setup --pooler`.")
-    to = to._replace(database=client.database or "", username=client.username or "", ca_file=client.sslrootcert or "")
-    to = to._replace(short_timeouts=client.short_timeouts)
-    context.print_text(connection_strings.DRIVERS[driver](to) + "\n")
-    pooling = pooler_advice.remarks(driver, resets=cluster.settings.pooler_reset is Consent.ON) if to.pooled else ()
-    offer = None if service or to.proxied or to.short_timeouts else _OFFER
-    expires = None if service or client.host else expiry(cluster, to)
-    for remark in filter(None, (*pooling, *connection_strings.remarks(driver, to), offer, expires)):
+    destination = destination._replace(
+        database=driver_options.database or "",
+        username=driver_options.username or "",
+        ca_file=driver_options.sslrootcert or "",
+        short_timeouts=driver_options.short_timeouts,
+    )
+    context.print_text(connection_strings.DRIVERS[driver](destination) + "\n")
+    remarks: list[str] = []
+    if destination.pooled:
+        remarks += pooler_advice.remarks(driver, resets=cluster.settings.pooler_reset is Consent.ON)
+    remarks += connection_strings.remarks(driver, destination)
+    names_servers = not service and not destination.proxied
+    if names_servers and not destination.short_timeouts:
+        remarks.append(_SHORT_TIMEOUTS_ADVICE)
+    has_stable_name = service or driver_options.host
+    if not has_stable_name and (expiry := expiry_remark(cluster, destination)):
+        remarks.append(expiry)
+    for remark in remarks:
         messages.write_lines(sys.stderr, remark)
 
 
-def destination(cluster: Cluster, reads: bool = False, host: str | None = None, *, pooler: bool = False) -> Destination:
-    """Returns the way to the primary, or to a standby if the client only `reads`. Raises PgctlError if there is none."""
+def find_destination(
+    cluster: Cluster, is_read_only: bool = False, host: str | None = None, *, pooler: bool = False
+) -> Destination:
+    """Returns where a client connects to reach the primary, or a standby if it only reads. Raises PgctlError.
+
+    That is the proxies, or `host` in their place. Without proxies, at either site of a pair, it is the servers themselves.
+    """
     proxy = cluster.settings.proxy
     tls = _has_tls(cluster)
     pair = cluster.settings.pair
@@ -140,42 +163,55 @@ def destination(cluster: Cluster, reads: bool = False, host: str | None = None, 
     if proxy is None or not proxy.hosts or partner_lacks_proxies:
         if host:
             raise UsageError(f"{cluster.scope} has no proxies for --host", hint="`pgctl setup --proxy` installs them.")
-        of_partner = (addresses.host_port(member.conn_url or "") for member in cluster.partner_members)
-        places = _primary_site_first(cluster, select_hosts(cluster, "any", None), list(filter(None, of_partner)))
-        return Destination(places, "standby" if reads else "primary", tls=tls)
-    partner = Proxy(pooler=True) if pair is None or not pair.proxy.hosts or host else pair.proxy
-    pooled = proxy.pooler and partner.pooler and pooler and not reads
-    port = POOLER_PORT if pooled else READ_PORT if reads else WRITE_PORT
-    places = tuple((entry.strip("[]"), port) for entry in ((host,) if host else proxy.entries))
-    places = _primary_site_first(cluster, places, [(entry, port) for entry in partner.entries])
-    return Destination(places, proxied=True, pooled=pooled, tls=tls)
+        partner_servers = (addresses.host_port(member.conn_url or "") for member in cluster.partner_members)
+        servers = _primary_site_first(cluster, select_hosts(cluster, "any", None), list(filter(None, partner_servers)))
+        return Destination(servers, role="standby" if is_read_only else "primary", tls=tls)
+
+    partner_proxy = pair.proxy if pair is not None and pair.proxy.hosts and not host else None
+    is_pooler_everywhere = proxy.pooler and (partner_proxy is None or partner_proxy.pooler)
+    pooled = is_pooler_everywhere and pooler and not is_read_only
+    direct_port = READ_PORT if is_read_only else WRITE_PORT
+    port = POOLER_PORT if pooled else direct_port
+    local_hosts = (host,) if host else proxy.entries
+    local_endpoints = [(entry.strip("[]"), port) for entry in local_hosts]
+    partner_endpoints = [] if partner_proxy is None else [(entry, port) for entry in partner_proxy.entries]
+    endpoints = _primary_site_first(cluster, local_endpoints, partner_endpoints)
+    return Destination(endpoints, proxied=True, pooled=pooled, tls=tls)
 
 
 def _primary_site_first(
-    cluster: Cluster, own: Sequence[tuple[str, int]], of_partner: Sequence[tuple[str, int]]
+    cluster: Cluster, local_endpoints: Sequence[tuple[str, int]], partner_endpoints: Sequence[tuple[str, int]]
 ) -> tuple[tuple[str, int], ...]:
-    """Joins the places of both sites. The proxies of either site lead to the primary, wherever that is."""
+    """Joins the endpoints of both sites of a pair, with those of the primary cluster first.
+
+    The proxies of either site lead to the primary, wherever that is.
+    """
     pair = cluster.settings.pair
-    return (*own, *of_partner) if pair is None or pair.is_primary else (*of_partner, *own)
+    if pair is None or pair.is_primary:
+        return (*local_endpoints, *partner_endpoints)
+    return (*partner_endpoints, *local_endpoints)
 
 
 def _has_tls(cluster: Cluster) -> bool:
     return json_values.flag(json_values.fields(cluster.settings.postgresql.get("parameters")).get("ssl"))
 
 
-def expiry(cluster: Cluster, to: Destination) -> str | None:
-    """Says that a string which lists hosts goes out of date; None for one that names the virtual address."""
+def expiry_remark(cluster: Cluster, destination: Destination) -> str | None:
+    """Returns the remark that a string which lists hosts goes out of date, or None if it names only virtual addresses."""
     pair = cluster.settings.pair
-    if cluster.settings.proxy and cluster.settings.proxy.virtual_address and (pair is None or pair.proxy.virtual_address):
+    has_virtual_address = cluster.settings.proxy and cluster.settings.proxy.virtual_address
+    if has_virtual_address and (pair is None or pair.proxy.virtual_address):
         return None
-    named = "only this one host, and fails when that is lost" if len(to.endpoints) == 1 else "the hosts that are there now"
-    return f"This string names {named}. Print it again whenever a host has joined."
+    is_single_host = len(destination.endpoints) == 1
+    hosts = "only this one host, and fails when that is lost" if is_single_host else "the hosts that are there now"
+    return f"This string names {hosts}. Print it again whenever a host has joined."
 
 
 def select_hosts(cluster: Cluster, role: str | None, member: str | None) -> list[tuple[str, int]]:
     """Returns one (host, port), or for the role `any` all with the leader's first. Raises PgctlError if there is none."""
-    found = sorted(target.server_addresses(cluster, member, role), key=lambda server: server[0] != cluster.leader_name)
-    return [(host, port) for _, host, port in found][: None if role == "any" else 1]
+    servers = target.leader_first(cluster, target.server_addresses(cluster, member, role))
+    endpoints = [(host, port) for _, host, port in servers]
+    return endpoints if role == "any" else endpoints[:1]
 
 
 def render(hosts: Sequence[tuple[str, int]], dsn_format: str, session_attrs: str) -> str:

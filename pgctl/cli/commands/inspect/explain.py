@@ -41,10 +41,11 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
     requests = [ApiCall.for_path(member, "GET", schema.EXPLAIN) for member in members]
     budget = context.budget(3.0) if store_error is None else without_store.BUDGET
     results = context.client.call_all(requests, budget=budget)
-    answers = [Answer.of(document_of(result)) for result in results]
-    named = any(answer.explanation.name in words for answer in answers)
-    output = render(answers, verbose or named, earlier=verbose)
-    code = context.print_output(output._replace(pretty=(*_conditions(reading, members if named else ()), *output.pretty)))
+    answers = [Answer.of(member_document(result)) for result in results]
+    is_member_named = any(answer.explanation.name in words for answer in answers)
+    output = render(answers, verbose or is_member_named, earlier=verbose)
+    problem_lines = _problem_lines(reading, members if is_member_named else ())
+    code = context.print_output(output._replace(pretty=(*problem_lines, *output.pretty)))
     if store_error is not None:
         messages.print_error(store_error.message, detail=store_error.detail, hint=store_error.hint)
         return store_error.exit_code
@@ -52,7 +53,7 @@ def explain(context: CommandContext, words: tuple[str, ...], verbose: bool) -> E
 
 
 def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequence[Member], Reading]:
-    """Returns the members to ask. While the DCS does not answer, they come from this host's agent."""
+    """Returns the members to ask, and a reading of the cluster. Without the DCS, both come from this host's agent."""
     try:
         cluster, names = target.read_target(context, words)
         if not cluster.members:
@@ -65,24 +66,28 @@ def find_members(context: CommandContext, words: Sequence[str]) -> tuple[Sequenc
     except StoreUnreachable as error:
         scope = context.configuration().scope
         reading = without_store.read(context, scope, error) if scope else None
-        known = (
-            {str(each.name): each for each in reading.earlier_cluster.members} if reading and reading.earlier_cluster else {}
-        )
-        if reading is None or not known or (words and words[0] not in (scope, *known)):  # or another cluster is meant
+        if not reading or not reading.earlier_cluster:
             raise
-        named = set(words) & known.keys()
-        return [member for name, member in known.items() if name in named or not named], reading
+        members_by_name = {str(member.name): member for member in reading.earlier_cluster.members}
+        means_other_cluster = bool(words) and words[0] not in (scope, *members_by_name)
+        if not members_by_name or means_other_cluster:
+            raise
+        named_members = [member for name, member in members_by_name.items() if name in words]
+        return named_members or list(members_by_name.values()), reading
 
 
-def _conditions(reading: Reading, named: Sequence[Member]) -> list[str]:
-    """What is wrong with the cluster, or with the named members, and its fix. A rule says only what an agent does."""
+def _problem_lines(reading: Reading, named_members: Sequence[Member]) -> list[str]:
+    """Returns what is wrong with the cluster, or with the named members, and how to fix it.
+
+    A rule says only what an agent does, so these lines come from the verdict.
+    """
     verdict = judge.judge(reading)
-    names = [member.name for member in named]
-    found = [each for each in verdict.needs_person if not named or each.member in ("", *names)]
-    return [verdict.headline, *verdict_view.finding_lines(found), ""] if found else []
+    names = [member.name for member in named_members]
+    findings = [finding for finding in verdict.needs_person if not named_members or finding.member in ("", *names)]
+    return [verdict.headline, *verdict_view.finding_lines(findings), ""] if findings else []
 
 
-def document_of(answer: CallResult) -> Mapping[str, object]:
+def member_document(answer: CallResult) -> Mapping[str, object]:
     """Returns what `--format json` prints for a member. Without an explanation it has a `problem` and no `rule`."""
     name = answer.call.name
     if answer.response is None:
@@ -98,8 +103,8 @@ def document_of(answer: CallResult) -> Mapping[str, object]:
             "state": report.state,
             "problem": "it runs Patroni, which explains itself only in its log",
         }
-    refused = answer.response.status in (401, 403)
-    why = f": {member_operations.read_answer(answer).text}" if refused else ""
+    is_refused = answer.response.status in (401, 403)
+    why = f": {member_operations.read_answer(answer).text}" if is_refused else ""
     return {"name": name, "problem": f"answered {answer.response.status}{why}"}
 
 
@@ -109,22 +114,26 @@ def render(answers: Sequence[Answer], in_full: bool, *, earlier: bool = False) -
     `earlier` adds the tasks, and the rules that did not apply.
     """
     explanations = [answer.explanation for answer in answers]
-    rows = tuple(_row(explanation) for explanation in explanations)
+    rows = tuple(_tsv_row(explanation) for explanation in explanations)
     pretty: list[Table | str] = list(explain_view.summary(answers))
     if in_full:
         pretty += [line for answer in answers for line in explain_view.member_details(answer, earlier=earlier)]
     else:
-        reasons = map(explain_view.reason, explanations)
-        cells = tuple((*row[:3], reason, row[5]) for row, reason in zip(rows, reasons, strict=True))
+        cells = tuple(map(_short_row, explanations))
         pretty.append(Table(_SHORT_COLUMNS, cells, narrow=NarrowLayout(wrapped_column=3)))
-        pretty += [f"{each.name}: {line}" for each in explanations for line in explain_view.notes(each)]
-    unheard = [answer.explanation.name for answer in answers if not answer.is_explained]
-    missing = (f"no explanation from {', '.join(unheard)}",) if unheard else ()
-    code = ExitCode.FAILED if unheard else ExitCode.DONE
-    return CommandOutput(tuple(pretty), Table(_COLUMNS, rows), [answer.document for answer in answers], missing, code)
+        pretty += [f"{explanation.name}: {line}" for explanation in explanations for line in explain_view.notes(explanation)]
+    unexplained = [answer.explanation.name for answer in answers if not answer.is_explained]
+    warnings = (f"no explanation from {', '.join(unexplained)}",) if unexplained else ()
+    code = ExitCode.FAILED if unexplained else ExitCode.DONE
+    return CommandOutput(tuple(pretty), Table(_COLUMNS, rows), [answer.document for answer in answers], warnings, code)
 
 
-def _row(explanation: Explanation) -> tuple[str, ...]:
+def _short_row(explanation: Explanation) -> tuple[str, ...]:
+    since = explain_view.duration(explanation.since_s, compact=True)
+    return explanation.name, explanation.role, explanation.rule or "", explain_view.reason(explanation), since
+
+
+def _tsv_row(explanation: Explanation) -> tuple[str, ...]:
     return (
         explanation.name,
         explanation.role,

@@ -21,8 +21,8 @@ from pgctl.primitives.units import show_count, show_moment
 from pgctl.rest import schema
 
 _COLUMNS = ("TL", "LSN", "Reason", "Timestamp", "New Leader")
-_LOST = "Lost WAL"
-_NEVER = datetime.min.replace(tzinfo=UTC)
+_LOST_WAL_COLUMN = "Lost WAL"
+_UNKNOWN_TIME = datetime.min.replace(tzinfo=UTC)
 
 
 @options.command("history")
@@ -53,12 +53,14 @@ def history(
     if events and summary:
         raise UsageError("--events and --summary exclude each other")
     now = context.local_time()
-    start = (times.parse_past(since, now) or now) if since else None
+    start = None
+    if since:
+        start = times.parse_past(since, now) or now
     if options.is_for_fleet(everything, patterns, cluster):
-        return context.print_output(_of_fleet(context, patterns, start, limit, events=events))
+        return context.print_output(_render_fleet(context, patterns, start, limit, events=events))
     scope = context.scope(cluster)
     try:
-        found = context.read_keys(scope)
+        current = context.read_keys(scope)
     except StoreUnreachable as error:
         text = None if events else without_store.fetch_from_local_agent(context, scope, schema.HISTORY)
         if text is None:
@@ -68,12 +70,14 @@ def history(
         )
         return without_store.report_error(context, error)
     if events:
-        return context.print_output(events_view.render(found.event_history, start, limit))
-    for_people = summary or watch.is_for_people(context)
-    return context.print_output(_render_leader_changes(found.history, found.event_history, start, limit, summary=for_people))
+        return context.print_output(events_view.render(current.event_history, start, limit))
+    shows_summary = summary or watch.is_for_people(context)
+    return context.print_output(
+        _render_leader_changes(current.history, current.event_history, start, limit, summary=shows_summary)
+    )
 
 
-def _of_fleet(
+def _render_fleet(
     context: CommandContext, patterns: Sequence[str], since: datetime | None, limit: int | None, *, events: bool
 ) -> CommandOutput:
     """Returns one list for all clusters. A warning names each cluster of which something may be missing."""
@@ -95,41 +99,60 @@ def _of_fleet(
 def _render_leader_changes(
     history: History, event_history: EventHistory, since: datetime | None, limit: int | None, *, summary: bool
 ) -> CommandOutput:
-    """Returns the selected changes of leader. If `since` leaves none, people read that there are earlier ones."""
+    """Returns the changes of leader that `since` and `limit` select, as a summary or as patronictl has them.
+
+    If `since` selects none, the pretty format says how many earlier changes there are.
+    """
     changes = events_view.leader_changes(history, event_history)
     if summary:
         times_of_rows = [leader_change.time_of(event) for event in changes]
-        output = events_view.summary(changes[_first_shown(times_of_rows, since, limit) :], event_history)
+        output = events_view.summary(changes[_first_row_to_show(times_of_rows, since, limit) :], event_history)
     else:
-        began = {event.timeline: leader_change.time_of(event) for event in reversed(changes)}
-        times_of_rows = [began.get(timeline, _NEVER) for _, timeline in history.promotions]
-        output = render(history.promotions[_first_shown(times_of_rows, since, limit) :], event_history)
+        start_by_timeline = {event.timeline: leader_change.time_of(event) for event in reversed(changes)}
+        times_of_rows = [start_by_timeline.get(timeline, _UNKNOWN_TIME) for _, timeline in history.promotions]
+        output = render(history.promotions[_first_row_to_show(times_of_rows, since, limit) :], event_history)
     if output.value or since is None or not times_of_rows:
         return output
     earlier = show_count(len(times_of_rows), "earlier change")
     return output._replace(pretty=(f"The history has no change of leader since {show_moment(since)}, but {earlier}.",))
 
 
-def _first_shown(began: Sequence[datetime], since: datetime | None, limit: int | None) -> int:
-    """Returns where the newest `limit` rows from `since` on begin. A row without a time stays if an earlier one does."""
-    first = next((place for place, time in enumerate(began) if since is None or time >= since), len(began))
-    return max(first, len(began) - limit) if limit else first
+def _first_row_to_show(row_times: Sequence[datetime], since: datetime | None, limit: int | None) -> int:
+    """Returns the index from which on the rows are shown: those from `since` on, and of them only the newest `limit`.
+
+    A row without a time is shown if an earlier one is.
+    """
+    first = next((index for index, time in enumerate(row_times) if since is None or time >= since), len(row_times))
+    return max(first, len(row_times) - limit) if limit else first
 
 
 def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHistory) -> CommandOutput:
-    """Returns the lines as patronictl has them. Positions are X/Y for people, else bytes. A loss adds the last column."""
+    """Returns the history as patronictl has it. `promotions` pairs each line with the timeline that began there.
+
+    LSNs are X/Y for people, and else in bytes. The column for lost WAL is there only if some was lost.
+    """
     right = frozenset({0, 1})
-    lost = {event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost}
-    rows = [(line, lost.get(timeline)) for line, timeline in promotions]
-    columns = (*_COLUMNS, _LOST) if any(loss for _, loss in rows) else _COLUMNS
-    pretty = []
-    tsv = []
+    loss_by_timeline = {
+        event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost
+    }
+    has_loss_column = any(loss_by_timeline.get(timeline) for _, timeline in promotions)
+    columns = (*_COLUMNS, _LOST_WAL_COLUMN) if has_loss_column else _COLUMNS
+    pretty_rows = []
+    tsv_rows = []
     value = []
-    for line, loss in rows:
-        said = (line.reason, line.timestamp, line.leader)
-        pretty.append((str(line.timeline), lsns.show(line.lsn), *said, str(loss or ""))[: len(columns)])
-        tsv.append((str(line.timeline), str(line.lsn), *said, str(loss.size) if loss else "")[: len(columns)])
-        cells = (line.timeline, line.lsn, *said, *((loss.size,) if loss else ()))
-        value.append(dict(zip(columns, cells, strict=False)))
-    table = Table(columns, tuple(pretty), right, narrow=NarrowLayout(optional_columns=((1,),), wrapped_column=2))
-    return CommandOutput((table if rows else events_view.NO_CHANGE,), Table(columns, tuple(tsv), right), value)
+    for line, timeline in promotions:
+        loss = loss_by_timeline.get(timeline)
+        text_cells = (line.reason, line.timestamp, line.leader)
+        pretty_row = [str(line.timeline), lsns.show(line.lsn), *text_cells]
+        tsv_row = [str(line.timeline), str(line.lsn), *text_cells]
+        fields = dict(zip(_COLUMNS, (line.timeline, line.lsn, *text_cells), strict=True))
+        if has_loss_column:
+            pretty_row.append(str(loss) if loss else "")
+            tsv_row.append(str(loss.size) if loss else "")
+        if loss:
+            fields[_LOST_WAL_COLUMN] = loss.size
+        pretty_rows.append(tuple(pretty_row))
+        tsv_rows.append(tuple(tsv_row))
+        value.append(fields)
+    table = Table(columns, tuple(pretty_rows), right, narrow=NarrowLayout(optional_columns=((1,),), wrapped_column=2))
+    return CommandOutput((table if promotions else events_view.NO_CHANGE,), Table(columns, tuple(tsv_rows), right), value)

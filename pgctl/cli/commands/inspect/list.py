@@ -16,7 +16,6 @@ from pgctl.cli.output import formats, messages
 from pgctl.cli.output.formats import Format
 from pgctl.cli.views import cluster_view
 from pgctl.model.overview import pictures
-from pgctl.model.overview.pictures import Picture
 from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.errors import ExitCode, StoreUnreachable
 from pgctl.verdict import availability
@@ -39,15 +38,15 @@ def list_(
     everything: bool,
     interval: float | None,
     patterns: Sequence[str] = (),
-    **how: Any,
+    **flags: Any,
 ) -> ExitCode:
     """Show the members of a cluster.
 
     JSON and YAML are one list of members, also for several clusters. Each member repeats the fields of its cluster.
     """
     if options.is_for_fleet(everything, patterns, clusters):
-        return watch.repeat(context, lambda: _show_all(context, patterns, how["timestamp"], how["check"]), interval)
-    return watch.repeat(context, lambda: show(context, clusters, interval, **how), interval)
+        return watch.repeat(context, lambda: _show_all(context, patterns, flags["timestamp"], flags["check"]), interval)
+    return watch.repeat(context, lambda: show(context, clusters, interval, **flags), interval)
 
 
 @options.command("topology")
@@ -55,9 +54,9 @@ def list_(
 @options.extended
 @options.timestamp
 @options.watch
-def topology(context: CommandContext, clusters: tuple[str, ...], interval: float | None, **how: Any) -> ExitCode:
+def topology(context: CommandContext, clusters: tuple[str, ...], interval: float | None, **flags: Any) -> ExitCode:
     """Show who replicates from whom."""
-    return watch.repeat(context, lambda: show(context, clusters, interval, tree=True, **how), interval)
+    return watch.repeat(context, lambda: show(context, clusters, interval, tree=True, **flags), interval)
 
 
 def show(
@@ -75,9 +74,11 @@ def show(
     With an `interval` it also shows the latest events, if the terminal has room for them.
     """
     for_people = watch.is_for_people(context)
-    stamp = _now(context) if timestamp else ""
+    timestamp_line = _timestamp_line(context) if timestamp else ""
     now = context.clock.wall()
-    render = partial(cluster_view.render, timestamp=stamp, extended=extended, tree=tree, for_people=for_people, now=now)
+    render = partial(
+        cluster_view.render, timestamp=timestamp_line, extended=extended, tree=tree, for_people=for_people, now=now
+    )
     try:
         clusters = read_clusters(context, names, event_history=check or watch.is_on_terminal(context))
     except StoreUnreachable as error:
@@ -88,30 +89,29 @@ def show(
         scope = context.scope(names[0] if names else None)
         return without_store.show(context, scope, render, error), None
     context.print_output(render([pictures.draw(cluster) for cluster in clusters]))
-    if context.output_format is Format.PRETTY and (etcd := context.own_etcd):
+    if context.output_format is Format.PRETTY and (etcd_options := context.own_etcd):
         from pgctl.cli import own_hosts
 
-        context.print_text(own_hosts.etcd_hosts().line(context, etcd))
+        context.print_text(own_hosts.etcd_hosts().line(context, etcd_options))
     # Only now are the members asked: the table needs the DCS alone, and so does a script that reads it.
-    judged = _ask_and_judge(context, clusters, quick=interval is not None) if for_people or check else []
-    verdicts = [verdict for _, verdict in judged]
-    for verdict in verdicts if for_people else ():
-        messages.write_lines(sys.stdout, verdict.headline)
+    verdicts = _ask_and_judge(context, clusters, quick=interval is not None) if for_people or check else []
+    if for_people:
+        for verdict in verdicts:
+            messages.write_lines(sys.stdout, verdict.headline)
     if interval is not None and watch.is_on_terminal(context):
         _print_last_events(context, clusters)
-    if check and sys.stderr and sys.stderr.isatty():  # cron would send a mail for each; JSON and YAML have them too
-        _warn(context, clusters)
+    # Warnings are printed only on a terminal, because cron would mail them. Programs find them in JSON and YAML.
+    if check and sys.stderr and sys.stderr.isatty():
+        _print_member_warnings(context, clusters)
     problems = [f"{verdict.scope}: {error}" for verdict in verdicts for error in verdict.check_errors]
-    return _judge(problems if check else ()), clusters[0]
+    return _report_problems(problems if check else ()), clusters[0]
 
 
-def _ask_and_judge(
-    context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False
-) -> "list[tuple[Picture, Verdict]]":
+def _ask_and_judge(context: CommandContext, clusters: Sequence[Cluster], *, quick: bool = False) -> "list[Verdict]":
     from pgctl.cli.doctor import survey
     from pgctl.verdict import judge
 
-    return [(reading.picture, judge.judge(reading)) for reading in survey.ask_clusters(context, clusters, quick=quick)]
+    return [judge.judge(reading) for reading in survey.ask_clusters(context, clusters, quick=quick)]
 
 
 def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> None:
@@ -120,10 +120,10 @@ def _print_last_events(context: CommandContext, clusters: Sequence[Cluster]) -> 
         return
     from pgctl.cli.views import events
 
-    room = watch.lines_left() - 1
-    for count in range(min(10, room), 0, -1):
+    free_lines = watch.lines_left() - 1
+    for count in range(min(10, free_lines), 0, -1):
         text = formats.format_output(events.render(clusters[0].event_history, None, count), Format.PRETTY)
-        if text.count("\n") <= room:  # a long event takes several lines
+        if text.count("\n") <= free_lines:  # a long event takes several lines
             context.print_text(f"\n{text}")
             return
 
@@ -132,12 +132,13 @@ def _show_all(context: CommandContext, patterns: Sequence[str], timestamp: bool,
     """Shows every cluster in the DCS. A watch reads them once per interval, because some cluster changes all the time."""
     from pgctl.cli.views import namespace
 
-    rows = namespace.in_order(_checked_rows(context, patterns) if check else _stored_rows(context, patterns))
-    context.print_output(namespace.render(rows, _now(context) if timestamp else ""))
-    return _judge([f"{row.cluster}: {problem}" for row in rows for problem in row.problems] if check else ()), None
+    rows = namespace.in_order(_rows_from_members(context, patterns) if check else _rows_from_dcs(context, patterns))
+    context.print_output(namespace.render(rows, _timestamp_line(context) if timestamp else ""))
+    return _report_problems([f"{row.cluster}: {problem}" for row in rows for problem in row.problems] if check else ()), None
 
 
-def _stored_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
+def _rows_from_dcs(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
+    """Yields a row for each matching cluster, from its keys alone."""
     from pgctl.cli import fleet
     from pgctl.cli.views import namespace
 
@@ -151,7 +152,8 @@ def _stored_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[
             yield namespace.cluster_row(picture, availability.problems(picture, excused))
 
 
-def _checked_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
+def _rows_from_members(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":
+    """Yields a row for each matching cluster, after asking its members."""
     from pgctl.cli import fleet
     from pgctl.cli.doctor import survey
     from pgctl.cli.views import namespace
@@ -164,20 +166,20 @@ def _checked_rows(context: CommandContext, patterns: Sequence[str]) -> "Iterator
             yield namespace.cluster_row(reading.picture, judge.judge(reading).check_errors)
 
 
-def _warn(context: CommandContext, clusters: Sequence[Cluster]) -> None:
+def _print_member_warnings(context: CommandContext, clusters: Sequence[Cluster]) -> None:
     """Prints the members' warnings, which do not count as problems."""
     for cluster in clusters:
         for member in cluster.members:
             context.warn(*(f"{cluster.scope}: {member.name}: {warning}" for warning in member.warnings))
 
 
-def _judge(problems: Sequence[str]) -> ExitCode:
+def _report_problems(problems: Sequence[str]) -> ExitCode:
     for problem in problems:
         messages.print_error(problem)
     return ExitCode.FAILED if problems else ExitCode.DONE
 
 
-def _now(context: CommandContext) -> str:
+def _timestamp_line(context: CommandContext) -> str:
     """Returns the local time. Only people get its zone, because scripts parse this line."""
     now = context.local_time()
     return f"{now:%Y-%m-%d %H:%M:%S %Z}" if watch.is_for_people(context) else f"{now:%Y-%m-%d %H:%M:%S}"

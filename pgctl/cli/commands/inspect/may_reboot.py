@@ -1,4 +1,6 @@
-"""`pgctl may-reboot`: the gate before a host goes down."""
+"""`pgctl may-reboot`: say whether a host may go down now without an outage."""
+
+from collections.abc import Sequence
 
 import click
 
@@ -31,27 +33,37 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     context.require_dcs()  # what an agent last saw of etcd's quorum is too old for this
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     scope = context.scope(cluster)
-    name = member or _own_name(context, scope)
+    name = member or _local_member_name(context, scope)
     reading = survey.read(context, scope)
-    known = sorted({*reading.answer_by_name, *(server.place for server in reading.dcs_servers.servers)})
-    if reading.cluster is not None and name not in known:
-        raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known)}.")
+    known_names = sorted({*reading.answer_by_name, *(server.place for server in reading.dcs_servers.servers)})
+    if reading.cluster is not None and name not in known_names:
+        raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known_names)}.")
     if reading.cluster is not None and reading.cluster.settings.pair is not None:
         other_site.roles().warn_of_waiting_restart(context, reading.cluster)
     reasons = reboot.blockers(reading, name)
     if reading.cluster is not None and context.own_etcd and not reading.etcd_members:
         reasons += (reboot.ETCD_MEMBERS_UNREAD,)
     unchecked = () if reasons else reboot.unchecked_blockers(reading, name)
-    consent = (f"{name} may go down now.", *(f"Not checked: {each}." for each in unchecked))
-    lines = (f"{name} must stay up:", *(f"  {each}" for each in reasons)) if reasons else consent
+    output = _render(scope, name, reasons, unchecked)
+    if reading.store_error:
+        output = output._replace(code=reading.store_error.exit_code)
+    return context.print_output(output)
+
+
+def _render(scope: str, name: str, reasons: Sequence[str], unchecked: Sequence[str]) -> CommandOutput:
+    """Returns the answer. `reasons` say why the host must stay up, and `unchecked` what could not be found out."""
+    if reasons:
+        lines = (f"{name} must stay up:", *(f"  {reason}" for reason in reasons))
+    else:
+        lines = (f"{name} may go down now.", *(f"Not checked: {subject}." for subject in unchecked))
     value = {"cluster": scope, "member": name, "may_reboot": not reasons, "reasons": list(reasons)}
     table = Table(tuple(value), ((scope, name, str(not reasons).lower(), "; ".join(reasons)),))
-    value |= {"not_checked": list(unchecked)} if unchecked else {}
-    code = reading.store_error.exit_code if reading.store_error else ExitCode.FAILED if reasons else ExitCode.DONE
-    return context.print_output(CommandOutput(lines, table, value, code=code))
+    if unchecked:
+        value["not_checked"] = list(unchecked)
+    return CommandOutput(lines, table, value, code=ExitCode.FAILED if reasons else ExitCode.DONE)
 
 
-def _own_name(context: CommandContext, scope: str) -> str:
+def _local_member_name(context: CommandContext, scope: str) -> str:
     document = load.ctl_document(load.ctl_path(context.options.config_file))[0]
     if not document.get("name") or document.get("scope") != scope:
         raise UsageError(f"the configuration here names no member of {scope}", hint="Name one with --member.")

@@ -32,28 +32,38 @@ def psql(
     program and reads stdin: `pgctl psql < changes.sql`. If you name no user, and the server refuses psql's default login,
     the command logs in as this host's agent does.
     """
-    files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
+    users_libpq_files = {name: path for name, path in load.environment().items() if name in privileges.LIBPQ_FILES}
     login = session.login(context, username, None, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
-    found = context.read_keys(cluster)
-    servers = sorted(target.server_addresses(found, member, role), key=lambda server: server[0] != found.leader_name)
+    current = context.read_keys(cluster)
+    servers = target.leader_first(current, target.server_addresses(current, member, role))
     hosts = ",".join(host for _, host, _ in servers)
     ports = ",".join(str(port) for _, _, port in servers)
     if login.fallback or privileges.are_dropped():
-        login = _working(login, servers)
-    given = (("--username", login.username), ("--dbname", login.database))
-    words = [word for option, value in given if value for word in (option, value)]
+        login = _find_accepted_login(login, servers)
+    arguments = ["psql", "--host", hosts, "--port", ports]
+    if login.username:
+        arguments += ["--username", login.username]
+    if login.database:
+        arguments += ["--dbname", login.database]
     context.close()
+    environment = _login_environment(login) | users_libpq_files
+    with explained("psql cannot be started", hint="Install PostgreSQL's client, or use `pgctl query`."):
+        os.execvpe("psql", arguments, environment)
+
+
+def _login_environment(login: session.Login) -> dict[str, str]:
+    """Returns the environment for psql, with the login's password and TLS options.
+
+    The variables that name libpq's files are left out. They may point to copies of root's files, which psql is not to get.
+    """
     password = {"PGPASSWORD": login.password} if login.password else {}
     tls = {f"PG{name.upper()}": value for name, value in login.options.items()}
     environment = load.child_environment(**password, **tls)
-    # psql gets the one password that it needs, and not the copies of root's files.
-    environment = {name: value for name, value in environment.items() if name not in privileges.LIBPQ_FILES} | files
-    with explained("psql cannot be started", hint="Install PostgreSQL's client, or use `pgctl query`."):
-        os.execvpe("psql", ["psql", "--host", hosts, "--port", ports, *words], environment)
+    return {name: value for name, value in environment.items() if name not in privileges.LIBPQ_FILES}
 
 
-def _working(login: session.Login, servers: Sequence[tuple[str, str, int]]) -> session.Login:
+def _find_accepted_login(login: session.Login, servers: Sequence[tuple[str, str, int]]) -> session.Login:
     """Returns the login that the first available server accepts. If there is none, psql asks or reports the error."""
     for _, host, port in servers:
         with suppress(session.SqlError), session.Session(host, port, login) as opened:

@@ -19,7 +19,7 @@ from pgctl.primitives.errors import ExitCode, PgctlError, UsageError
 _PROBE_TIMEOUT = 5.0
 _LONGEST_SQL = 32 * 1024**2
 """Bytes. The file is sent as one query, and is in memory several times on the way."""
-_STANDBYS = ("replica", "standby", "standby-leader")
+_STANDBY_ROLES = ("replica", "standby", "standby-leader")
 
 
 @options.command("query", formatted=False)
@@ -67,20 +67,20 @@ def query(
         raise UsageError("give either --command or --file")
     sql = command if command is not None else options.read_file(file or "", limit=_LONGEST_SQL)
     password = prompt.ask_password() if ask_password else None
-    show = context.show_value or _cell
+    format_value = context.show_value or _format_like_psql
     login = session.login(context, username, password, dbname)
     cluster, member = target.cluster_and_member(context, cluster, member_argument, member)
     timeout = context.options.timeout or statement_timeout
 
     def draw() -> tuple[ExitCode, Cluster | None]:
-        found = context.read_keys(cluster)
-        servers = target.server_addresses(found, member, role)
-        output = render(_query_first(servers, role, login, sql, timeout), show)
+        current = context.read_keys(cluster)
+        servers = target.server_addresses(current, member, role)
+        output = render(_query_first(servers, role, login, sql, timeout), format_value)
         if context.output_format is Format.TSV and output.rows:
             context.print_text(formats.to_tsv(output.rows, delimiter))
         else:
             context.print_output(output)
-        return ExitCode.DONE, found
+        return ExitCode.DONE, current
 
     return watch.repeat(context, draw, interval)
 
@@ -98,26 +98,28 @@ def _query_first(
             continue
         with session:
             try:
-                if (wrong_role := _wrong_role(session, role)) is not None:
+                if (wrong_role := _describe_wrong_role(session, role)) is not None:
                     problems.append(f"{member}: {wrong_role}")
                     continue
                 return session.run(sql, timeout)
             except SqlError as error:
                 raise PgctlError(f"{member}: {error.message}", detail=error.detail) from None
-    no_password = any("no password supplied" in problem for problem in problems)
-    raise PgctlError("no server could be used", detail="; ".join(problems), hint=NEEDS_PASSWORD if no_password else "")
+    lacks_password = any("no password supplied" in problem for problem in problems)
+    raise PgctlError("no server could be used", detail="; ".join(problems), hint=NEEDS_PASSWORD if lacks_password else "")
 
 
-def _wrong_role(session: Session, role: str | None) -> str | None:
-    if role not in ("primary", *_STANDBYS):
+def _describe_wrong_role(session: Session, role: str | None) -> str | None:
+    """Asks the server whether it is in recovery. Returns a phrase if that contradicts the role, else None."""
+    if role not in ("primary", *_STANDBY_ROLES):
         return None
-    ((standby,),) = session.run("SELECT pg_catalog.pg_is_in_recovery()", _PROBE_TIMEOUT).rows
-    if standby is (role in _STANDBYS):
+    ((is_in_recovery,),) = session.run("SELECT pg_catalog.pg_is_in_recovery()", _PROBE_TIMEOUT).rows
+    expects_recovery = role in _STANDBY_ROLES
+    if is_in_recovery is expects_recovery:
         return None
-    return "is in recovery" if standby else "is not in recovery"
+    return "is in recovery" if is_in_recovery else "is not in recovery"
 
 
-def _cell(value: object) -> str:
+def _format_like_psql(value: object) -> str:
     """Formats a value much as psql does. NULL is empty."""
     if value is None:
         return ""
@@ -144,10 +146,10 @@ def to_json_value(value: object) -> object:
     return value if value is None or isinstance(value, (bool, int, float, str)) else str(value)
 
 
-def render(result: QueryResult, show: Callable[[object], str] = _cell) -> CommandOutput:
-    """Returns the rows as output, or the command tag if there are none. `show` formats a value for a table."""
+def render(result: QueryResult, format_value: Callable[[object], str] = _format_like_psql) -> CommandOutput:
+    """Returns the rows as output, or the command tag if there are none."""
     if not result.columns:
         return CommandOutput((result.status,), Table(("Status",), ((result.status,),)), {"status": result.status})
     value = [dict(zip(result.columns, map(to_json_value, row), strict=True)) for row in result.rows]
-    table = Table(result.columns, tuple(tuple(map(show, row)) for row in result.rows))
+    table = Table(result.columns, tuple(tuple(map(format_value, row)) for row in result.rows))
     return CommandOutput((table,), table, value)

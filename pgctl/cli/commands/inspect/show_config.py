@@ -39,7 +39,7 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
     """Print the cluster-wide settings."""
     scope = context.scope(cluster)
     try:
-        found = context.read_keys(scope, event_history=False)
+        current = context.read_keys(scope, event_history=False)
     except StoreUnreachable as error:
         config = cluster_documents.read_config(without_store.fetch_from_local_agent(context, scope, schema.CONFIG) or "")
         if config is None:
@@ -48,18 +48,19 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
         context.print_text(render(select_settings(last_known, effective), Format(output_format)))
         return without_store.report_error(context, error)
     context.warn(*context.store(scope).notes)
-    context.print_text(render(select_settings(found, effective), Format(output_format)))
+    context.print_text(render(select_settings(current, effective), Format(output_format)))
     return ExitCode.DONE
 
 
 def select_settings(cluster: Cluster, effective: bool) -> Mapping[str, object]:
     """Returns the settings in effect, or else the stored ones. Raises PgctlError if those are wanted and none are stored."""
     if effective:
-        found = cluster.settings._asdict()
+        settings = cluster.settings._asdict()
         standby_cluster = cluster.settings.standby_cluster
         overrides = {member.name: list(member.overrides) for member in cluster.members if member.overrides}
-        found |= {"overridden_by_members": overrides} if overrides else {}
-        return found | {"standby_cluster": None if standby_cluster is None else standby_cluster._asdict()}
+        if overrides:
+            settings["overridden_by_members"] = overrides
+        return settings | {"standby_cluster": None if standby_cluster is None else standby_cluster._asdict()}
     if cluster.config is None:
         raise PgctlError(
             f"{cluster.scope} has no settings in the DCS",

@@ -40,14 +40,15 @@ def status(
         raise UsageError("--nagios and --watch exclude each other")
     if options.is_for_fleet(everything, patterns, cluster):
         if nagios:
-            return _as_plugin(context, lambda: fleet_status.nagios(_judge_all(context, patterns, once=True)))
+            return _run_as_plugin(context, lambda: fleet_status.nagios(_judge_all(context, patterns, once=True)))
         return watch.repeat(context, lambda: _show_all(context, patterns, once=interval is None), interval)
     if nagios:
-        return _as_plugin(context, lambda: _plugin_line(context, cluster))
+        return _run_as_plugin(context, lambda: _plugin_line(context, cluster))
     return watch.repeat(context, lambda: _show(context, cluster, once=interval is None), interval)
 
 
 def _show(context: CommandContext, cluster: str | None, *, once: bool) -> tuple[ExitCode, Cluster | None]:
+    """Prints the verdict on one cluster. In a watch `once` is false, and the members do not repeat their trials."""
     reading = survey.read(context, context.scope(cluster), trials=once, is_routine=True)
     return context.print_output(verdict_view.render(reading, judge.judge(reading))), reading.cluster
 
@@ -69,11 +70,12 @@ def _plugin_line(context: CommandContext, cluster: str | None) -> tuple[Level, s
     return verdict.level, verdict_view.nagios(verdict.level, verdict.headline, verdict_view.members(reading))
 
 
-def _as_plugin(context: CommandContext, check: Callable[[], tuple[Level, str]]) -> int:
-    """A plugin reports its own errors too: on stdout, as unknown."""
+def _run_as_plugin(context: CommandContext, check: Callable[[], tuple[Level, str]]) -> int:
+    """Runs `check`, prints its line, and returns the exit code of a Nagios plugin. An error has the level UNKNOWN."""
     try:
         level, line = check()
     except PgctlError as error:
-        level, line = Level.UNKNOWN, verdict_view.nagios(Level.UNKNOWN, error.with_hint)
+        level = Level.UNKNOWN
+        line = verdict_view.nagios(level, error.with_hint)
     context.print_text(f"{escape(line)}\n")
     return level.number

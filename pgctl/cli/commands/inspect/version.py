@@ -23,9 +23,10 @@ def version(context: CommandContext, cluster: str | None, members: tuple[str, ..
     If a cluster or members are named, the command shows the versions of their agents and servers.
     """
     if cluster is None:
-        own = pgctl.__version__
-        table = Table(("Program", "Version"), (("pgctl", own),))
-        return context.print_output(CommandOutput((f"pgctl version {own}",), table, {"pgctl": own}))
+        program_version = pgctl.__version__
+        table = Table(("Program", "Version"), (("pgctl", program_version),))
+        return context.print_output(CommandOutput((f"pgctl version {program_version}",), table, {"pgctl": program_version}))
+    # The first word may turn out to be a member of the configured cluster.
     cluster, member = target.cluster_and_member(context, cluster, None, None)
     names = members if member is None else (member, *members)
     selected = target.select_members(context.read_keys(cluster), names)
@@ -38,7 +39,10 @@ def render(statuses: tuple[PeerStatus, ...]) -> CommandOutput:
         (status.name, status.software, show_version(status.version), "" if status.answered else status.problem)
         for status in statuses
     )
-    lines = tuple(f"{name}: {problem or f'{software} PostgreSQL {number}'}" for name, software, number, problem in rows)
+    lines = tuple(
+        f"{name}: {problem}" if problem else f"{name}: {software} PostgreSQL {server_version}"
+        for name, software, server_version, problem in rows
+    )
     value = [dict(zip(_COLUMNS, row, strict=True)) for row in rows]
     code = ExitCode.DONE if all(status.answered for status in statuses) else ExitCode.FAILED
     return CommandOutput(lines, Table(_COLUMNS, rows), value, code=code)

@@ -22,8 +22,9 @@ def completion(context: CommandContext, shell: str) -> None:
 
     For this session: `source <(pgctl completion bash)`. For all, write it where the shell looks for such scripts.
     """
-    text = (Path(__file__).with_name("shells") / _FILES[shell]).read_text(encoding="utf-8")
+    script = (Path(__file__).with_name("shells") / _FILES[shell]).read_text(encoding="utf-8")
     program = click.get_current_context().find_root().info_name or "pgctl"
-    name = re.sub(r"[-.]", "_", program)
-    names = {"pgctl": program, "_pgctl_": f"_{name}_", "_PGCTL_": f"_{name.upper()}_"}
-    context.print_text(re.sub("_pgctl_|_PGCTL_|pgctl", lambda found: names[found[0]], text))
+    # The program may be installed under another name, which the script's functions and variables must then have too.
+    identifier = re.sub(r"[-.]", "_", program)
+    replacements = {"pgctl": program, "_pgctl_": f"_{identifier}_", "_PGCTL_": f"_{identifier.upper()}_"}
+    context.print_text(re.sub("_pgctl_|_PGCTL_|pgctl", lambda match: replacements[match[0]], script))

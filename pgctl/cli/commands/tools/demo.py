@@ -24,17 +24,19 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.errors import ExitCode, PgctlError, ServerError, UsageError, explained
 
-_UP_TIME = 120.0
+_STARTUP_TIMEOUT = 120.0
 """Seconds until all members stream."""
 
 
 @dataclass(frozen=True)
-class Demo:
-    """The demo's directory, the command line that selects it, and the user's configuration file that should point to it."""
+class DemoLocation:
+    """This says where a demo is, and how the user refers to it."""
 
     directory: str
     command: str
+    """The command line that selects this demo, for hints: `pgctl demo`, with --dir if that is needed."""
     user_file: str
+    """The user's configuration file, which is to point to the demo so that plain `pgctl list` finds it. It may be empty."""
 
 
 @click.command("demo")
@@ -61,178 +63,195 @@ def demo(action: str, nodes: int | None, dcs: str | None, directory: str | None,
     demo that runs in the background, `status` shows whether it runs. Without --dir, both refer to the demo that `pgctl
     list` shows.
     """
+    location = _locate(directory, action)
+    if action == "start":
+        return start(location, nodes, dcs, detach=detach, fresh=fresh)
+    return stop(location) if action == "stop" else status(location)
+
+
+def _locate(directory: str | None, action: str) -> DemoLocation:
+    """Returns the demo in `directory`, else in the default one. `stop` and `status` prefer the demo in the user's file."""
     environment = load.take_environment()  # the agents must not inherit this program's variables
     home = environment.get("HOME", "")
     user_file = environment.get("PGCTL_DEMO_CONFIG", f"{home}/.config/pgctl/pgctl.yaml" if home else "")
-    usual = f"{home}/.local/share/pgctl/demo" if home and os.access(home, os.W_OK) else f"/tmp/pgctl-demo-{os.getuid()}"
-    place = os.path.abspath(directory or (action != "start" and files.read_demo_directory(user_file)) or usual)
-    command = environment.get("PGCTL_DEMO_COMMAND", "pgctl demo") + (
-        "" if place == usual else f" --dir {shlex.quote(place)}"
-    )
-    wanted = Demo(place, command, user_file)
-    if action == "start":
-        return start(wanted, nodes, dcs, detach=detach, fresh=fresh)
-    return stop(wanted) if action == "stop" else status(wanted)
+    has_writable_home = home and os.access(home, os.W_OK)
+    default_directory = f"{home}/.local/share/pgctl/demo" if has_writable_home else f"/tmp/pgctl-demo-{os.getuid()}"
+    if not directory and action != "start":
+        directory = files.read_demo_directory(user_file)
+    directory = os.path.abspath(directory or default_directory)
+    command = environment.get("PGCTL_DEMO_COMMAND", "pgctl demo")
+    if directory != default_directory:
+        command += f" --dir {shlex.quote(directory)}"
+    return DemoLocation(directory, command, user_file)
 
 
-def start(wanted: Demo, nodes: int | None, dcs: str | None, *, detach: bool, fresh: bool) -> ExitCode:
+def start(location: DemoLocation, nodes: int | None, dcs: str | None, *, detach: bool, fresh: bool) -> ExitCode:
     """Builds or continues the demo and, unless detached, shows it until Ctrl-C."""
     if os.getuid() == 0:
         raise UsageError(
             "PostgreSQL refuses to run as root, so the demo does too",
             hint="Run it as an ordinary user: `make demo` picks one, or use `runuser -u postgres -- pgctl demo`.",
         )
-    files.check_directory(wanted.directory)
-    found = files.read_plan(wanted.directory)
-    if found and fresh:
-        stop(wanted)
-        _remove(found)
-        found = None
-    if found and (nodes not in (None, len(found.nodes)) or dcs not in (None, found.dcs)):
+    files.check_directory(location.directory)
+    earlier_plan = files.read_plan(location.directory)
+    if earlier_plan and fresh:
+        stop(location)
+        _remove(earlier_plan)
+        earlier_plan = None
+    if earlier_plan and not _agrees_with_options(earlier_plan, nodes, dcs):
         raise UsageError(
-            f"there is a demo in {found.directory} with {len(found.nodes)} members on {found.dcs}",
+            f"there is a demo in {earlier_plan.directory} with {len(earlier_plan.nodes)} members on {earlier_plan.dcs}",
             hint="Use --fresh to begin again, or --dir for another directory.",
         )
-    if found and files.supervisor_pid(wanted.directory):
-        click.echo(f"The demo in {found.directory} runs already; `{wanted.command} stop` stops it.")
-        files.write_user_file(found, wanted.user_file)
+    if earlier_plan and files.supervisor_pid(location.directory):
+        click.echo(f"The demo in {earlier_plan.directory} runs already; `{location.command} stop` stops it.")
+        files.write_user_file(earlier_plan, location.user_file)
         if not detach:
-            _watch(found, wanted, "Ctrl-C leaves the demo running.")
+            _watch(earlier_plan, location, "Ctrl-C leaves the demo running.")
         return ExitCode.DONE
-    if found:
-        supervisor.stop_orphans(found, SystemClock())
-    made = plan.refresh(found) if found else plan.new(wanted.directory, nodes or 3, dcs or "sqlite")
-    click.echo(f"{'Continuing' if found else 'Building'} {len(made.nodes)} members in {made.directory}")
-    files.write_all(made)
-    return _run(made, wanted, detach)
+    if earlier_plan:
+        supervisor.stop_orphans(earlier_plan, SystemClock())
+    demo_plan = plan.refresh(earlier_plan) if earlier_plan else plan.new(location.directory, nodes or 3, dcs or "sqlite")
+    click.echo(f"{'Continuing' if earlier_plan else 'Building'} {len(demo_plan.nodes)} members in {demo_plan.directory}")
+    files.write_all(demo_plan)
+    return _launch(demo_plan, location, detach)
 
 
-def _run(made: Plan, wanted: Demo, detach: bool) -> ExitCode:
+def _agrees_with_options(demo_plan: Plan, nodes: int | None, dcs: str | None) -> bool:
+    """Whether --nodes and --dcs are either left out, or what the plan has."""
+    return nodes in (None, len(demo_plan.nodes)) and dcs in (None, demo_plan.dcs)
+
+
+def _launch(demo_plan: Plan, location: DemoLocation, detach: bool) -> ExitCode:
     """Starts the supervisor. In the foreground it reads a pipe from this process, and stops the cluster when that closes."""
-    command = [sys.executable, "-m", supervisor.__name__, made.directory, *(["--detached"] if detach else [])]
-    with open(made.path("demo.log"), "ab") as log:
+    command = [sys.executable, "-m", supervisor.__name__, demo_plan.directory]
+    if detach:
+        command.append("--detached")
+    with open(demo_plan.path("demo.log"), "ab") as log:
         stdin = subprocess.DEVNULL if detach else subprocess.PIPE
         child = subprocess.Popen(command, stdin=stdin, stdout=log, stderr=log, start_new_session=True)
     try:
-        files.write_user_file(made, wanted.user_file)
-        _wait_until_up(made, child)
+        files.write_user_file(demo_plan, location.user_file)
+        _wait_until_up(demo_plan, child)
         if not detach:
-            _watch(made, wanted, "Ctrl-C stops everything.")
-            return stop(wanted)
-        click.echo("\n".join(what_to_try(made)))
-        click.echo(f"The cluster runs in the background; `{wanted.command} stop` stops it.")
+            _watch(demo_plan, location, "Ctrl-C stops everything.")
+            return stop(location)
+        click.echo("\n".join(what_to_try(demo_plan)))
+        click.echo(f"The cluster runs in the background; `{location.command} stop` stops it.")
         return ExitCode.DONE
     except KeyboardInterrupt:
-        child.terminate()  # `stop` finds it only once it has its lock
-        return stop(wanted)
+        child.terminate()  # `stop` would miss a supervisor that has not taken its lock yet
+        return stop(location)
     except ServerError:
         if not detach:
-            stop(wanted)
+            stop(location)
         raise
 
 
-def _wait_until_up(made: Plan, child: "subprocess.Popen[bytes]") -> None:
+def _wait_until_up(demo_plan: Plan, child: "subprocess.Popen[bytes]") -> None:
     """Shows what each member is doing until all of them work. Raises ServerError when that takes too long."""
-    with closing(_context(made)) as context:
-        deadline = context.deadline(_UP_TIME)
+    with closing(_open_context(demo_plan)) as context:
+        deadline = context.deadline(_STARTUP_TIMEOUT)
         while context.clock.now() < deadline and child.poll() is None:
             with suppress(PgctlError):  # the DCS need not answer yet, nor hold the cluster
                 cluster = context.read_cluster(event_history=False)
                 for member in cluster.members:
                     context.print_progress(f"  {member.name}", f"{member.role}, {member.state}")
-                if membership.all_stream(cluster, [node.name for node in made.nodes]):
+                if membership.all_stream(cluster, [node.name for node in demo_plan.nodes]):
                     return
                 context.wait_for_change(cluster, 0.5)
             context.clock.sleep(context.time_left(deadline, 0.1))
     raise ServerError(
         "the cluster did not come up",
-        detail=files.last_error(made) or "",
-        hint=f"See {made.path('demo.log')} and each member's log, {made.path('*', 'agent.log')}",
+        detail=files.last_error(demo_plan) or "",
+        hint=f"See {demo_plan.path('demo.log')} and each member's log, {demo_plan.path('*', 'agent.log')}",
     )
 
 
-def _watch(made: Plan, wanted: Demo, ending: str) -> None:
+def _watch(demo_plan: Plan, location: DemoLocation, last_line: str) -> None:
     """Shows the cluster, and below it what to try, until Ctrl-C. Raises ServerError when the demo ends before."""
-    tips = "\n".join(["", *what_to_try(made), "", ending, ""])
-    with closing(_context(made)) as context:
+    tips = "\n".join(["", *what_to_try(demo_plan), "", last_line, ""])
+    with closing(_open_context(demo_plan)) as context:
 
         def draw() -> tuple[ExitCode, Cluster | None]:
-            if not files.supervisor_pid(made.directory):
-                raise ServerError("the demo was stopped from elsewhere", hint=f"`{wanted.command}` starts it again.")
-            shown = list_command.show(context)
+            if not files.supervisor_pid(demo_plan.directory):
+                raise ServerError("the demo was stopped from elsewhere", hint=f"`{location.command}` starts it again.")
+            result = list_command.show(context)
             context.print_text(tips)
-            return shown
+            return result
 
         if watch.is_on_terminal(context):
             watch.repeat(context, draw, 2.0)
         else:
             draw()
-            files.wait_for_end(made.directory)
+            files.wait_for_end(demo_plan.directory)
             draw()
 
 
-def _context(made: Plan) -> CommandContext:
+def _open_context(demo_plan: Plan) -> CommandContext:
     context = CommandContext()
-    context.configure({"config_file": made.ctl_file})
+    context.configure({"config_file": demo_plan.ctl_file})
     return context
 
 
-def what_to_try(made: Plan) -> list[str]:
+def what_to_try(demo_plan: Plan) -> list[str]:
     """Returns commands to try in another terminal."""
+    ui_url = f"http://127.0.0.1:{demo_plan.nodes[0].rest_port}/ui"
     return [
         "Try, in another terminal:",
-        f"  export PGCTL_CONFIG_FILE={shlex.quote(made.ctl_file)}",
+        f"  export PGCTL_CONFIG_FILE={shlex.quote(demo_plan.ctl_file)}",
         "  pgctl list                 what you see here",
         "  pgctl switchover           make another member the primary",
         "  pgctl explain              why each member does what it does",
-        f"  {f'http://127.0.0.1:{made.nodes[0].rest_port}/ui':<26} the same in a browser",
+        f"  {ui_url:<26} the same in a browser",
         "  pgctl psql                 a session on the primary; any other client connects like this:",
-        f'  PGPASSFILE={shlex.quote(made.path("pgpass"))} psql "$(pgctl dsn) user={SUPERUSER} dbname=postgres"',
+        f'  PGPASSFILE={shlex.quote(demo_plan.path("pgpass"))} psql "$(pgctl dsn) user={SUPERUSER} dbname=postgres"',
         "Then crash something: kill -9 the first process in a member's data/postmaster.pid.",
-        f"Data, logs and configuration are in {made.directory}",
+        f"Data, logs and configuration are in {demo_plan.directory}",
     ]
 
 
-def stop(wanted: Demo) -> ExitCode:
+def stop(location: DemoLocation) -> ExitCode:
     """Stops the demo of this directory; its data stays. Returns 1 if it still runs."""
-    with _in_directory(wanted):
-        if running := files.supervisor_pid(wanted.directory):
+    with _acting_as_owner(location):
+        if supervisor_pid := files.supervisor_pid(location.directory):
             click.echo("Stopping, the standbys first")
             with suppress(ProcessLookupError):
-                os.kill(running, signal.SIGTERM)
-            files.wait_for_end(wanted.directory)
-        if found := files.read_plan(wanted.directory):
-            supervisor.stop_orphans(found, SystemClock())
-    if found and wanted.user_file:
-        with privileges.acting_for(privileges.nearest_existing(wanted.user_file)):
-            files.remove_user_file(found, wanted.user_file)
-    return ExitCode.FAILED if status(wanted) is ExitCode.DONE else ExitCode.DONE
+                os.kill(supervisor_pid, signal.SIGTERM)
+            files.wait_for_end(location.directory)
+        if demo_plan := files.read_plan(location.directory):
+            supervisor.stop_orphans(demo_plan, SystemClock())
+    if demo_plan and location.user_file:
+        with privileges.acting_for(privileges.nearest_existing(location.user_file)):
+            files.remove_user_file(demo_plan, location.user_file)
+    still_runs = status(location) is ExitCode.DONE
+    return ExitCode.FAILED if still_runs else ExitCode.DONE
 
 
-def status(wanted: Demo) -> ExitCode:
+def status(location: DemoLocation) -> ExitCode:
     """Prints whether the demo runs. Returns 1 if it does not."""
-    with _in_directory(wanted):
-        running = files.supervisor_pid(wanted.directory) or files.recorded_processes(wanted.directory)
-        found = files.read_plan(wanted.directory)
-    if found is None:
-        click.echo(f"There is no demo in {wanted.directory}.")
+    with _acting_as_owner(location):
+        is_running = files.supervisor_pid(location.directory) or files.recorded_processes(location.directory)
+        demo_plan = files.read_plan(location.directory)
+    if demo_plan is None:
+        click.echo(f"There is no demo in {location.directory}.")
     else:
-        state = "runs" if running else f"is stopped; `{wanted.command}` continues it"
-        click.echo(f"The demo {state}. Data, logs and configuration are in {wanted.directory}.")
-    return ExitCode.DONE if running else ExitCode.FAILED
+        state = "runs" if is_running else f"is stopped; `{location.command}` continues it"
+        click.echo(f"The demo {state}. Data, logs and configuration are in {location.directory}.")
+    return ExitCode.DONE if is_running else ExitCode.FAILED
 
 
 @contextmanager
-def _in_directory(wanted: Demo) -> Iterator[None]:
-    """Root acts as the demo's owner, who decides which processes its files name."""
-    place = privileges.nearest_existing(wanted.directory)
-    with explained(f"cannot control the demo in {wanted.directory}"), privileges.acting_for(place):
+def _acting_as_owner(location: DemoLocation) -> Iterator[None]:
+    """Makes root act as the demo's owner in the block, because that user can write any process id into its files."""
+    existing_path = privileges.nearest_existing(location.directory)
+    with explained(f"cannot control the demo in {location.directory}"), privileges.acting_for(existing_path):
         yield
 
 
-def _remove(made: Plan) -> None:
+def _remove(demo_plan: Plan) -> None:
     """Removes what the demo made, and nothing else."""
-    for name in ("dcs", *(node.name for node in made.nodes)):
-        shutil.rmtree(made.path(name), ignore_errors=True)
+    for name in ("dcs", *(node.name for node in demo_plan.nodes)):
+        shutil.rmtree(demo_plan.path(name), ignore_errors=True)
     for name in ("demo.json", "demo.lock", "demo.log", "pgctl.yaml", "pgpass", "processes.json"):
-        Path(made.path(name)).unlink(missing_ok=True)
+        Path(demo_plan.path(name)).unlink(missing_ok=True)

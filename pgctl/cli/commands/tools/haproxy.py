@@ -95,56 +95,64 @@ def haproxy(context: CommandContext, cluster: str | None, port: int) -> None:
 
     It is made from the members that the DCS knows now, with a listener for writing and one for reading.
     """
-    found = context.read_keys(cluster)
+    current = context.read_keys(cluster)
     section = context.configuration().ctl
-    servers = select_servers(found, section)
-    for member in found.members:
+    servers = select_servers(current, section)
+    for member in current.members:
         if member.name not in servers:
             context.warn(f"{member.name} is left out: its server or its REST API has no address that HAProxy can use")
     if not servers:
-        raise PgctlError(f"{found.scope} has no member with a known address")
-    context.print_text(render(found.scope, tuple(servers.values()), port, section))
+        raise PgctlError(f"{current.scope} has no member with a known address")
+    context.print_text(render(current.scope, tuple(servers.values()), port, section))
 
 
 def select_servers(cluster: Cluster, section: CtlSection) -> dict[str, str]:
     """Returns each member's `server` line. Members without a usable address are left out."""
-    found: dict[str, str] = {}
+    lines: dict[str, str] = {}
     taken = {_PRIMARY}
     for member in sorted(cluster.members, key=lambda member: member.name):
-        server = _place(member.conn_url)
-        api = _place(member.api_url)
+        server = _safe_endpoint(member.conn_url)
+        api = _safe_endpoint(member.api_url)
         if server is None or api is None:
             continue
-        name = _unique(word(member.name), taken)
+        server_host, server_port = server
+        api_host, api_port = api
+        name = _unique_name(to_haproxy_name(member.name), taken)
         taken.add(name)
-        host = f"[{api[0]}]" if ":" in api[0] else api[0]
-        elsewhere = f" addr {host}" if api[0] != server[0] else ""
-        check = f"check{elsewhere} port {api[1]}{_tls(member, section)}"
-        found[member.name] = f"server {name} {addresses.join(*server)} {check}"
-    return found
+        check_host = f"[{api_host}]" if ":" in api_host else api_host
+        check_address = f" addr {check_host}" if api_host != server_host else ""
+        check = f"check{check_address} port {api_port}{_tls_check_options(member, section)}"
+        lines[member.name] = f"server {name} {addresses.join(server_host, server_port)} {check}"
+    return lines
 
 
-def word(text: str) -> str:
+def to_haproxy_name(text: str) -> str:
     """Converts `text` to a valid name for HAProxy."""
     return _NOT_IN_NAMES.sub("_", text) or "_"
 
 
-def _unique(name: str, taken: set[str]) -> str:
-    return next(one for one in (name, *(f"{name}-{number}" for number in range(2, len(taken) + 3))) if one not in taken)
+def _unique_name(name: str, taken: set[str]) -> str:
+    """Returns the first of name, name-2, name-3 and so on that is not taken."""
+    candidate = name
+    number = 1
+    while candidate in taken:
+        number += 1
+        candidate = f"{name}-{number}"
+    return candidate
 
 
-def _place(url: str | None) -> tuple[str, int] | None:
+def _safe_endpoint(url: str | None) -> tuple[str, int] | None:
     """Returns host and port, or None if there is no host or it has characters that HAProxy would read as syntax."""
-    place = addresses.host_port(url or "")
-    return place if place and _HOST.fullmatch(place[0]) else None
+    endpoint = addresses.host_port(url or "")
+    return endpoint if endpoint and _HOST.fullmatch(endpoint[0]) else None
 
 
-def _tls(member: Member, section: CtlSection) -> str:
+def _tls_check_options(member: Member, section: CtlSection) -> str:
     """Returns the options of a health check over TLS, with the CA and client certificate that pgctl itself uses."""
     if urlsplit(member.api_url or "").scheme != "https":
         return ""
-    authority = shlex.quote(section.cacert) if section.cacert else "@system-ca"
-    trust = "verify none" if section.insecure else f"verify required ca-file {authority}"
+    ca_file = shlex.quote(section.cacert) if section.cacert else "@system-ca"
+    trust = "verify none" if section.insecure else f"verify required ca-file {ca_file}"
     return f" check-ssl {trust}" + (f" crt {CLIENT_FILE}" if section.certfile else "")
 
 
@@ -156,7 +164,7 @@ def render(scope: str, servers: Sequence[str], port: int, section: CtlSection) -
         certificate = _CERTIFICATE.format(files=files, made=CLIENT_FILE)
     return _FILE.format(
         cluster=escape(scope),
-        name=word(scope),
+        name=to_haproxy_name(scope),
         write_port=port,
         read_port=port + 1,
         certificate=certificate,

@@ -209,11 +209,11 @@ def _check_outcome(context: CommandContext, cluster: Cluster, member: Member, *,
 
 def _print_connection_string(context: CommandContext, cluster: Cluster, database: str, password: str | None) -> None:
     """Prints how the application of that database connects. There is no password if its role existed already."""
-    to = dsn.destination(cluster)._replace(database=database, username=database, password=password or "")
+    to = dsn.find_destination(cluster)._replace(database=database, username=database, password=password or "")
     known = "" if password else ", with the password that it has already"
     context.print_message(f"\nThe application {database} connects with this string{known}:\n")
     context.print_text(f"    {connection_strings.DRIVERS['libpq'](to)}\n")
-    lasts = dsn.expiry(cluster, to) or "It stays right when hosts come and go."
+    lasts = dsn.expiry_remark(cluster, to) or "It stays right when hosts come and go."
     others = ", ".join(driver for driver in connection_strings.DRIVERS if driver != "libpq")
     context.print_message(f"\n{lasts} This command prints it again, without the password:\n")
     context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
