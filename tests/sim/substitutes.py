@@ -82,7 +82,7 @@ SUBSTITUTES = (
     ),
     *task_model.SUBSTITUTES,
     (wiring, "machine", SimpleNamespace(memory=lambda: 0)),
-    (host_watch, "_half_open", network.ProbeSocket),
+    (host_watch, "_half_open_socket", network.ProbeSocket),
     (host_watch, "select", SimpleNamespace(poll=network.Poll, POLLOUT=0)),
     (host_watch, "resolver", SimpleNamespace(addresses=lambda name: (name,))),
     (prewarm, "prewarm", local_server.PREWARM),

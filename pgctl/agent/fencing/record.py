@@ -16,7 +16,7 @@ import time
 
 from pgctl.agent.fencing import signals
 from pgctl.agent.shared import disk_record
-from pgctl.agent.shared.disk_record import SECOND, sealed
+from pgctl.agent.shared.disk_record import SECOND, with_checksum
 
 # These three files are in the run directory.
 RECORD_FILE = "fence"
@@ -70,7 +70,7 @@ class FenceRecord:
     def pack(self, boot: bytes) -> bytes:
         lease = (self.armed, self.deadline, self.margin)
         agent = (self.ticked_at, self.agent_pid, self.agent_started)
-        return sealed(_RECORD_LAYOUT.pack(MAGIC, boot, self.sequence, *lease, *agent))
+        return with_checksum(_RECORD_LAYOUT.pack(MAGIC, boot, self.sequence, *lease, *agent))
 
 
 def read_record(file: int, boot: bytes) -> FenceRecord | None:
@@ -95,7 +95,7 @@ def lease_covers(record: FenceRecord, postmaster: int) -> bool:
 
 def write_mark(file: int, now: int, data_dir: str) -> None:
     """Writes the fence's heartbeat into its part of the file."""
-    os.pwrite(file, sealed(_MARK_LAYOUT.pack(MAGIC, now, os.getpid(), checksum(data_dir))), MARK_OFFSET)
+    os.pwrite(file, with_checksum(_MARK_LAYOUT.pack(MAGIC, now, os.getpid(), checksum(data_dir))), MARK_OFFSET)
 
 
 def read_mark(file: int) -> tuple[int, int, int]:

@@ -1,6 +1,7 @@
-"""Tracks the load balancers that often ask whether this member is the primary, and whether each has accepted the answer.
+"""Tracks which load balancers have learned whether this member is the primary, so that the poolers can wait for them.
 
-Clients that a pooler releases before then would reach no server, or the former primary.
+A balancer *believes* an answer once it has got it several times in a row. If a pooler released its clients before then, they
+would reach no server, or the former primary.
 """
 
 import threading
@@ -8,40 +9,44 @@ from typing import NamedTuple
 
 from pgctl.primitives.units import Instant, Seconds
 
-OFTEN = 0.4
+_MAX_INTERVAL_S = 0.4
 """Only a balancer that checks at least this often, in seconds, is worth waiting for."""
-_BELIEVED = {True: 1, False: 3}
-"""How many equal answers a balancer needs to believe them: `rise` and `fall` of `pgctl haproxy`."""
+_ANSWERS_TO_BELIEVE = {True: 1, False: 3}
+"""A balancer believes "primary" after one answer, and "not primary" after three: `rise` and `fall` of `pgctl haproxy`."""
 
 
-class _Asked(NamedTuple):
+class _LastCheck(NamedTuple):
     at: Instant
     interval: float
+    """Seconds since the same balancer's previous check."""
     leads: bool
-    times: int
+    """The answer was that this member is the primary."""
+    equal_answers: int
+    """The balancer has got that answer so many times in a row."""
 
 
 class Balancers:
     """The REST server records its answers by client address, and another thread waits for them."""
 
     def __init__(self) -> None:
-        self._asked: dict[str, _Asked] = {}
+        self._checks: dict[str, _LastCheck] = {}
         self._changed = threading.Condition()
 
     def note(self, address: str, now: Instant, *, leads: bool) -> None:
         """Records that `address` was just told whether this member is the leader."""
         with self._changed:
-            last = self._asked.pop(address, None) or _Asked(Instant(now - OFTEN - 1), 0, leads, 0)
-            self._asked = {other: asked for other, asked in self._asked.items() if now - asked.at <= OFTEN}
-            times = last.times + 1 if last.leads is leads else 1
-            self._asked[address] = _Asked(now, now - last.at, leads, times)
+            never_checked = _LastCheck(at=Instant(now - _MAX_INTERVAL_S - 1), interval=0, leads=leads, equal_answers=0)
+            last = self._checks.pop(address, None) or never_checked
+            self._checks = {other: check for other, check in self._checks.items() if now - check.at <= _MAX_INTERVAL_S}
+            equal_answers = last.equal_answers + 1 if last.leads is leads else 1
+            self._checks[address] = _LastCheck(at=now, interval=now - last.at, leads=leads, equal_answers=equal_answers)
             self._changed.notify_all()
 
     def wait(self, longest: Seconds, *, leads: bool) -> bool:
-        """Waits until all frequent balancers believe `leads`. Returns False after `longest`."""
+        """Waits until all balancers that check frequently believe the answer `leads`. Returns False after `longest`."""
         with self._changed:
             return self._changed.wait_for(lambda: self._all_believe(leads), longest)
 
     def _all_believe(self, leads: bool) -> bool:
-        often = (asked for asked in self._asked.values() if asked.interval <= OFTEN)
-        return all(asked.leads is leads and asked.times >= _BELIEVED[leads] for asked in often)
+        frequent_checks = (check for check in self._checks.values() if check.interval <= _MAX_INTERVAL_S)
+        return all(check.leads is leads and check.equal_answers >= _ANSWERS_TO_BELIEVE[leads] for check in frequent_checks)

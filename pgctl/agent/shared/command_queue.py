@@ -1,4 +1,4 @@
-"""Commands for this member: put by the REST server's thread, taken by the loop.
+"""Passes commands from the REST server's thread to the loop, and defines the reply that a request gets.
 
 The REST server has validated each as far as the published state allowed; nothing is judged here.
 """
@@ -17,8 +17,8 @@ from pgctl.rest.operation import Operation, Q
 
 TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
-_LONGEST_HEADER = 3000
-"""Bytes. A proxy may refuse an answer whose head has more than 4 kB."""
+_MAX_FAILURE_HEADER_BYTES = 3000
+"""A longer header is left out, because a proxy may refuse an answer whose head has more than 4 kB."""
 MAX_WAITING = 64
 """The most commands that may wait. More mean that the loop is stuck, and accepting them would only hide that."""
 
@@ -34,8 +34,11 @@ class Reply:
 
     @classmethod
     def of_error(cls, status: int, error: PgctlError) -> "Reply":
+        """Returns a reply with the error as its text. A header has the error's parts as JSON, for `pgctl` to read."""
         fields = json_values.dump(error.failure._asdict())
-        return cls(status, error.with_hint, headers={schema.FAILURE: fields} if len(fields) <= _LONGEST_HEADER else {})
+        return cls(
+            status, error.with_hint, headers={schema.FAILURE: fields} if len(fields) <= _MAX_FAILURE_HEADER_BYTES else {}
+        )
 
 
 class Refused(Exception):
@@ -48,24 +51,24 @@ class Refused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Command(Generic[Q]):
-    """A valid request for an operation.
-
-    Any thread may call `reply` at any time. Only the first call counts, and at `deadline` the client gets 503. `query` holds
-    the first value of each parameter. `requested_by` describes the sender. `may_name_programs` is true if the client is on
-    this host or has logged in.
-    """
+    """This is a validated request for an operation, on its way to the loop."""
 
     operation: Operation[Q, Any]
     body: Q
     reply: Callable[[Reply], None]
+    """Sends the answer to the client. Any thread may call it at any time, and only the first call counts."""
     deadline: Instant = Instant(0)
+    """The client gets 503 if there is no reply by then."""
     requested_by: str = ""
+    """This describes the client, for the event history."""
     may_name_programs: bool = True
+    """The request may name programs to run, because the client is on this host or has logged in."""
     query: Mapping[str, str] = field(default_factory=dict)
+    """This has the first value of each parameter of the URL."""
 
 
 class CommandQueue:
-    """Wakes the loop for each command."""
+    """Holds the commands in the order of their arrival, and wakes the loop for each."""
 
     def __init__(self, wakeup: Wakeup) -> None:
         self._wakeup = wakeup
@@ -80,7 +83,7 @@ class CommandQueue:
         return True
 
     def take(self) -> Command[Any] | None:
-        """Removes the oldest command."""
+        """Removes the oldest command and returns it, or None if none waits."""
         return self._commands.popleft() if self._commands else None
 
     @property

@@ -1,4 +1,7 @@
-"""This member's promise to a leader that cannot reach the DCS. It is kept in memory and in a file that outlives the agent.
+"""Keeps this member's failsafe promise, in memory and in a file that outlives the agent.
+
+In failsafe mode, a leader that cannot reach the DCS sends a *ping* to every member. Each answers with the *promise* not to
+acquire the leader lock for some time, and on these promises the leader keeps its server the primary.
 
 Invariant: while a promise stands, the agent does not create or take over the leader key.
 
@@ -23,16 +26,18 @@ from contextlib import suppress
 from dataclasses import replace
 
 from pgctl.agent.shared import disk_record
-from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
+from pgctl.agent.shared.disk_record import SECOND, boot_id, with_checksum
 from pgctl.agent.shared.lease import SharedLease
 from pgctl.model.stored.failsafe import Ping, Promise
 from pgctl.primitives import file_versions
 from pgctl.primitives.errors import explained
 from pgctl.primitives.units import Instant, show_duration
 
-FILE, SIZE = "promise", 512
+FILE = "promise"
+SIZE = 512
 _MAGIC = b"pgpromi1"
 _RECORD = struct.Struct("<8s16sq64s")
+"""The fields are the magic, the boot ID, the end of the promise in nanoseconds, and the leader's name."""
 
 
 class PromiseFile:
@@ -43,7 +48,9 @@ class PromiseFile:
         self._boot = boot_id()
 
     def load(self) -> Promise | None:
-        """The promise of a previous agent since this boot, long expired if it made none. None if that is unknown.
+        """Returns the promise of a previous agent since this boot, or None if that is unknown.
+
+        If that agent made no promise, the result is one that expired long ago.
 
         Raises ServerError if a later release wrote it.
         """
@@ -54,11 +61,12 @@ class PromiseFile:
         if not record.startswith(_MAGIC + self._boot):
             return None
         _, _, until, name = _RECORD.unpack(record)
-        return Promise(Instant(until / SECOND), Ping(name.rstrip(b"\0").decode(errors="replace"), "", ""))
+        leader = name.rstrip(b"\0").decode(errors="replace")
+        return Promise(Instant(until / SECOND), Ping(leader, conn_url="", api_url=""))
 
     def save(self, promise: Promise) -> None:
         name = (promise.ping.name if promise.ping else "").encode()[:64]
-        record = sealed(_RECORD.pack(_MAGIC, self._boot, int(promise.until * SECOND), name))
+        record = with_checksum(_RECORD.pack(_MAGIC, self._boot, int(promise.until * SECOND), name))
         file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(file, record, 0)
@@ -67,16 +75,16 @@ class PromiseFile:
 
 
 class SharedPromise:
-    """Any thread may read it. The REST server accepts promises; the loop begins and ends attempts."""
+    """Holds the promise for all threads. The REST server makes promises, and the loop begins and ends attempts."""
 
     def __init__(self, lease: SharedLease, record: PromiseFile, armed: Callable[[], bool]) -> None:
         """`armed` tells whether the fence guards a server that may accept writes, also under a previous agent's lease."""
         self._lease = lease
-        self._armed = armed
+        self._is_fence_armed = armed
         self._record = record
         self._lock = threading.Lock()
         self._promise: Promise | None = None
-        self._attempting = False
+        self._is_attempting = False
 
     def load(self, now: Instant) -> None:
         """Takes over the previous agent's promise when this one starts. Raises ServerError."""
@@ -85,22 +93,27 @@ class SharedPromise:
             hint="The run directory must be writable and have disk space for one block.",
         ):
             recorded = self._record.load()
-            # The file names only the last leader that has asked.
+            # The file names only the last leader that has asked, so the promise may bind this member to others too.
             self._promise = replace(recorded, to_others_until=recorded.until) if recorded else Promise(now)
             if recorded is None:
-                self._record.save(Promise(Instant(0), Ping("", "", "")))
+                self._record.save(Promise(Instant(0), Ping(name="", conn_url="", api_url="")))
 
     def read(self) -> Promise | None:
         return self._promise
 
     def accept(self, ping: Ping, until: Instant, now: Callable[[], Instant]) -> str | None:
-        """Makes a promise, and never shortens one that stands. Returns why it cannot, else None."""
+        """Promises the sender of `ping` not to acquire the leader lock before `until`. Returns why it cannot, or else None.
+
+        A promise that stands is never shortened.
+        """
         with self._lock:
-            if self._attempting or self._lease.read().left(now()) > 0 or self._armed():
+            if self._is_attempting or self._lease.read().left(now()) > 0 or self._is_fence_armed():
                 return "this member is the leader, or is about to be, or its server may still accept writes"
-            before = self._promise
-            longest = max(until, before.until) if before is not None and before.ping is not None else until
-            promise = Promise(longest, ping, _bound_to_others_until(before, ping, until - now()))
+            previous = self._promise
+            latest_end = until
+            if previous is not None and previous.ping is not None:
+                latest_end = max(until, previous.until)
+            promise = Promise(latest_end, ping, to_others_until=_bound_to_others_until(previous, ping, until - now()))
             try:
                 self._record.save(promise)
             except OSError as error:
@@ -109,7 +122,10 @@ class SharedPromise:
             return None
 
     def release(self, promise: Promise, now: Instant) -> bool:
-        """Ends what was promised to that promise's leader. Returns False if it is not the latest promise any more."""
+        """Ends the promise early, because its leader has resigned. What was promised to other leaders still stands.
+
+        Returns False, and changes nothing, if a newer promise has been made meanwhile.
+        """
         with self._lock:
             if self._promise is not promise:
                 return False
@@ -119,24 +135,24 @@ class SharedPromise:
             return True
 
     def begin_attempt(self, now: Instant) -> str | None:
-        """Call before requesting the leader key, and `end_attempt` after. Returns why that is forbidden, else None."""
+        """Begins an attempt to acquire the leader lock, and returns None. If a promise forbids it, returns the reason."""
         with self._lock:
             promise = self._promise
             if promise is not None and promise.ping is not None and now < promise.until:
                 return f"promised to {promise.ping.name} for {show_duration(promise.until - now)} more"
-            self._attempting = True
+            self._is_attempting = True
             return None
 
     def end_attempt(self) -> None:
-        """Call when the shared lease has the DCS's answer, or when no answer came."""
+        """Allows promises again. The loop calls it once the shared lease has the DCS's answer, or when no answer came."""
         with self._lock:
-            self._attempting = False
+            self._is_attempting = False
 
 
-def _bound_to_others_until(before: Promise | None, ping: Ping, ttl: float) -> Instant:
+def _bound_to_others_until(previous: Promise | None, ping: Ping, ttl: float) -> Instant:
     """Returns until when earlier promises may bind this member to another leader than the sender of the ping."""
-    if before is None:
+    if previous is None:
         return Instant(0)
-    if before.ping is None:
-        return Instant(before.until + ttl)
-    return before.to_others_until if before.ping.name == ping.name else before.until
+    if previous.ping is None:  # a reboot has made the promises unknown, and any of them ends within one TTL
+        return Instant(previous.until + ttl)
+    return previous.to_others_until if previous.ping.name == ping.name else previous.until

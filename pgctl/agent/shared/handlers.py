@@ -1,4 +1,7 @@
-"""How the agent answers an operation. The core's rows are in `agent.handlers`, and a feature's in its `Extension`."""
+"""Defines a `Handler`, which says how the agent checks and carries out one operation of the REST API.
+
+The core's handlers are listed in `agent.handlers`, and a feature's in its `Extension`.
+"""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -14,7 +17,7 @@ from pgctl.rest.operation import A, Operation, Q
 
 
 class ChangeRequest(NamedTuple, Generic[Q]):
-    """A request to change something, and the moment to judge it at."""
+    """This is the body of a request to change something, with the published state and the time at which it is checked."""
 
     body: Q
     snapshot: AgentSnapshot
@@ -23,7 +26,7 @@ class ChangeRequest(NamedTuple, Generic[Q]):
 
 
 class TimeLimit(NamedTuple):
-    """After `seconds` the client is answered 503 with `text`, in which `{}` stands for them."""
+    """If a command has no reply after `seconds`, the client gets 503 with `text`, in which `{}` stands for the seconds."""
 
     seconds: float
     text: str = "no answer within {} seconds; the request may still be carried out"
@@ -35,7 +38,7 @@ class TimeLimit(NamedTuple):
 
 @dataclass(frozen=True)
 class Handler(Generic[Q, A]):
-    """Each of the functions may raise Refused or PgctlError."""
+    """Names the functions that serve one operation. Each of them may raise Refused or PgctlError."""
 
     operation: Operation[Q, A]
     in_loop: Callable[[Any, Command[Q], View], Reply | None] | None = None
@@ -43,9 +46,13 @@ class Handler(Generic[Q, A]):
     beside_loop: Callable[[SharedServices, Command[Q]], A] | None = None
     """Runs in a thread of its own, unless `in_loop` has replied."""
     check: Callable[[ChangeRequest[Q]], Reply | Ping | TimeLimit | None] | None = None
-    """Judges the request by the published state, before it is queued. It is pure, and may reply itself."""
+    """Checks the request against the published state, before it is queued. It does no I/O.
+
+    A `Reply` is sent at once, and a `Ping` is answered with a failsafe promise. Otherwise the command is queued, with the
+    returned `TimeLimit` or the usual one.
+    """
     turn: str = ""
-    """Beside the loop, the operations of one path run one after the other. This names another path to take turns with."""
+    """The `beside_loop` calls for one URL path run one at a time. If this names another path, they share its lock."""
 
 
 Handlers = Sequence[Handler[Any, Any]]

@@ -1,4 +1,4 @@
-"""The lease as this agent believes it to be: one value, shared by the loop and the thread that renews the lease.
+"""Holds what this agent knows of its lease, as one value that the loop shares with the thread that renews the lease.
 
 One lease serves two purposes. All keys of this process are attached to the DCS's lease, including the member key, so it is
 renewed in every role; `session` is its deadline. If the leader key is attached too, the agent is the leader until that
@@ -10,8 +10,10 @@ so replies arrive in order. The last one counts even if it is shorter, because t
 revives a lock whose deadline has passed: it may have renewed a new lease, which carries only the member key. Only the DCS
 knows, so the key must first be read and taken over.
 
-Leadership that rests on the members' promises (`prolong`) ignores both renewals and their refusal for the same reason: the
-DCS may have dropped the lease by now. `session` follows them, but leadership does not until the key is taken again.
+In failsafe mode, leadership rests on the members' promises (`prolong`), and the DCS may have dropped the lease by now. So
+neither a renewal nor its refusal changes that leadership, until the leader key is taken again. They only change `session`.
+
+A `margin` is the number of seconds before the deadline at which the fence begins to stop the primary.
 """
 
 import threading
@@ -20,7 +22,7 @@ from dataclasses import replace
 from pgctl.ha.types.view import Lease
 from pgctl.primitives.units import Instant
 
-NOTHING = Lease()
+NO_LEASE = Lease()
 
 
 class SharedLease:
@@ -28,7 +30,7 @@ class SharedLease:
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._lease = NOTHING
+        self._lease = NO_LEASE
         self._session = Instant(0)
         self._token = 0
 
@@ -54,7 +56,7 @@ class SharedLease:
         with self._lock:
             self._token += 1
             self._session = deadline
-            self._lease = Lease(True, deadline, margin)
+            self._lease = Lease(held=True, deadline=deadline, margin=margin)
             return self._lease
 
     def limit(self, deadline: Instant, margin: float | None = None) -> Lease | None:
@@ -78,35 +80,43 @@ class SharedLease:
                 if self._lease.failsafe:
                     self._lease = replace(self._lease, session=deadline)
                 elif self._lease.held:
-                    lapsed = now >= self._lease.deadline
-                    self._lease = NOTHING if lapsed else Lease(True, deadline, margin)
-                    self._token += lapsed
+                    has_expired = now >= self._lease.deadline
+                    self._lease = NO_LEASE if has_expired else Lease(held=True, deadline=deadline, margin=margin)
+                    if has_expired:
+                        self._token += 1
             return self._lease
 
     def lose(self, token: int) -> bool:
-        """Notes that the DCS has dropped the lease. Returns False if the cycle acquired or released the leader lock
-        meanwhile.
+        """Notes that the DCS has dropped the lease.
+
+        Returns False, and changes nothing, if the cycle has acquired or released the leader lock since `token` was taken.
         """
         with self._lock:
             if token != self._token:
                 return False
             self._token += 1
             self._session = Instant(0)
-            self._lease = replace(self._lease, session=None) if self._lease.failsafe else NOTHING
+            self._lease = replace(self._lease, session=None) if self._lease.failsafe else NO_LEASE
             return True
 
     def prolong(self, deadline: Instant, now: Instant, margin: float) -> Lease | None:
-        """Extends leadership to `deadline`, which all members have promised. None if the fence has already begun to act."""
+        """Extends leadership in failsafe mode to `deadline`, until which all members have promised not to take over.
+
+        Returns the new lease, or None if the present one is within its margin, so that the fence has already begun to act.
+        """
         with self._lock:
             last = self._lease
-            if last.left(now) < (margin if last.margin is None else last.margin):
+            last_margin = margin if last.margin is None else last.margin
+            if last.left(now) < last_margin:
                 return None
             self._token += 1
-            self._lease = Lease(True, max(deadline, last.deadline), margin, failsafe=True, session=self._session or None)
+            self._lease = Lease(
+                held=True, deadline=max(deadline, last.deadline), margin=margin, failsafe=True, session=self._session or None
+            )
             return self._lease
 
     def give_up(self) -> None:
         """Notes that this member has given up the leader key. The member key stays on the lease."""
         with self._lock:
             self._token += 1
-            self._lease = NOTHING
+            self._lease = NO_LEASE

@@ -1,4 +1,4 @@
-"""What this agent knows and last decided, for the REST API's thread to read.
+"""Publishes what this agent knows and last decided, for the REST API and the tasks to read.
 
 Each part is one reference that is replaced as a whole. So readers never lock, never see half of a change, and get only
 immutable values.
@@ -28,52 +28,55 @@ from pgctl.model.stored.failsafe import Promise
 from pgctl.model.stored.membership import is_leading
 from pgctl.primitives.units import Instant, Wall
 
-_MOST_AWAITING = 1000
-"""Bounds the memory while a loop hangs. The oldest callers have given up by then."""
+_MAX_EDITION_WAITERS = 1000
+"""This bounds the callbacks of `after_edition` while the loop hangs. The oldest callers have given up by then."""
 
 
 @dataclass(frozen=True, slots=True)
 class AgentSnapshot:
-    """The published state at one moment. Before the first cycle `view` is a blank one and `decision` is None.
-
-    The server in `view` was probed when the view began; only its positions may be newer. `cluster` is the last successful
-    read of the DCS, which may be older than the view; `cluster_read_at` and `cluster_read_wall` give its time. `decision`
-    was made on `decided_view`, and that cycle ended at `cycle_done_at`. Its rule has held since `rule_since`. `lag` returns
-    a standby's recent lag, oldest first, and `leader_position_at` how far the leader was at an earlier moment. `writable_at`
-    is the last cycle that found a working primary. `etcd_members` are known if etcd runs on the cluster's own hosts.
-    `promoted` says that this agent has promoted the standby in `view` since.
-    """
+    """This is the published state at one moment. Before the first cycle, `view` is blank and `decision` is None."""
 
     scope: str
     view: View
+    """The server in this view was probed when the view began. Only its WAL positions may be newer."""
     decision: Decision | None = None
     decided_view: View | None = None
+    """`decision` was made on this view, which may be older than `view`. That cycle ended at `cycle_done_at`."""
     cycle_done_at: Instant = Instant(0)
     rule_since: Instant = Instant(0)
+    """The rule of `decision` has applied in every cycle since then."""
     cluster: Cluster | None = None
+    """This is the last successful reading of the DCS, which may be older than `view`. The next two fields give its time."""
     cluster_read_at: Instant | None = None
     cluster_read_wall: Wall | None = None
     lease: Lease = Lease()
     promise: Promise | None = None
     lag: Callable[[Instant], tuple[Lag, ...]] = lambda now: ()
+    """Returns a standby's recent lag, oldest first."""
     leader_position_at: Callable[[Instant], int] = lambda moment: 0
+    """Returns how far the leader's WAL reached at an earlier moment."""
     writable_at: Instant | None = None
+    """This is the time of the last cycle that found a running primary in the cluster."""
     etcd_members: tuple[EtcdStatus, ...] = ()
+    """They are known only if etcd runs on the cluster's own hosts. `dcs` describes the servers of any other DCS."""
     dcs_polled_at: Instant = Instant(0)
     dcs: DcsServers = NOT_REPLICATED
     alerts: Mapping[str, object] | None = None
     observations: MemberReport = MemberReport()
     contact: Contact = Contact()
+    """This is what has been heard of the other cluster of a pair."""
     promoted: bool = False
+    """`view` still shows a standby, but this agent has promoted it since."""
     tasks: Callable[[], tuple[TaskState, ...]] = lambda: ()
     failures: Callable[[], tuple[ErrorMessage, ...]] = lambda: ()
 
 
 class PublishedState:
-    """The loop sets view and decision, tasks set what they find, the REST server sets positions, and a job
-    notes its promotion.
+    """Collects the state from the threads that know it, and hands it out as an `AgentSnapshot`.
 
-    Lease and promise are read from their sources, so they are newer than any view.
+    The loop sets view and decision, tasks set what they find, the REST server sets WAL positions, and a job notes its
+    promotion. Lease and promise are read from their sources, so they are newer than any view. The attributes that are
+    functions do nothing until the task that owns their subject replaces them.
     """
 
     def __init__(
@@ -89,7 +92,7 @@ class PublishedState:
     ) -> None:
         """Starts with a blank view. `serves` tells whether a postmaster still accepts clients."""
         self._lag = LagRecord()
-        self._serves = serves
+        self._accepts_clients = serves
         self._tasks = tasks
         blank = View(now, wall, host, ServerState(Phase.DOWN))
         self._snapshot = AgentSnapshot(
@@ -107,16 +110,17 @@ class PublishedState:
         self._positions: tuple[Positions | None, Instant] = (None, now)
         self._promoted_at: Instant | None = None
         self.edition = object()
-        """It is replaced whenever a view or a promotion is published."""
-        self._awaiting: deque[Callable[[object], None]] = deque(maxlen=_MOST_AWAITING)
+        """This token is replaced whenever a view or a promotion is published, so a reader can wait for a change."""
+        self._edition_waiters: deque[Callable[[object], None]] = deque(maxlen=_MAX_EDITION_WAITERS)
         self.etcd_members: tuple[EtcdStatus, ...] = ()
         """The voting members of etcd, and whether each answered at `dcs_polled_at`."""
         self.dcs_polled_at = now
         self.has_own_etcd = False
+        """etcd runs on the cluster's own hosts, and a feature polls it for `etcd_members`."""
         self.dcs = NOT_REPLICATED
         """The servers of any other DCS, as they were at `dcs_polled_at`."""
         self.renew_dcs_poll: Callable[[], None] = lambda: None
-        """Polls the servers of the DCS for somebody who asks, unless that has just been done."""
+        """Polls the servers of the DCS now, for a client that waits for the result, unless that has just been done."""
         self.alerts: Mapping[str, object] | None = None
         """Which alerts have been sent, for the other members. None while alerts are off."""
         self.contact = Contact()
@@ -125,47 +129,50 @@ class PublishedState:
         self.renew_observations: Callable[[], None] = lambda: None
         """Queries the server for `observations`, unless that has just been done."""
         self.repeat_trials: Callable[[bool], None] = lambda is_routine: None
-        """Tries again what a change of primary needs, unless that has just been done. With True, in only a few databases."""
+        """Repeats the trials, which test in each database what a change of primary needs, unless that has just been done.
+
+        If the argument `is_routine` is true, only a few databases are tried.
+        """
 
     def set_view(self, view: View) -> None:
         """Publishes a view that is not yet decided on, so that members who ask meanwhile get fresh positions."""
         self._snapshot = _with_view(self._snapshot, view)
-        self._announce()
+        self._begin_edition()
         self._tasks.follow(view)
 
     def note_promotion(self, now: Instant) -> None:
         """Publishes that the server has just left recovery. A cycle shows that later, as it reads the DCS first."""
         self._promoted_at = now
-        self._announce()
+        self._begin_edition()
 
     def after_edition(self, edition: object, deliver: Callable[[object], None]) -> None:
-        """Calls `deliver`, in any thread, with the present edition once that is a later one than this."""
-        self._awaiting.append(deliver)
+        """Calls `deliver` with the new edition once `edition` has been replaced. The call may come from any thread."""
+        self._edition_waiters.append(deliver)
         if self.edition is not edition:
-            self._notify()
+            self._notify_waiters()
 
-    def _announce(self) -> None:
+    def _begin_edition(self) -> None:
         self.edition = object()
-        self._notify()
+        self._notify_waiters()
 
-    def _notify(self) -> None:
+    def _notify_waiters(self) -> None:
         with suppress(IndexError):  # another thread has taken the last one
-            for _ in range(len(self._awaiting)):
-                self._awaiting.popleft()(self.edition)
+            for _ in range(len(self._edition_waiters)):
+                self._edition_waiters.popleft()(self.edition)
 
     def set_decision(self, view: View, decision: Decision, now: Instant | None = None) -> None:
         """Publishes a finished cycle, which ended `now`, or else at the view's own instant."""
         self._lag.note(view)
         last = self._snapshot
-        same = last.decision is not None and last.decision.rule == decision.rule
+        is_same_rule = last.decision is not None and last.decision.rule == decision.rule
         self._snapshot = _with_view(
             last,
             view,
             decision=decision,
             decided_view=view,
             cycle_done_at=view.now if now is None else now,
-            rule_since=last.rule_since if same else view.now,
-            writable_at=view.now if _takes_writes(view) else last.writable_at,
+            rule_since=last.rule_since if is_same_rule else view.now,
+            writable_at=view.now if _has_running_primary(view) else last.writable_at,
         )
         self._tasks.follow(view)
 
@@ -175,8 +182,9 @@ class PublishedState:
 
     @property
     def positions_at(self) -> Instant:
-        """When the published WAL positions were read."""
-        view, (positions, read_at) = self.last_view, self._positions
+        """Returns when the published WAL positions were read."""
+        view = self.last_view
+        positions, read_at = self._positions
         return max(view.now, read_at) if positions is not None and view.server.is_source_of(positions) else view.now
 
     @property
@@ -195,19 +203,20 @@ class PublishedState:
         return self._snapshot.cluster
 
     def read(self) -> AgentSnapshot:
-        """Everything that is published now.
+        """Returns everything that is published now, with the newest WAL positions.
 
         A server whose process has ended since, or is about to, is reported as stopping, so that no client is sent there.
         """
-        snapshot, (positions, read_at) = self._snapshot, self._positions
+        snapshot = self._snapshot
+        positions, read_at = self._positions
         view = snapshot.view
         server = view.server.with_positions(positions) if positions is not None and read_at >= view.now else view.server
-        up = server.postmaster if server.phase in (Phase.PRIMARY, Phase.STANDBY) else None
-        if up is not None and not self._serves(up):
+        running_postmaster = server.postmaster if server.phase in (Phase.PRIMARY, Phase.STANDBY) else None
+        if running_postmaster is not None and not self._accepts_clients(running_postmaster):
             server = replace(server, phase=Phase.STOPPING)
         if server is not view.server:
             view = replace(view, server=server)
-        view_is_older = self._promoted_at is not None and view.now <= self._promoted_at
+        view_predates_promotion = self._promoted_at is not None and view.now <= self._promoted_at
         return replace(
             snapshot,
             view=view,
@@ -219,17 +228,20 @@ class PublishedState:
             alerts=self.alerts,
             observations=self.observations,
             contact=self.contact,
-            promoted=view_is_older and server.phase is Phase.STANDBY,
+            promoted=view_predates_promotion and server.phase is Phase.STANDBY,
         )
 
 
-def _takes_writes(view: View) -> bool:
+def _has_running_primary(view: View) -> bool:
     """Whether a primary runs: this server or, according to the DCS, the leader's."""
     return view.server.phase is Phase.PRIMARY or (view.cluster is not None and is_leading(view.cluster.leader_member))
 
 
 def _with_view(last: AgentSnapshot, view: View, **changes: Any) -> AgentSnapshot:
-    """The snapshot with a newer view and `changes`. A view without the DCS keeps the last reading."""
+    """Returns the snapshot with a newer view and `changes`.
+
+    If the view has no cluster, the last reading of the DCS stays.
+    """
     if view.cluster is not None:
         changes |= {"cluster": view.cluster, "cluster_read_at": view.now, "cluster_read_wall": view.wall}
     return replace(last, view=view, **changes)

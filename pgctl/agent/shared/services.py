@@ -1,4 +1,4 @@
-"""The services that all threads of the agent use. Jobs, fence and watchdog are not among them."""
+"""Bundles the services that all threads of the agent may use. Jobs, fence and watchdog are not among them."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -28,11 +28,13 @@ class OwnConfiguration(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class SharedServices:
-    """`name` is this member's name. `wakeup` makes the loop run a cycle."""
+    """Tasks and handlers get this value, through which they reach the DCS, the server and the other members."""
 
     name: str
+    """This is the name of this member."""
     clock: Clock
     wakeup: Wakeup
+    """Setting it makes the loop run a cycle."""
     command_queue: CommandQueue
     store: ClusterStore
     server: Server
@@ -42,8 +44,12 @@ class SharedServices:
     published_state: PublishedState
     tasks: Tasks
     own: OwnConfiguration
+    """This gives access to the agent's local configuration."""
     role_checks: RoleChecks = field(default_factory=RoleChecks, kw_only=True)
 
     def instance(self) -> Instance:
-        """Returns the server with its present settings, for work whose programs end when the agent stops."""
+        """Returns the server with its present settings.
+
+        Programs that are run through the result end when the agent stops.
+        """
         return replace(self.server.configured(), cancelled=self.tasks.stopped)

@@ -1,8 +1,10 @@
 """Runs the agent's work beside the loop as named tasks, and keeps the last result of each.
 
 A task has a thread only while it runs, so one that hangs delays no other, and one that is not needed costs nothing. No task
-runs twice at the same time. A task fails by raising PgctlError, and one that keeps failing is a finding. That is only
-advice if the task is in `OPTIONAL_TASKS`. A task that raises Postponed has not failed.
+runs twice at the same time. A task fails by raising PgctlError. One that keeps failing becomes a finding in the cluster's
+verdict, which is only advice if the task is in `OPTIONAL_TASKS`. A task that raises Postponed has not failed.
+
+The *table* lists the tasks that run on a schedule. A cycle can also start a single run of other work (`run_now`).
 """
 
 import logging
@@ -25,16 +27,16 @@ log = logging.getLogger(__name__)
 
 NEVER = math.inf
 _SPARE_THREADS = 4
-_WITHOUT_THREAD = 0.2
+_RETRY_WITHOUT_THREAD_S = 0.2
 """Seconds by which a task is postponed while the process can start no more threads."""
 
 
 class Task(NamedTuple):
-    """A task is a row in the table of the core or of a feature."""
+    """Describes work that runs on a schedule. The core and each feature contribute tasks to the table."""
 
     name: str
     work: Callable[[], float | None]
-    """It may return the seconds until its next run, in place of `every`. It must end once `Tasks.stopped` says so."""
+    """Does one run, and may return the seconds until the next, in place of `every`. It must end once `Tasks.stopped`."""
     every: float = NEVER
     """Seconds from the end of a run to the next one."""
     condition: Callable[[View], object] = lambda view: True
@@ -47,7 +49,7 @@ class Task(NamedTuple):
     backoff: Backoff | None = None
     """It takes the place of `every` after a failure or a postponement."""
     covered_by: tuple[str, ...] = ()
-    """The checks whose findings explain a failure of this task, which then gets no finding of its own."""
+    """If one of these checks of the verdict has a finding, that explains a failure of this task, which then gets none."""
 
     @property
     def subject(self) -> Subject:
@@ -56,7 +58,7 @@ class Task(NamedTuple):
 
 
 class TaskResult(NamedTuple):
-    """`error` is that of the last run. The task has failed `failures` times in a row."""
+    """This is the outcome of a task's last run. The task has failed `failures` times in a row."""
 
     began_at: Instant
     ended_at: Instant
@@ -68,10 +70,11 @@ class TaskResult(NamedTuple):
 
 @dataclass(slots=True)
 class TaskState:
-    """Only `Tasks` changes the fields. `circumstances` is the last value of the condition, or None if that was false."""
+    """This is the schedule and the last result of one task. Only `Tasks` changes the fields."""
 
     task: Task
-    circumstances: object = None
+    condition_value: object = None
+    """This is the last value of the task's condition, or None if that was false."""
     due_at: float = NEVER
     running_since: Instant | None = None
     last: TaskResult | None = None
@@ -80,7 +83,7 @@ class TaskState:
 
 
 class Tasks:
-    """Any thread may call the methods. None but `wait` blocks."""
+    """Schedules and runs the tasks. Any thread may call the methods, and only `wait` blocks."""
 
     def __init__(self, clock: Clock, failures: Failures | None = None) -> None:
         self.failures = failures or Failures(clock)
@@ -90,37 +93,40 @@ class Tasks:
         self._states: dict[str, TaskState] = {}
         self._calls: list[Call[None]] = []
         self._lock = threading.Lock()
-        self._plan_changed = threading.Event()
+        self._schedule_changed = threading.Event()
         self._wake_at = NEVER
         self._is_stopped = False
         self._is_cluster_whole: Callable[[], bool] = lambda: True
 
     def start(self, table: Iterable[Task], is_cluster_whole: Callable[[], bool] = lambda: True) -> None:
-        """Runs these tasks, from the next view on. Their failures count towards a finding only while `is_cluster_whole`."""
+        """Runs the tasks of `table`, from the next view on.
+
+        Their failures count towards a finding only while `is_cluster_whole` returns true.
+        """
         self._is_cluster_whole = is_cluster_whole
         self._table = tuple(map(TaskState, table))
         self._states.update((state.task.name, state) for state in self._table)
-        self.spawn("tasks", self._keep_time)
+        self.spawn("tasks", self._run_scheduler)
         self.pool.fill()
 
     def follow(self, view: View) -> None:
-        """Plans a run of each task whose condition has changed."""
+        """Evaluates each task's condition on a new view, and schedules a run if its value has changed."""
         for state in self._table:
             try:
-                circumstances = state.task.condition(view) or None
+                condition_value = state.task.condition(view) or None
             except Exception as error:  # noqa: BLE001 - a fault in a task must not end the cycle
                 self._note_failure(state, self._clock.now(), error)
                 continue
-            if circumstances != state.circumstances:
+            if condition_value != state.condition_value:
                 with self._lock:
-                    state.circumstances = circumstances
-                    self._plan(state, state.task.delay)
+                    state.condition_value = condition_value
+                    self._schedule(state, state.task.delay)
 
     def bring_forward(self, name: str, pause: float = 0.0) -> None:
-        """Has that task of the table run after at most so many seconds. Before `start` this does nothing."""
+        """Makes the named task of the table run within `pause` seconds. Before `start` this does nothing."""
         with self._lock:
             if name in self._states:
-                self._plan(self._states[name], pause)
+                self._schedule(self._states[name], pause)
 
     def run_now(self, name: str, work: Callable[[], None], covered_by: tuple[str, ...] = ()) -> bool:
         """Begins a task for which a cycle asks. Returns False if its last run has not ended, or if it gets no thread."""
@@ -132,7 +138,7 @@ class Tasks:
     def spawn(self, name: str, work: Callable[[], None]) -> Call[None]:
         """Begins work that reports its own result, such as the answer to a request. Raises RuntimeError."""
         with self._lock:
-            return self._call(name, work)
+            return self._call_in_thread(name, work)
 
     def states(self) -> tuple[TaskState, ...]:
         """Returns the tasks of the table, and then those for which a cycle has asked."""
@@ -150,10 +156,10 @@ class Tasks:
         """Begins no more tasks of the table, and cancels all running work."""
         self._is_stopped = True
         self.pool.close()
-        self._plan_changed.set()
+        self._schedule_changed.set()
 
     def wait(self, longest: Seconds, *, but: str = "") -> None:
-        """Waits for the end of all running work, but that of this name."""
+        """Waits up to `longest` until all running work has ended, except for the work that has the name `but`."""
         until = self._clock.now() + longest
         for call in self._calls:
             if call.name != but:
@@ -167,51 +173,51 @@ class Tasks:
                 if state.due_at <= now and state.running_since is None:
                     state.due_at = NEVER
                     if not self._begin(state, state.task):
-                        state.due_at = now + _WITHOUT_THREAD
+                        state.due_at = now + _RETRY_WITHOUT_THREAD_S
             self._wake_at = min((state.due_at for state in self._table if state.running_since is None), default=NEVER)
             return self._wake_at - now
 
-    def _keep_time(self) -> None:
+    def _run_scheduler(self) -> None:
         while not self._is_stopped:
             pause = self.begin_due()
-            self._plan_changed.wait(None if pause == NEVER else pause)
-            self._plan_changed.clear()
+            self._schedule_changed.wait(None if pause == NEVER else pause)
+            self._schedule_changed.clear()
 
-    def _run(self, state: TaskState, task: Task, began: Instant) -> None:
+    def _run(self, state: TaskState, task: Task, began_at: Instant) -> None:
         try:
             pause = task.work()
-            self._note_success(state, began)
+            self._note_success(state, began_at)
             state.unfinished_runs = 0
         except Exception as error:  # noqa: BLE001 - it is the task's result
             if isinstance(error, Postponed):
-                self._note_postponement(state, began, error)
+                self._note_postponement(state, began_at, error)
             else:
-                self._note_failure(state, began, error)
+                self._note_failure(state, began_at, error)
             state.unfinished_runs += 1
             pause = task.backoff.after(state.unfinished_runs) if task.backoff else None
         if pause is None:
             pause = task.every
         with self._lock:
             state.running_since = None
-            self._plan(state, pause if state.circumstances else NEVER)
+            self._schedule(state, pause if state.condition_value else NEVER)
 
-    def _note_success(self, state: TaskState, began: Instant) -> None:
+    def _note_success(self, state: TaskState, began_at: Instant) -> None:
         if state.last is not None and state.last.error is not None:
             log.info('the task "%s" no longer fails', state.task.name)
             self.failures.clear(state.task.subject, state.task.name)
-        state.last = TaskResult(began, self._clock.now())
+        state.last = TaskResult(began_at, self._clock.now())
 
-    def _note_postponement(self, state: TaskState, began: Instant, raised: Postponed) -> None:
+    def _note_postponement(self, state: TaskState, began_at: Instant, raised: Postponed) -> None:
         reason = self.failures.clean(str(raised))
         if state.last is None or state.last.postponed != reason:
             log.info('the task "%s" is postponed: %s', state.task.name, reason)
         self.failures.clear(state.task.subject, state.task.name)
-        state.last = TaskResult(began, self._clock.now(), postponed=reason)
+        state.last = TaskResult(began_at, self._clock.now(), postponed=reason)
 
-    def _note_failure(self, state: TaskState, began: Instant, raised: Exception) -> None:
+    def _note_failure(self, state: TaskState, began_at: Instant, raised: Exception) -> None:
         """Keeps the error, and logs it unless the last run had the same."""
         now = self._clock.now()
-        last = state.last or TaskResult(began, now)
+        last = state.last or TaskResult(began_at, now)
         if isinstance(raised, PgctlError):
             error = PgctlError(self.failures.clean(str(raised)), hint=raised.hint)
             if str(error) != str(last.error) and not self._is_stopped:
@@ -220,43 +226,46 @@ class Tasks:
             error = PgctlError(f"an unexpected {type(raised).__name__}", hint="The member's log has the details.")
             if str(error) != str(last.error):
                 log.error('an unexpected error ended the task "%s"', state.task.name, exc_info=raised)
-        state.last = TaskResult(began, now, error, last.failures + 1)
-        self._report(state, error)
+        state.last = TaskResult(began_at, now, error, last.failures + 1)
+        self._publish_failure(state, error)
 
-    def _report(self, state: TaskState, error: PgctlError) -> None:
+    def _publish_failure(self, state: TaskState, error: PgctlError) -> None:
+        """Reports the error for the verdict, where it becomes a finding if it lasts. See `start` for the exception."""
         task = state.task
         if not self._is_cluster_whole():
             self.failures.clear(task.subject, task.name)
             return
         # Unless the task is repeated, no later run may come to end its failure.
-        expires_after = NEVER if state.circumstances else TOLERATED_S
+        expires_after = NEVER if state.condition_value else TOLERATED_S
         self.failures.note(
             task.subject, task.name, error, tolerated=TOLERATED_S, expires_after=expires_after, covered_by=task.covered_by
         )
 
     # --- with the lock held -------------------------------------------------------------------------------------------
 
-    def _plan(self, state: TaskState, pause: float) -> None:
+    def _schedule(self, state: TaskState, pause: float) -> None:
+        """Makes the task due after `pause` seconds, unless it is due earlier already."""
         state.due_at = min(state.due_at, self._clock.now() + pause)
         if state.due_at < self._wake_at:
-            self._plan_changed.set()
+            self._schedule_changed.set()
 
     def _begin(self, state: TaskState, task: Task) -> bool:
+        """Begins a run of the task in a thread. Returns False if there is no thread for it."""
         now = self._clock.now()
         try:
-            self._call(task.name, partial(self._run, state, task, now))
+            self._call_in_thread(task.name, partial(self._run, state, task, now))
         except RuntimeError:  # no thread can be started, but that of another task will soon be idle
             return False
         state.running_since = now
         return True
 
-    def _call(self, name: str, work: Callable[[], None]) -> Call[None]:
-        call = Call(partial(_log_unexpected, name, work), name, self.pool)
-        self._calls = [*(each for each in self._calls if not each.ended.is_set()), call]
+    def _call_in_thread(self, name: str, work: Callable[[], None]) -> Call[None]:
+        call = Call(partial(_run_and_log_errors, name, work), name, self.pool)
+        self._calls = [*(earlier for earlier in self._calls if not earlier.ended.is_set()), call]
         return call
 
 
-def _log_unexpected(name: str, work: Callable[[], None]) -> None:
+def _run_and_log_errors(name: str, work: Callable[[], None]) -> None:
     try:
         work()
     except Exception:

@@ -1,4 +1,4 @@
-"""An event that any thread or signal handler sets, and that one thread waits for together with other files: eventfd(2)."""
+"""Provides an event that any thread or signal handler can set, and that can be polled like a socket. See eventfd(2)."""
 
 import os
 import select
@@ -9,28 +9,29 @@ class Wakeup:
     """Works like threading.Event, with a file descriptor that is readable while it is set."""
 
     def __init__(self) -> None:
-        self._file = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self._descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
 
     def fileno(self) -> int:
         """The descriptor to select on for reading."""
-        return self._file
+        return self._descriptor
 
     def set(self) -> None:
-        """Never blocks."""
+        """Sets the event. This never blocks."""
         with suppress(BlockingIOError):
-            os.eventfd_write(self._file, 1)
+            os.eventfd_write(self._descriptor, 1)
 
     def wait(self, seconds: float, other: int | None = None) -> bool:
-        """Waits until the event is set or `other` is readable. Returns False after `seconds`."""
+        """Waits until the event is set, or the file descriptor `other` is readable. Returns False after `seconds`."""
         waiter = select.poll()
-        for file in (self._file, *(() if other is None else (other,))):
-            waiter.register(file, select.POLLIN)
+        waiter.register(self._descriptor, select.POLLIN)
+        if other is not None:
+            waiter.register(other, select.POLLIN)
         return bool(waiter.poll(max(0.0, seconds) * 1000 + 1))
 
     def clear(self) -> None:
-        """Clear the event before looking for its cause, so that no wakeup is missed."""
+        """Resets the event. The caller does so before it looks for the cause, so that no wakeup is missed."""
         with suppress(BlockingIOError):  # it was not set
-            os.eventfd_read(self._file)
+            os.eventfd_read(self._descriptor)
 
     def close(self) -> None:
-        os.close(self._file)
+        os.close(self._descriptor)

@@ -1,4 +1,4 @@
-"""Decides when a promoted primary analyzes its tables."""
+"""Runs ANALYZE on a primary after its promotion, because a standby has no statistics by which autovacuum finds dead rows."""
 
 import logging
 
@@ -13,23 +13,27 @@ from pgctl.primitives.units import Backoff, show_count
 
 log = logging.getLogger(__name__)
 
-_QUIET_FOR = 5.0
+_START_DELAY_S = 5.0
 """Seconds that are left to the reconnecting clients and standbys."""
 _BACKOFF = Backoff(10.0, 3600.0)
 
 
 def _timeline_to_analyze(view: View) -> int | None:
-    """Returns the timeline of a primary that was once promoted, unless it must be left alone now."""
-    is_wanted = view.settings.analyze_after_promotion and not view.settings.pause
-    is_free = view.server.phase is Phase.PRIMARY and view.running is None and not any(view.server.probe)
-    return view.server.timeline if is_wanted and is_free and view.server.timeline != 1 else None
+    """Returns the timeline of a primary that was once promoted.
+
+    It returns None in maintenance mode, while a job runs, and while the probe finds the server busy or failing.
+    """
+    is_enabled = view.settings.analyze_after_promotion and not view.settings.pause
+    is_undisturbed_primary = view.server.phase is Phase.PRIMARY and view.running is None and not any(view.server.probe)
+    was_promoted = view.server.timeline != 1
+    return view.server.timeline if is_enabled and is_undisturbed_primary and was_promoted else None
 
 
 class Analyzer:
-    """It analyzes once on each timeline. After an interruption it continues where it was."""
+    """Provides the task that analyzes once on each timeline. After an interruption it continues where it was."""
 
     def __init__(self, services: SharedServices) -> None:
-        self.task = Task("analyze", self._run, condition=_timeline_to_analyze, delay=_QUIET_FOR, backoff=_BACKOFF)
+        self.task = Task("analyze", self._run, condition=_timeline_to_analyze, delay=_START_DELAY_S, backoff=_BACKOFF)
         self._services = services
         self._timeline = 0
         self._unfinished: Analysis | None = None

@@ -1,6 +1,6 @@
 """Polls the servers of the DCS, for the verdict of the status page, the alerts, the metrics and access files.
 
-The task is rare, because the agents of a whole fleet may share one DCS. Whoever shows or sends a verdict polls first.
+The task runs rarely, because the agents of a whole fleet may share one DCS. Whoever shows or sends a verdict polls first.
 """
 
 from pgctl.agent.shared.services import SharedServices
@@ -9,11 +9,11 @@ from pgctl.dcs import placement
 from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.primitives.units import Seconds
 
-_EVERY = 120.0
-_FIRST_AFTER = 10.0
-"""Seconds for which a DCS that has just come back is left to the cycles."""
-_GOOD_FOR = 1.5
-_WITHIN = Seconds(2.0)
+_POLL_INTERVAL_S = 120.0
+_FIRST_POLL_DELAY_S = 10.0
+"""When the DCS has just become readable, the first poll waits this long, so that it does not compete with the cycles."""
+_MAX_POLL_AGE_S = 1.5
+_POLL_TIMEOUT = Seconds(2.0)
 
 
 def tasks(services: SharedServices) -> list[Task]:
@@ -27,15 +27,19 @@ def tasks(services: SharedServices) -> list[Task]:
         if (cluster := published.last_view.cluster) is None:
             return
         try:
-            servers = services.store.servers(budget=_WITHIN)
+            servers = services.store.servers(budget=_POLL_TIMEOUT)
         except RuntimeError:  # each server is asked in a thread of its own
             servers = DcsServers(unknown="the agent is at its limit of threads")
         published.dcs = placement.locator(servers)(cluster)
         published.dcs_polled_at = services.clock.now()
 
-    def renew() -> None:
-        if services.clock.now() - published.dcs_polled_at > _GOOD_FOR or published.dcs.unknown:
+    def poll_if_outdated() -> None:
+        if services.clock.now() - published.dcs_polled_at > _MAX_POLL_AGE_S or published.dcs.unknown:
             poll()
 
-    published.renew_dcs_poll = renew
-    return [Task("DCS servers", poll, _EVERY, lambda view: view.cluster is not None, delay=_FIRST_AFTER)]
+    published.renew_dcs_poll = poll_if_outdated
+    return [
+        Task(
+            "DCS servers", poll, _POLL_INTERVAL_S, condition=lambda view: view.cluster is not None, delay=_FIRST_POLL_DELAY_S
+        )
+    ]

@@ -17,15 +17,20 @@ def end_sessions(services: SharedServices, command: Command[EndSessions]) -> Cli
     proxy = view.settings.proxy
     holds_address = proxy is not None and bool(proxy.virtual_address) and net.is_own_address(proxy.virtual_address)
     if view.server.phase is not Phase.STANDBY:
-        return Clients(0, 0, holds_address, balancers=())
+        return Clients(left=0, interrupted=0, holds_address=holds_address, balancers=())
     # A client that is sent away too early comes back through its load balancer.
-    balancers = services.role_checks.unconvinced(services.clock.now()) if request.after_balancers else ()
+    balancers = services.role_checks.balancers_still_sending(services.clock.now()) if request.after_balancers else ()
     sessions = services.server.end_client_sessions(Closing.NONE if balancers else _sessions_to_close(request))
     if sessions.newest_at is not None:
         services.role_checks.note_session(sessions.newest_at)
     interrupted_within_grace = sum(age < request.grace for age in sessions.interrupted)
     return Clients(
-        sessions.left, len(sessions.interrupted), holds_address, balancers, interrupted_within_grace, sessions.cut
+        left=sessions.left,
+        interrupted=len(sessions.interrupted),
+        holds_address=holds_address,
+        balancers=balancers,
+        short=interrupted_within_grace,
+        cut=sessions.cut,
     )
 
 

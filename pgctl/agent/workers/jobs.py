@@ -27,12 +27,12 @@ log = logging.getLogger(__name__)
 
 PROMOTED_WITHIN = 5.0
 """Seconds that a promotion past its point of no return gets to finish, even if it is cancelled."""
-_STOP_WITHIN = 2.0
+_STOP_TIMEOUT_S = 2.0
 """Seconds until the server is killed. A server that waits for restore_command may ignore signals."""
 
 
 class Jobs:
-    """Used by the loop's thread; the job runs in another one."""
+    """Starts, cancels and reports on the job. The loop's thread calls the methods, and the job runs in another thread."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class Jobs:
         on_progress: Callable[[], None] = lambda: None,
         pool: Pool | None = None,
     ) -> None:
-        """`steps`: what every job works with."""
+        """`steps` is what every job works with, and `functions` has the function for each kind of job."""
         self._functions = functions
         self._on_progress = on_progress
         self.progressed_at = Instant(0)
@@ -53,7 +53,7 @@ class Jobs:
         self._later_conf: ServerConfig | None = None
         self._lock = threading.Lock()
         """It guards changes of the state, so that either `withdraw` or the job's point of no return comes first."""
-        self._is_past_return = False
+        self._is_past_point_of_no_return = False
         self._failed_requests: set[str] = set()
         """The names of the requested jobs that have failed since the last success."""
         self._pool = pool
@@ -61,12 +61,12 @@ class Jobs:
 
     def start(self, job: Job) -> str | None:
         """Starts a job. Returns why that is not possible, or None."""
-        busy = self.running
-        if busy is not None:
-            return f"{busy.job.name} {ApiAnswer.BUSY}"
+        running = self.running
+        if running is not None:
+            return f"{running.job.name} {ApiAnswer.BUSY}"
         self._cancelled = threading.Event()
         self._later_conf = None
-        self._is_past_return = not job.is_withdrawable
+        self._is_past_point_of_no_return = not job.is_withdrawable
         self._state = JobState(job, self._clock.now())
         log.info("%s starts  rule=%s", job.name, job.rule)
         try:
@@ -83,6 +83,7 @@ class Jobs:
 
     @property
     def owns(self) -> Owns:
+        """Returns what the latest job owns, and the rules therefore leave alone."""
         return self._state.owns if self._state is not None else Owns.NOTHING
 
     def reconfigure(self, bootstrap: BootstrapSection | None) -> None:
@@ -94,11 +95,11 @@ class Jobs:
         self._later_conf = conf
 
     def latest(self) -> JobState | None:
-        """The running job, or an ended one that no cycle has seen yet (`forget`)."""
+        """Returns the running job, or an ended one that has not been dropped by `forget` yet."""
         return self._state
 
     def forget(self, seen: JobState | None) -> None:
-        """Drops this outcome once a cycle has seen it; keeps a job that began meanwhile."""
+        """Drops the ended job that a cycle has `seen`. A job that began meanwhile is kept."""
         if seen is not None and seen.ended and self._state is seen:
             self._state = None
 
@@ -113,20 +114,20 @@ class Jobs:
         log.info("%s is cancelled: %s", running.job.name, why)
         self._cancelled.set()
         if running.irrevocable and self._clock.now() - running.started > PROMOTED_WITHIN:
-            Call(self._end_server, "end of promotion")
+            Call(self._stop_server, "end of promotion")
 
     def withdraw(self) -> bool:
-        """Cancels the job unless it has passed its point of no return. Returns whether it leaves the server running."""
+        """Cancels the job at an operator's request. Returns False if there is none, or it is past its point of no return."""
         with self._lock:
-            if self._state is None or self._is_past_return:
+            if self._state is None or self._is_past_point_of_no_return:
                 return False
             self._state = replace(self._state, withdrawn=True)
         self.cancel(ApiAnswer.WITHDRAWN)
         return True
 
-    def _end_server(self) -> None:
+    def _stop_server(self) -> None:
         try:
-            deadline = Instant(self._clock.now() + _STOP_WITHIN)
+            deadline = Instant(self._clock.now() + _STOP_TIMEOUT_S)
             self._steps.server.stop(StopMode.IMMEDIATE, deadline=deadline)
         except ServerError as error:
             log.error("the server that was to be promoted could not be stopped: %s", error)
@@ -140,17 +141,18 @@ class Jobs:
     # --- the job's thread ---------------------------------------------------------------------------------------------
 
     def _run(self, job: Job, cancelled: threading.Event) -> None:
-        begun = self._clock.now()
+        began_at = self._clock.now()
         failure: PgctlError | None = PgctlError("an unexpected error, see the log")
         result = None
         try:
-            result = self._functions[type(job)](self._steps_of(cancelled), job)
+            result = self._functions[type(job)](self._steps_for_new_job(cancelled), job)
             failure = None
             self._note_success(job)
-            took = show_duration(self._clock.now() - begun, compact=True)
+            took = show_duration(self._clock.now() - began_at, compact=True)
             log.info("%s done  took=%s%s", job.name, took, f" {result}" if result else "")
         except PgctlError as error:
-            failure = NotBegun(ApiAnswer.WITHDRAWN) if self._state is not None and self._state.withdrawn else error
+            is_withdrawn = self._state is not None and self._state.withdrawn
+            failure = NotBegun(ApiAnswer.WITHDRAWN) if is_withdrawn else error
             log.log(logging.INFO if cancelled.is_set() else logging.ERROR, "%s failed: %s", job.name, failure.with_hint)
         except Exception:
             log.exception("%s failed with an unexpected error", job.name)
@@ -158,9 +160,10 @@ class Jobs:
             is_refusal = isinstance(failure, NotBegun) and job.owns is not Owns.DATA  # its requester gets the reason
             if failure is not None and not (cancelled.is_set() or is_refusal):
                 self._note_failure(job, failure)
-            self._end(result or job.name, failure)
+            self._note_end(result or job.name, failure)
 
     def _note_failure(self, job: Job, failure: PgctlError) -> None:
+        """Publishes the failure for the verdict. It replaces the failure of an earlier request for the same kind of job."""
         failures = self._steps.server.failures
         failures.note(Subject.JOB, job.name, failure)
         if job.request_id or job.by:
@@ -168,18 +171,23 @@ class Jobs:
             self._failed_requests.add(job.name)
 
     def _note_success(self, job: Job) -> None:
-        """Ends the failures of the agent's own attempts. That of a request stays until the requested work is done."""
+        """Clears the published failures of jobs that the agent began by itself.
+
+        The failure of a job that an operator requested stays, under `Subject.REQUEST`, until a job of that kind succeeds. A
+        clone and a reinitialization count as one kind.
+        """
         failures = self._steps.server.failures
         while self._failed_requests:
             failures.move(Subject.JOB, self._failed_requests.pop(), Subject.REQUEST)
         failures.clear(Subject.JOB)
-        for name in (Clone.name, Rebuild.name) if isinstance(job, Clone | Rebuild) else (job.name,):
+        names_of_same_kind = (Clone.name, Rebuild.name) if isinstance(job, Clone | Rebuild) else (job.name,)
+        for name in names_of_same_kind:
             failures.clear(Subject.REQUEST, name)
 
-    def _end(self, result: str, failure: PgctlError | None) -> None:
+    def _note_end(self, result: str, failure: PgctlError | None) -> None:
         clean = self._steps.server.failures.clean
         message = result if failure is None else PgctlError(clean(str(failure)), hint=failure.hint).with_hint
-        self._change(
+        self._change_state(
             lambda state: replace(
                 state,
                 ended=True,
@@ -192,16 +200,19 @@ class Jobs:
         )
         self._steps.wake()
 
-    def _steps_of(self, cancelled: threading.Event) -> Steps:
-        steps = replace(self._steps, cancelled=cancelled.is_set, change=self._change, later_conf=lambda: self._later_conf)
+    def _steps_for_new_job(self, cancelled: threading.Event) -> Steps:
+        steps = replace(
+            self._steps, cancelled=cancelled.is_set, change=self._change_state, later_conf=lambda: self._later_conf
+        )
         return replace(steps, commit=self._commit, server=steps.server.for_job(steps.tell, steps.cancelled))
 
     def _commit(self) -> bool:
+        """Passes the job's point of no return, unless the job was withdrawn first. Returns whether it has passed it."""
         with self._lock:
-            self._is_past_return = self._state is not None and not self._state.withdrawn
-            return self._is_past_return
+            self._is_past_point_of_no_return = self._state is not None and not self._state.withdrawn
+            return self._is_past_point_of_no_return
 
-    def _change(self, change: Callable[[JobState], JobState]) -> None:
+    def _change_state(self, change: Callable[[JobState], JobState]) -> None:
         self.progressed_at = self._clock.now()
         with self._lock:
             if self._state is not None:

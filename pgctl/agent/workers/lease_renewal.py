@@ -1,6 +1,6 @@
-"""The thread that renews the lease independently of the cycle, and moves fence and watchdog.
+"""Renews the lease in a thread that is independent of the cycle, and passes each new deadline to fence and watchdog.
 
-`pgctl.ha.lease_renewal` decides when.
+`pgctl.ha.lease_renewal` decides when a renewal is due.
 
 Invariant: only a renewal that the DCS confirmed moves the fence forward, and each does so while leadership rests on the
 DCS (`SharedLease`). A renewal with a lowered TTL moves the fence back before it is sent, because the DCS may apply it
@@ -50,11 +50,11 @@ class LeaseRenewer(threading.Thread):
         self._fence = fence
         self._watchdog = watchdog
         self._progress = LoopProgress(settings, self._clock.now(), self._clock.now())
-        self._took = 0.0
-        self._last_renewal = self._status()
+        self._last_renewal_took_s = 0.0
+        self._status_at_last_renewal = self._status()
         self._stopped = threading.Event()
         self._wake = Wakeup()
-        self._failing = False
+        self._is_failing = False
 
     def stop(self, longest: Seconds) -> None:
         """Ends the thread; a renewal under way may take `longest`."""
@@ -63,17 +63,21 @@ class LeaseRenewer(threading.Thread):
         self.join(longest)
 
     def note_progress(self, progress: LoopProgress) -> None:
-        """Notes the loop's progress. A changed TTL is requested at once, because a lower one cannot wait for the old
-        interval.
+        """Notes the loop's progress, and wakes this thread if there is something to do at once.
+
+        A changed TTL is requested at once, because a lower one cannot wait for the old interval.
 
         When a stuck loop runs again the fence is notified at once, because it may be about to kill the agent.
         """
-        before, self._progress = self._progress, progress
-        ended = progress.last_cycle != before.last_cycle
+        previous = self._progress
+        self._progress = progress
+        was_loop_stuck = progress.last_turn - previous.last_turn > progress.settings.ttl
+        has_ttl_changed = progress.settings.ttl != previous.settings.ttl
+        has_cycle_ended = progress.last_cycle != previous.last_cycle
         if (
-            progress.last_turn - before.last_turn > progress.settings.ttl
-            or progress.settings.ttl != before.settings.ttl
-            or (ended and lease_renewal.is_due_after_cycle(self._status(), self._last_renewal))
+            was_loop_stuck
+            or has_ttl_changed
+            or (has_cycle_ended and lease_renewal.is_due_after_cycle(self._status(), self._status_at_last_renewal))
         ):
             self._wake.set()
 
@@ -81,12 +85,12 @@ class LeaseRenewer(threading.Thread):
         Pool(spare=2).reserve()  # for a request, and the lookup of its host
         while not self._stopped.is_set():
             try:
-                self._drive()
+                self._renew_until_stopped()
             except Exception:
                 log.exception("an unexpected error ended the lease renewal; it starts again")
                 self._stopped.wait(lease_renewal.MIN_INTERVAL)
 
-    def _drive(self) -> None:
+    def _renew_until_stopped(self) -> None:
         steps = lease_renewal.renew_lease()
         request = next(steps)
         while not self._stopped.is_set():
@@ -101,44 +105,53 @@ class LeaseRenewer(threading.Thread):
     def _wait(self, seconds: float) -> LeaseStatus:
         self._wake.wait(seconds)
         self._wake.clear()
-        self._tick()
+        self._tell_fence_agent_is_alive()
         return self._status()
 
     def _status(self) -> LeaseStatus:
         progress = self._progress
         lease = self._lease.read()
         ttl = progress.settings.ttl
-        within = self._watchdog.lead_duration(ttl) if lease.held else ttl
-        after_readings = self._services.store.renews_cheaply_after_read
+        lease_duration = self._watchdog.lead_duration(ttl) if lease.held else ttl
+        is_cheaper_after_read = self._services.store.renews_cheaply_after_read
         now = self._clock.now()
         term = self._lease.token()
         return LeaseStatus(
-            now, ttl, lease.held, lease.deadline, progress.last_cycle, within, after_readings, self._took, term
+            now=now,
+            ttl=ttl,
+            leading=lease.held,
+            deadline=lease.deadline,
+            progress=progress.last_cycle,
+            within=lease_duration,
+            after_readings=is_cheaper_after_read,
+            took=self._last_renewal_took_s,
+            term=term,
         )
 
-    def _tick(self) -> None:
+    def _tell_fence_agent_is_alive(self) -> None:
         if self._clock.now() - self._progress.last_turn <= self._progress.settings.ttl:
             self._fence.tick()
 
     def renew(self, ttl: float) -> Answer:
         """Sends one renewal. If it is applied, lease and fence get the new deadline."""
-        self._last_renewal = status = self._status()
+        status = self._status()
+        self._status_at_last_renewal = status
         token = self._lease.token()
-        lasting = self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
-        margin = settings_table.margin(lasting)
+        lease_duration = self._watchdog.lead_duration(ttl) if self._lease.read().held else ttl
+        margin = settings_table.margin(lease_duration)
         budget = lease_renewal.renewal_timeout(status, margin)
-        self._move_fence(self._lease.limit(Instant(self._clock.now() + lasting), margin))
+        self._move_fence(self._lease.limit(Instant(self._clock.now() + lease_duration), margin))
         try:
             outcome = self._services.store.renew(Seconds(ttl), budget=budget)
         except (StoreUnreachable, OutcomeUnknown) as error:
-            self._no_answer(str(error))
+            self._note_no_answer(str(error))
             return Answer(EffectOutcome.UNKNOWN, str(error))
         finally:
-            self._took = self._clock.now() - status.now
+            self._last_renewal_took_s = self._clock.now() - status.now
         if isinstance(outcome, Rejected):
-            self._lost(token, outcome.reason)
+            self._note_lease_lost(token, outcome.reason)
             return Answer(EffectOutcome.REJECTED, outcome.reason)
-        self._failing = False
+        self._is_failing = False
         if outcome.deadline is not None:
             deadline = self._ping_watchdog(outcome.deadline, ttl)
             self._move_fence(self._lease.extend(token, deadline, self._clock.now(), margin))
@@ -147,34 +160,40 @@ class LeaseRenewer(threading.Thread):
     def _ping_watchdog(self, deadline: Instant, ttl: float) -> Instant:
         """Pings the watchdog if leadership rests on the DCS. Returns when leadership ends."""
         lease = self._lease.read()
-        before = self._watchdog.open
-        if not lease.held or lease.failsafe or not before:
+        was_open = self._watchdog.open
+        if not lease.held or lease.failsafe or not was_open:
             return deadline
-        believed = self._watchdog.extend(deadline, ttl)
+        leadership_deadline = self._watchdog.extend(deadline, ttl)
         if not self._watchdog.open:
             self._services.wakeup.set()
-        return believed
+        return leadership_deadline
 
     def _move_fence(self, lease: Lease | None) -> None:
         if lease is not None and lease.held:
             margin = self._progress.settings.margin if lease.margin is None else lease.margin
             self._fence.move(lease.deadline, Seconds(margin))
 
-    def _lost(self, token: int, reason: str) -> None:
-        """Handles a lease that the DCS does not know. Wakes the loop only if there was one: a new agent has none."""
-        before = self._lease.session
-        held = self._lease.read().held
+    def _note_lease_lost(self, token: int, reason: str) -> None:
+        """Notes that the DCS does not know the lease.
+
+        The loop is woken only if the agent had one, which a new agent has not.
+        """
+        had_session = bool(self._lease.session)
+        was_leader = self._lease.read().held
         if self._lease.lose(token):
-            if held and not self._lease.read().held:
+            if was_leader and not self._lease.read().held:
                 log.warning("the lease is lost: %s", reason)
-            if before:
+            if had_session:
                 self._services.wakeup.set()
 
-    def _no_answer(self, why: str) -> None:
-        """Logs once for each outage, and wakes a leader's loop, which may have to ask the members while there is time."""
-        if not self._failing:
+    def _note_no_answer(self, why: str) -> None:
+        """Logs the first failed renewal of an outage, and wakes a leader's loop.
+
+        That loop may have to ask the members for their failsafe promises while its lease still lasts.
+        """
+        if not self._is_failing:
             lease = self._lease.read()
             log.warning("the lease could not be renewed: %s  left=%.1fs", why, lease.left(self._clock.now()))
             if lease.held:
                 self._services.wakeup.set()
-        self._failing = True
+        self._is_failing = True

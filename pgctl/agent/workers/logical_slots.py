@@ -11,16 +11,18 @@ from pgctl.model.server.server_config import LogicalPlan, LogicalResult
 from pgctl.primitives.errors import ServerError
 
 Work = Callable[[LogicalPlan, Callable[[], bool]], tuple[LogicalResult, tuple[str, ...]]]
+"""Carries out a plan unless it is cancelled, and returns the result with a message for each failure."""
 
 
 class LogicalSlotWorker:
-    """The loop's thread uses this."""
+    """Carries out the plans that the loop submits, one at a time, and keeps the last result."""
 
     def __init__(self, work: Work, tasks: Tasks) -> None:
         self._work = work
         self._tasks = tasks
         self._leader = LogicalPlan().leader
-        self._found = self._leader, LogicalResult()
+        self._last_result = self._leader, LogicalResult()
+        """This is the result of the last plan, with the leader for which that plan was made."""
 
     def submit(self, plan: LogicalPlan) -> None:
         """Starts the plan, unless an earlier one still runs. Every cycle submits a new plan anyway."""
@@ -29,14 +31,14 @@ class LogicalSlotWorker:
 
     def result(self) -> LogicalResult:
         """The result of the last plan; empty if the leader has changed since."""
-        leader, found = self._found
-        return found if leader == self._leader else LogicalResult()
+        leader, result = self._last_result
+        return result if leader == self._leader else LogicalResult()
 
     def _run(self, plan: LogicalPlan) -> None:
         result = LogicalResult()
         try:
             result, failures = self._work(plan, self._tasks.stopped)
         finally:
-            self._found = plan.leader, result
+            self._last_result = plan.leader, result
         if failures:
             raise ServerError("; ".join(failures))

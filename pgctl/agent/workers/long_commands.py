@@ -16,35 +16,35 @@ from pgctl.rest.operation import A, Q
 log = logging.getLogger(__name__)
 
 
-_MOST = 5
+_MAX_COMMANDS_PER_PATH = 5
 """How many commands of one kind may run or wait. It is more than one so that a command repeated after Ctrl-C is accepted."""
 
 
 class LongCommands:
-    """The loop's thread uses this. Each command has a thread; those of one kind run one after the other."""
+    """Gives each command that the loop passes on a thread. Commands with the same URL path run one after the other."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._turns: defaultdict[str, threading.Lock] = defaultdict(threading.Lock)
+        self._lock_by_path: defaultdict[str, threading.Lock] = defaultdict(threading.Lock)
         self._calls: list[Call[None]] = []
 
     def begin(self, handler: Handler[Q, A], command: Command[Q]) -> Reply | None:
         """Starts the command, which is answered when it is done. Returns a refusal if too many are running."""
         path = command.operation.path
         self._calls = [call for call in self._calls if not call.ended.is_set()]
-        if sum(call.name == path for call in self._calls) >= _MOST:
+        if sum(call.name == path for call in self._calls) >= _MAX_COMMANDS_PER_PATH:
             return Reply(503, "too many of these commands are under way")
-        run = partial(self._run, handler, command, self._turns[handler.turn or path])
+        run = partial(self._run, handler, command, self._lock_by_path[handler.turn or path])
         try:
             self._calls.append(self._services.tasks.spawn(path, run))
         except RuntimeError as error:  # no thread can be created
             return Reply(503, f"the command could not start: {error}")
         return None
 
-    def _run(self, handler: Handler[Q, A], command: Command[Q], turn: threading.Lock) -> None:
+    def _run(self, handler: Handler[Q, A], command: Command[Q], path_lock: threading.Lock) -> None:
         assert handler.beside_loop is not None
         services = self._services
-        with turn:
+        with path_lock:
             if services.tasks.stopped() or services.clock.now() >= command.deadline:  # the client has been answered
                 return
             try:

@@ -2,8 +2,8 @@
 
 Invariant: no pooler stays paused because an agent, a host or a command dies. An agent pauses the poolers right before an
 orderly stop of its primary. The agent of the next primary, which may be the same, resumes them. So does an agent that starts
-and finds its server a primary. Nothing has to be remembered: a pooler waits for the next primary, as its clients would have
-to.
+and finds its server a primary. Nothing has to be remembered: a pooler stays paused until there is a primary again, and its
+clients would have to wait that long anyway.
 
 A resume is repeated until the pooler answers. The agent that paused the poolers also resumes them once it follows another
 primary, because it may reach a pooler that the next primary cannot. A delayed agent could pause after the next primary has
@@ -26,12 +26,12 @@ log = logging.getLogger(__name__)
 
 TRANSACTIONS_WITHIN = Seconds(5.0)
 """Time for running transactions to end. Longer ones are terminated, because all other clients wait meanwhile."""
-_CALLBACK_WITHIN = Seconds(3.0)
+_CALLBACK_TIMEOUT = Seconds(3.0)
 """Time for a callback that moves an address, to which clients then connect."""
 BALANCERS_WITHIN = Seconds(0.5)
-_AGAIN = 1.0
-_TOLERATED = 5.0
-_STANDS_FOR = 15.0
+_RETRY_INTERVAL_S = 1.0
+_FAILURE_TOLERATED_S = 5.0
+_FAILURE_EXPIRES_AFTER_S = 15.0
 _COVERED_BY = ("agent", "standby", "vote", "proxy", "pooler")
 """These checks report a host that is down, or a pooler that does not answer."""
 _HINT = "Fix what the message names, or take the pooler out of postgresql.poolers. The agent keeps trying."
@@ -41,15 +41,15 @@ class PoolerWorker:
     """Pauses in the calling job's thread. Resumes in one thread for each pooler, until that pooler answers."""
 
     def __init__(
-        self, server: Server, balancers_know: Callable[[bool], object] = lambda leads: None, pool: Pool | None = None
+        self, server: Server, await_balancers: Callable[[bool], object] = lambda leads: None, pool: Pool | None = None
     ) -> None:
-        """`balancers_know` waits briefly until the load balancers know whether this member is the leader."""
+        """`await_balancers` waits briefly until the load balancers know whether this member is the leader."""
         self._server = server
-        self._balancers_know = balancers_know
+        self._await_balancers = await_balancers
         self._paused: tuple[Pooler, ...] = ()
         self._pool = pool
         self._resumes: tuple[Call[None], ...] = ()
-        self._given_up = threading.Event()
+        self._stop_resuming = threading.Event()
         self._resumed_for_promotion = False
 
     def pause(self, may_write: Callable[[], bool]) -> str:
@@ -57,29 +57,34 @@ class PoolerWorker:
         poolers = self._server.poolers
         if not poolers:
             return ""
-        self._given_up.set()
+        self._stop_resuming.set()
         self._resumed_for_promotion = False
         for resume in self._resumes:  # a resume in flight would undo the pause
             resume.ended.wait()
         self._paused = poolers
-        told = self._server.pause_poolers(poolers, TRANSACTIONS_WITHIN)
+        outcomes = self._server.pause_poolers(poolers, TRANSACTIONS_WITHIN)
         if not may_write():
             self.resume()
-        return told
+        return outcomes
 
-    def leave(self) -> None:
-        """Waits for the balancers to drop a former primary. Call it before that starts as a standby, where writes would
-        fail.
+    def await_balancers_dropping_primary(self) -> None:
+        """Waits briefly until the load balancers no longer take this member for the primary.
+
+        A former primary must not start as a standby before then, or it would get writes, which fail.
         """
-        self._balancers_know(False)
+        self._await_balancers(False)
 
     def tell(self, action: str, role: str) -> None:
-        """Reacts to a change of the server. `action` and `role` are those that the callbacks get."""
-        is_done = self._resumed_for_promotion and (action, role) == ("on_role_change", "primary")
+        """Resumes the poolers, or stops trying to, after the server has started, stopped or changed its role.
+
+        `action` and `role` are those that the callback scripts get. A standby resumes only the poolers that this agent
+        paused.
+        """
+        is_already_resumed = self._resumed_for_promotion and (action, role) == ("on_role_change", "primary")
         self._resumed_for_promotion = False
         if action == "on_stop" or role == "demoted":
-            self._given_up.set()
-        elif not is_done:
+            self._stop_resuming.set()
+        elif not is_already_resumed:
             self._resume(self._paused if role == "replica" else self._server.poolers)
 
     def resume_after_promotion(self) -> None:
@@ -92,44 +97,49 @@ class PoolerWorker:
         """Resumes the poolers, as the server was not stopped after all."""
         self._resume(self._paused)
 
-    def resume_ahead(self) -> None:
+    def resume_before_promotion(self) -> None:
         """Resumes the poolers before there is a primary, so that their connections wait for it in HAProxy.
 
         Each is asked once. They still count as paused, so `tell` resumes one that did not answer.
         """
 
         def resume_once(pooler: Pooler) -> None:
-            self.leave()
+            self.await_balancers_dropping_primary()
             self._server.resume_pooler(pooler)
 
         for pooler in self._paused:
-            self._begin(partial(resume_once, pooler))
+            self._resume_in_thread(partial(resume_once, pooler))
 
     def _resume(self, poolers: Iterable[Pooler]) -> None:
-        self._given_up.set()
+        self._stop_resuming.set()
         self._paused = ()
-        self._given_up = threading.Event()
+        self._stop_resuming = threading.Event()
         for pooler in poolers:
-            self._begin(partial(self._keep_resuming, pooler, self._given_up))
+            self._resume_in_thread(partial(self._keep_resuming, pooler, self._stop_resuming))
 
-    def _begin(self, resume: Callable[[], None]) -> None:
-        begun = Call(resume, "pooler", self._pool)
-        self._resumes = (*(each for each in self._resumes if not each.ended.is_set()), begun)
+    def _resume_in_thread(self, resume: Callable[[], None]) -> None:
+        new_call = Call(resume, "pooler", self._pool)
+        self._resumes = (*(call for call in self._resumes if not call.ended.is_set()), new_call)
 
-    def _keep_resuming(self, pooler: Pooler, given_up: threading.Event) -> None:
-        self._server.callback_ended(_CALLBACK_WITHIN)
-        self._balancers_know(True)
+    def _keep_resuming(self, pooler: Pooler, stop_resuming: threading.Event) -> None:
+        self._server.callback_ended(_CALLBACK_TIMEOUT)
+        self._await_balancers(True)
         failures = self._server.failures
-        work = f"resume the pooler {pooler}"
-        last = ""
-        while not given_up.is_set() and (problem := self._server.resume_pooler(pooler)) is not None:
-            if problem != last:
+        task_name = f"resume the pooler {pooler}"
+        last_problem = ""
+        while not stop_resuming.is_set() and (problem := self._server.resume_pooler(pooler)) is not None:
+            if problem != last_problem:
                 log.warning("pooler %s cannot be resumed, and is asked again until it answers: %s", pooler, problem)
             if pooler in self._server.poolers:
                 error = ServerError(problem, hint=_HINT)
                 failures.note(
-                    Subject.TASK, work, error, tolerated=_TOLERATED, expires_after=_STANDS_FOR, covered_by=_COVERED_BY
+                    Subject.TASK,
+                    task_name,
+                    error,
+                    tolerated=_FAILURE_TOLERATED_S,
+                    expires_after=_FAILURE_EXPIRES_AFTER_S,
+                    covered_by=_COVERED_BY,
                 )
-            last = problem
-            given_up.wait(_AGAIN)
-        failures.clear(Subject.TASK, work)
+            last_problem = problem
+            stop_resuming.wait(_RETRY_INTERVAL_S)
+        failures.clear(Subject.TASK, task_name)

@@ -1,4 +1,8 @@
-"""Makes a switchover's candidates read the primary's hot pages. This has the leader's side and the candidate's."""
+"""Warms the cache of a switchover's candidates, so that the new primary is not slow at first.
+
+The leader lists its *hot pages*, those in its shared buffers, and sends the list to the candidates (`warm_candidates`). Each
+candidate reads these pages from its own files (`read_pages`).
+"""
 
 import logging
 from collections.abc import Callable, Collection
@@ -43,7 +47,8 @@ def _request_prewarming(
         return
     timeout = Seconds(min(cluster.settings.prewarm_timeout, MAX_PREWARM_S))
     deadline = services.clock.now() + timeout
-    members = [member for member in filter(None, map(cluster.member_of_pair, candidates)) if member.api_url]
+    known_candidates = (cluster.member_of_pair(name) for name in candidates)
+    members = [member for member in known_candidates if member and member.api_url]
     regions = prewarm.list_hot_regions(services.server.configured(), timeout, cancelled) if members else []
     time_left = Seconds(deadline - services.clock.now())
     if not regions or time_left <= 0:

@@ -1,6 +1,7 @@
-"""Probes whether a new client could connect and commit, in a task, because a write may never end.
+"""Probes whether a new client could connect and commit, with a test login and a test write to the disk.
 
-It has no timer: the loop's readings of the server start it. This module decides nothing (`ha.failover.serving`).
+The probe runs as a task, because a write may never end. It has no timer: the loop starts it when it reads the server's
+state. This module decides nothing; `ha.failover.serving` draws the conclusions.
 """
 
 from collections.abc import Callable
@@ -20,76 +21,92 @@ from pgctl.postgresql.process.serving import LoginProbe
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant
 
-_AGAIN = 1.0
-"""Seconds between two probes at least, while something is wrong."""
+_INTERVAL_WHILE_FAILING_S = 1.0
+"""While something is wrong, probes are at least this far apart, in place of `probe_interval`."""
 
 
 class Prober:
-    """Used by the loop's thread. `wake` is called when logins begin or cease to fail."""
+    """Starts the probes for the loop, and keeps their results. `wake` is called when logins begin or cease to fail."""
 
     def __init__(self, instance: Callable[[], Instance], clock: Clock, wake: Callable[[], None], tasks: Tasks) -> None:
         self._instance = instance
         self._clock = clock
         self._wake = wake
         self._tasks = tasks
-        self._began = Instant(0)
-        self._lsn: Lsn | None = None
-        self._logins: tuple[tuple[int, float] | None, LoginProbe, FailedProbe | None] = None, LoginProbe(), None
-        """The postmaster of the last login, its outcome, and the failure that it continues."""
+        self._last_began_at = Instant(0)
+        self._last_lsn: Lsn | None = None
+        self._last_login: tuple[tuple[int, float] | None, LoginProbe, FailedProbe | None] = None, LoginProbe(), None
+        """This has the pid and start time of the postmaster that was probed, the login's outcome, and its failure if any."""
         self._write_error: FailedProbe | None = None
-        self._blocked: FailedProbe | None = None
-        """What it means if the probe under way does not end."""
+        self._failure_if_stuck: FailedProbe | None = None
+        """This failure is reported for as long as the present step of the running probe has not ended."""
 
     def attend(self, server: ServerState, settings: Settings, job: JobState | None) -> ProbeResult:
-        """Returns what is known of this server so far, and begins the next probe if that is due.
+        """Returns what the probes have found about this server so far, and begins the next probe if that is due.
 
-        A job that owns the server may run one of its own, or replace its files. But a stop can hang on the disk.
+        No probe runs while a job owns the server, because the job may run a postmaster of its own, or replace the files.
+        A stop is the exception, because it can hang on the disk.
         """
-        postmaster, (probed, login, failure) = server.postmaster, self._logins
-        wal_moves = None not in (self._lsn, server.lsn) and server.lsn != self._lsn
-        self._lsn = server.lsn
-        owned = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, Stop)
-        if postmaster is None or owned or not settings.primary_probe_timeout:
-            self._logins, self._write_error = (None, LoginProbe(), None), None
-            return ProbeResult(write=self._blocked)
-        if probed != (postmaster.pid, postmaster.started):
+        postmaster = server.postmaster
+        probed_postmaster, login, failure = self._last_login
+        is_wal_advancing = None not in (self._last_lsn, server.lsn) and server.lsn != self._last_lsn
+        self._last_lsn = server.lsn
+        is_owned_by_job = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, Stop)
+        if postmaster is None or is_owned_by_job or not settings.primary_probe_timeout:
+            self._last_login = None, LoginProbe(), None
+            self._write_error = None
+            return ProbeResult(write=self._failure_if_stuck)
+        if probed_postmaster != (postmaster.pid, postmaster.started):
             login = LoginProbe()
             failure = None
-        found = ProbeResult(failure, self._write_error or self._blocked, "" if failure else login.detail)
-        wrong = found.login or found.write or server.phase is Phase.HUNG
+        result = ProbeResult(
+            login=failure, write=self._write_error or self._failure_if_stuck, busy="" if failure else login.detail
+        )
+        is_failing = result.login or result.write or server.phase is Phase.HUNG
         now = self._clock.now()
-        due = now - self._began >= (_AGAIN if wrong else 0.9 * settings.probe_interval)  # cycles are not that punctual
-        if due and self._tasks.run_now("probe", partial(self._probe, postmaster, login, failure, wal_moves=wal_moves)):
-            self._began = now
-        return found
+        interval = _INTERVAL_WHILE_FAILING_S if is_failing else 0.9 * settings.probe_interval  # cycles are not that punctual
+        if now - self._last_began_at >= interval:
+            probe = partial(self._probe, postmaster, login, failure, is_wal_advancing=is_wal_advancing)
+            if self._tasks.run_now("probe", probe):
+                self._last_began_at = now
+        return result
 
-    def _probe(self, postmaster: Postmaster, last: LoginProbe, failure: FailedProbe | None, *, wal_moves: bool) -> None:
-        """WAL that was flushed a moment ago has tested the disk already, so a busy server gets no further write."""
+    def _probe(
+        self, postmaster: Postmaster, last_login: LoginProbe, failure: FailedProbe | None, *, is_wal_advancing: bool
+    ) -> None:
+        """Tries a write and a login. If the login is slow, it also tries a write to the data directory.
+
+        A server whose WAL advances has just tested the disk itself, so it gets no test write.
+        """
         try:
             instance = self._instance()
-            error = None if wal_moves else self._write(postmaster, instance.wal_dir)
-            if self._log_in(instance, postmaster, last, failure).slow and not wal_moves:
+            error = None if is_wal_advancing else self._write(postmaster, instance.wal_dir)
+            if self._log_in(instance, postmaster, last_login, failure).slow and not is_wal_advancing:
                 error = error or self._write(postmaster, instance.data_dir)  # which may be on another disk
-            self._write_error = error and (self._write_error or error)
+            if error is None:
+                self._write_error = None
+            else:
+                self._write_error = self._write_error or error  # the first error says since when writes have failed
         finally:
-            self._blocked = None
+            self._failure_if_stuck = None
 
     def _write(self, postmaster: Postmaster, directory: Path) -> FailedProbe | None:
         if not postmasters.is_alive(postmaster):  # the directory may be a job's by now
             return None
-        self._blocked = begun = FailedProbe(Cause.DISK, self._clock.now())
+        disk_failure = FailedProbe(Cause.DISK, self._clock.now())
+        self._failure_if_stuck = disk_failure
         error = serving.write_block(directory)
-        return None if error is None else begun._replace(detail=error)
+        return None if error is None else disk_failure._replace(detail=error)
 
     def _log_in(
-        self, instance: Instance, postmaster: Postmaster, last: LoginProbe, failure: FailedProbe | None
+        self, instance: Instance, postmaster: Postmaster, last_login: LoginProbe, failure: FailedProbe | None
     ) -> LoginProbe:
         since = self._clock.now() if failure is None else failure.since
         # A login has a deadline, but reading the server's address from its files has none.
-        self._blocked = FailedProbe(Cause.DISK, instance.after(serving.LOGIN_WITHIN))
-        login = serving.log_in(instance, postmaster, since, last)
-        found = None if login.cause is None else FailedProbe(login.cause, since, login.detail)
-        self._logins = (postmaster.pid, postmaster.started), login, found
-        if (found is None) != (failure is None):
+        self._failure_if_stuck = FailedProbe(Cause.DISK, instance.after(serving.LOGIN_WITHIN))
+        login = serving.log_in(instance, postmaster, since, last_login)
+        new_failure = None if login.cause is None else FailedProbe(login.cause, since, login.detail)
+        self._last_login = (postmaster.pid, postmaster.started), login, new_failure
+        if (new_failure is None) != (failure is None):
             self._wake()
         return login

@@ -10,23 +10,26 @@ from pgctl.primitives.units import Seconds
 from pgctl.rest import operations
 from pgctl.rest.client import ApiCall
 
-_WITHIN = Seconds(10.0)
+_REQUEST_TIMEOUT = Seconds(10.0)
 _PAUSES = (0.0, 0.05, 0.1, 0.2)
-"""Seconds before each wakeup. One is lost if it comes during an attempt that began too early."""
+"""Recovery is woken after each of these pauses, in seconds, because a wakeup during an attempt to connect is lost."""
 
 
 def call_standbys(services: SharedServices) -> None:
-    """Sends the requests, and awaits no answer. A standby that gets none connects a little later by itself."""
+    """Sends `POST /reconnect` to each synchronous standby, and awaits no answer.
+
+    A standby that misses the request connects a little later by itself.
+    """
     cluster = services.published_state.last_cluster
     if cluster is None:
         return
     for member in cluster.members:
         if member.api_url and cluster.sync.is_standby(member.name):
-            services.client.begin(ApiCall.for_operation(member, operations.RECONNECT, None), budget=_WITHIN)
+            services.client.begin(ApiCall.for_operation(member, operations.RECONNECT, None), budget=_REQUEST_TIMEOUT)
 
 
 def wake_recovery(services: SharedServices, _command: Command[None]) -> str:
-    """Answers `POST /reconnect`. It does no harm to a standby that streams, or to any other server."""
+    """Answers `POST /reconnect` by waking the startup process. That does no harm to a server that needs no wakeup."""
     for pause in _PAUSES:
         services.clock.sleep(Seconds(pause))
         services.server.wake_recovery()

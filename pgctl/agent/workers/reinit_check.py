@@ -22,7 +22,11 @@ def check(services: SharedServices, command: Command[Reinitialize]) -> Reinitial
     server = services.server.for_job(run.ignore, services.tasks.stopped)
     plan = server.plan_clone(job.source, job.conf.create_replica_methods, loss_accepted=job.loss_accepted)
     # A job that `force` would cancel may have moved the data. The new job plans again when they are back.
-    in_flux = view.running is not None and view.running.owns is Owns.DATA
+    is_job_changing_data = view.running is not None and view.running.owns is Owns.DATA
     can_set_aside = job.own_wal and server.check_set_aside(required=False)
-    data_go_first = plan.why_not_kept(can_set_aside=can_set_aside)
-    return ReinitializePlan(data_go_first, None if in_flux else plan.refusal, can_set_aside and not data_go_first)
+    why_data_cannot_be_kept = plan.why_not_kept(can_set_aside=can_set_aside)
+    return ReinitializePlan(
+        data_go_first=why_data_cannot_be_kept,
+        refusal=None if is_job_changing_data else plan.refusal,
+        sets_aside=can_set_aside and not why_data_cannot_be_kept,
+    )

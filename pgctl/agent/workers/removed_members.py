@@ -25,13 +25,16 @@ def tasks(services: SharedServices) -> Iterator[Task]:
 
 
 def _gone_members(view: View) -> tuple[str, ...]:
+    """Returns the members that have no key but are still known to the cluster, if this member is the leader."""
     return tuple(membership.silent_members(view.cluster)) if view.cluster is not None and view.leads else ()
 
 
 def _forget_removed(services: SharedServices) -> None:
-    """Asks the loop to forget each removed member. It checks that as it does `pgctl forget`. Raises PgctlError."""
+    """Queues the command of `pgctl forget` for each gone member that Kubernetes has removed. Raises PgctlError."""
     gone = _gone_members(services.published_state.last_view)
-    for name in sorted(services.store.removed_members(gone, budget=_DCS_TIMEOUT) if gone else ()):
+    if not gone:
+        return
+    for name in sorted(services.store.removed_members(gone, budget=_DCS_TIMEOUT)):
         deadline = Instant(services.clock.now() + _CHECK_INTERVAL)
         on_reply = partial(_log_reply, name)
         services.command_queue.put(Command(operations.FORGET, Forget(name), on_reply, deadline, requested_by="scaling down"))

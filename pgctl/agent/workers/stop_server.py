@@ -7,11 +7,11 @@ from pgctl.primitives.units import Instant
 from pgctl.rest.operation import DryRun
 
 _CHECKPOINT_WITHIN = 120.0
-"""Seconds without progress."""
+"""The checkpoint, and then the shutdown, may each go so many seconds without progress."""
 
 
 def stop(services: SharedServices, command: Command[DryRun]) -> str:
-    """Raises ServerError."""
+    """Makes a checkpoint and a fast shutdown, if the server runs. Raises ServerError."""
     server = services.server
     if server.is_running():
         server.checkpoint(deadline=Instant(services.clock.now() + _CHECKPOINT_WITHIN))  # so that the shutdown's own is short

@@ -20,58 +20,72 @@ from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Backoff, Seconds
 
-QUIET = frozenset({keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILSAFE, keys.EVENTS, keys.PROMOTION})
+_REPORTING_KEYS = frozenset({keys.STATUS, keys.OPTIME, keys.HISTORY, keys.FAILSAFE, keys.EVENTS, keys.PROMOTION})
 """Keys that only report; their changes need no cycle."""
 
-_WATCH = Seconds(300.0)
-_TRIAL = Seconds(0.2)
+_WATCH_DURATION = Seconds(300.0)
+_TRIAL_WATCH_DURATION = Seconds(0.2)
 """The first watch after a failure is short. If it ends without an error, the DCS is back."""
 
 
 @dataclass(frozen=True, slots=True)
 class AwaitedChanges:
-    """The changes that the last cycle waits for. It has seen all changes up to `since`, and the `known_members`.
-
-    `member_keys`: a change of any member's key matters, except that of `own_name`. `busy`: a job runs that no key can
-    affect, and its end wakes the loop. `switchover_due`: `/status` may bring the end of the former leader's WAL.
-    """
+    """Describes which changes in the DCS should wake the loop, as of the last cycle."""
 
     since: Revision = Revision(0)
+    """The cycle has seen all changes up to this revision."""
     known_members: frozenset[str] = frozenset()
+    """The cycle has seen these members. The key of any other member wakes the loop."""
     member_keys: bool = False
+    """A change of any member's key wakes the loop, except for the key of `own_name`."""
     busy: bool = False
+    """A job runs that no key can affect, so no change wakes the loop. The end of the job does."""
     own_name: str = ""
     switchover_due: bool = False
+    """A switchover is near, so `/status` wakes the loop too: it may bring the end of the former leader's WAL."""
 
 
 def awaited_changes(
     view: View, decision: Decision, since: Revision, job: JobState | None, *, waiting_for_members: bool = False
 ) -> AwaitedChanges:
-    """The changes to wait for after a cycle. `job` runs now; `waiting_for_members`: a command waits for member keys."""
+    """Returns the changes to wait for after a cycle.
+
+    `job` is the job that runs now. `waiting_for_members` says that a command waits for member keys.
+    """
     members = view.cluster.members if view.cluster else view.recall(Vacancy).known_members
-    known = frozenset(member.name for member in members)
+    member_names = frozenset(member.name for member in members)
     busy = job is not None and job.owns is not Owns.NOTHING and not job.job.makes_writable
     member_keys = (decision.wake_on_members or waiting_for_members) and not busy
-    return AwaitedChanges(since, known, member_keys, busy, view.host.name, failover_requests.is_handover_near(view))
+    return AwaitedChanges(
+        since=since,
+        known_members=member_names,
+        member_keys=member_keys,
+        busy=busy,
+        own_name=view.host.name,
+        switchover_due=failover_requests.is_handover_near(view),
+    )
 
 
-def matters(changed: frozenset[str], awaited: AwaitedChanges) -> bool:
+def needs_cycle(changed_keys: frozenset[str], awaited: AwaitedChanges) -> bool:
     """Whether these keys call for a cycle; an empty set says that anything may have changed."""
     if awaited.busy:
         return False
-    if not changed:
+    if not changed_keys:
         return True
-    for key in changed:
-        name = keys.member_name(key)
-        if name is None and (key not in QUIET or (key == keys.STATUS and awaited.switchover_due)):
-            return True
-        if name is not None and name != awaited.own_name and (awaited.member_keys or name not in awaited.known_members):
-            return True
-    return False
+    return any(_is_key_awaited(key, awaited) for key in changed_keys)
+
+
+def _is_key_awaited(key: str, awaited: AwaitedChanges) -> bool:
+    member_name = keys.member_name(key)
+    if member_name is None:
+        return key not in _REPORTING_KEYS or (key == keys.STATUS and awaited.switchover_due)
+    if member_name == awaited.own_name:
+        return False
+    return awaited.member_keys or member_name not in awaited.known_members
 
 
 class StoreWatcher:
-    """The loop sets `awaited`. A watch ends early when the DCS is closed."""
+    """Provides the task that watches the DCS. The loop sets `awaited`. A watch ends early when the DCS is closed."""
 
     def __init__(self, store: ClusterStore, wakeup: Wakeup) -> None:
         self.task = Task("DCS watch", self._watch, every=0.0, backoff=Backoff(0.1, 1.0), covered_by=("store", "vote"))
@@ -82,7 +96,9 @@ class StoreWatcher:
 
     def _watch(self) -> None:
         try:
-            self._store.watch(self.awaited.since, self._changed, budget=_TRIAL if self._has_failed else _WATCH)
+            self._store.watch(
+                self.awaited.since, self._on_change, budget=_TRIAL_WATCH_DURATION if self._has_failed else _WATCH_DURATION
+            )
         except StoreUnreachable:
             self._has_failed = True
             raise
@@ -90,6 +106,6 @@ class StoreWatcher:
             self._has_failed = False
             self._wakeup.set()
 
-    def _changed(self, changed: frozenset[str]) -> None:
-        if matters(changed, self.awaited):
+    def _on_change(self, changed_keys: frozenset[str]) -> None:
+        if needs_cycle(changed_keys, self.awaited):
             self._wakeup.set()

@@ -1,8 +1,9 @@
 """Runs calls that may take longer than their caller can wait, each in a helper thread (`threads`).
 
-Invariant: `call` returns in time, even if a disk hangs, a name does not resolve or a program does not end. Work that timed
-out keeps running. Nothing else starts in its lane until it ends, so related calls keep their order. A caller that then asks
-for the same work gets its result.
+A *lane* is a named group of related calls, which must keep their order. Work that has timed out is *late*.
+
+Invariant: `call` returns in time, even if a disk hangs, a name does not resolve or a program does not end. Late work keeps
+running, and nothing else starts in its lane until it ends. A caller that then asks for the same work gets its result.
 """
 
 import threading
@@ -29,15 +30,15 @@ class _LateWork:
     """This work continues after its caller has stopped waiting."""
 
     call: Call[object]
-    same: object
+    work_key: object
     asked_at: Instant
     """This is when a caller last waited for it."""
 
 
 class TimedCalls:
-    """Each lane has one caller at a time. A lane's name is the subject of the timeout's message.
+    """Runs the calls, and remembers the late work of each lane. Each lane has one caller at a time.
 
-    `wait` waits for an event, with a timeout in seconds.
+    A lane's name is the subject of the timeout's message. `wait` waits for an event, with a timeout in seconds.
     """
 
     def __init__(
@@ -45,33 +46,36 @@ class TimedCalls:
     ) -> None:
         self._clock = clock
         self._wait = wait
-        self._late: dict[str, _LateWork] = {}
+        self._late_by_lane: dict[str, _LateWork] = {}
 
-    def call(self, lane: str, work: Callable[[], R], within: Seconds, same: object = None) -> R:
+    def call(self, lane: str, work: Callable[[], R], within: Seconds, work_key: object = None) -> R:
         """Returns the result of `work`, or raises its error. Raises StillRunning after `within`.
 
-        If work that timed out earlier had an equal `same`, its result is returned and `work` does not run.
+        If the lane's late work has an equal `work_key`, its result is returned, and `work` does not run.
         """
-        if late := self._late.get(lane):
+        if late := self._late_by_lane.get(lane):
             within = Seconds(within / 2)  # half for the late work, half for the new
             if not self._wait(late.call.ended, within):
                 late.asked_at = self._clock.now()
                 raise StillRunning(lane)
-            del self._late[lane]
-            if same is not None and late.same == same:
+            del self._late_by_lane[lane]
+            if work_key is not None and late.work_key == work_key:
                 return late.call.result()  # type: ignore[return-value]
-        begun = Call(work, lane)
-        if not self._wait(begun.ended, within):
-            self._late[lane] = _LateWork(begun, same, self._clock.now())
+        new_call = Call(work, lane)
+        if not self._wait(new_call.ended, within):
+            self._late_by_lane[lane] = _LateWork(new_call, work_key, self._clock.now())
             raise StillRunning(lane)
-        return begun.result()
+        return new_call.result()
 
     def busy(self, lane: str) -> bool:
         """Whether work that timed out still runs in this lane."""
-        return lane in self._late and not self._late[lane].call.ended.is_set()
+        return lane in self._late_by_lane and not self._late_by_lane[lane].call.ended.is_set()
 
     def forget(self, lane: str, *, unasked_for: float = 0.0) -> None:
-        """Drops the result of late work that nobody has asked for in so many seconds. The next call does it again."""
-        late = self._late.get(lane)
+        """Drops the result of the lane's late work, if nobody has asked for it in `unasked_for` seconds.
+
+        The next call then repeats the work.
+        """
+        late = self._late_by_lane.get(lane)
         if late is not None and self._clock.now() - late.asked_at >= unasked_for:
-            late.same = None
+            late.work_key = None

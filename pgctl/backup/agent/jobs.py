@@ -52,7 +52,7 @@ def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
     needs_restart = files.known_major(server.instance.data_dir) < version.RESTORE_COMMAND_RELOADS
     if needs_restart and server.is_running() and not steps.cancelled():
         server.check_restart(conf)
-        steps.shut_down(60.0, steps.ending_holdups(), drain=True)
+        steps.shut_down(60.0, steps.holdup_watcher(), drain=True)
         steps.start(conf, steps.after(PROMOTE_WITHIN))
 
 
@@ -90,7 +90,7 @@ def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
     steps.take(Owns.DATA)
     steps.tell_state(State.RESTARTING)
-    with steps.clients_waiting():
+    with steps.poolers_paused():
         steps.shut_down(60.0)
     old_data_path = _swap_data(server, f"{job.rule}: point-in-time recovery to {job.to.isoformat()}")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))

@@ -44,7 +44,7 @@ def prepare(steps: Steps, job: PrepareUpgrade) -> str:
 
 def upgrade_data(steps: Steps, job: UpgradeData) -> str:
     steps.server.checkpoint(deadline=steps.after(_STEP_TIMEOUT))
-    with steps.clients_waiting():
+    with steps.poolers_paused():
         steps.shut_down(job.timeout)
         old_data_dir = data_upgrade(steps.server).upgrade(job.timeline, None)
     return f"the former version's data are kept in {old_data_dir}"
@@ -130,8 +130,8 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
         log.info("clients are disconnected for the switchover to %s", job.new_primary.name)
         server.write_conf(replace(job.conf, closed=True), reload=False)
         try:
-            with steps.clients_waiting():
-                steps.cut_off()
+            with steps.poolers_paused():
+                steps.note_writes_refused()
                 server.reload()
                 handover.transfer_last_changes(steps.after(_HANDOVER_TIMEOUT))
                 server.stop(StopMode.FAST, deadline=steps.after(job.timeout), patient=True)

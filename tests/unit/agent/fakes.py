@@ -524,7 +524,7 @@ def shared_services(**given) -> SharedServices:
 class SteppedTasks(Tasks):
     """The test keeps the time of these tasks, and stands in for the published state."""
 
-    def _keep_time(self) -> None:
+    def _run_scheduler(self) -> None:
         pass
 
     def see(self, view, seconds):

@@ -1039,10 +1039,10 @@ def test_a_drain_waits_only_for_the_checks_that_depend_on_the_role(timed: Site) 
     for path, awaited in ((b"/health", ()), (b"/replica", ()), (b"/read-only", ("127.0.0.1",))):
         for _ in range(3):
             timed.send(b"GET " + path + b" HTTP/1.0\r\n\r\n")
-        assert timed.services.role_checks.unconvinced(timed.services.clock.now()) == awaited
+        assert timed.services.role_checks.balancers_still_sending(timed.services.clock.now()) == awaited
 
 
 def test_a_drain_waits_for_a_haproxy_that_says_its_state_until_that_is_no_longer_up(timed: Site) -> None:
     for state, awaited in ((b"UP", ("127.0.0.1",)), (b"UP 2/3", ("127.0.0.1",)), (b"NOLB", ())):
         timed.send(b"OPTIONS /replica?wait=0s HTTP/1.0\r\nX-Haproxy-Server-State: " + state + b"; name=a\r\n\r\n")
-        assert timed.services.role_checks.unconvinced(timed.services.clock.now()) == awaited
+        assert timed.services.role_checks.balancers_still_sending(timed.services.clock.now()) == awaited

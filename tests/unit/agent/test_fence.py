@@ -17,7 +17,7 @@ from pgctl.agent.fencing import record as fence_record
 from pgctl.agent.fencing.fence import Fence
 from pgctl.agent.fencing.guard import FAST_SHUTDOWN, KILL_AGENT, KILL_SERVER, NOTHING
 from pgctl.agent.fencing.record import FenceRecord
-from pgctl.agent.shared.disk_record import SECOND, boot_id, sealed
+from pgctl.agent.shared.disk_record import SECOND, boot_id, with_checksum
 from pgctl.primitives.units import Instant, Seconds
 from tests.unit.agent.fakes import PATIENCE, eventually
 
@@ -115,7 +115,7 @@ class FencedServer:
         _, pid, directory = self.mark()
         body = struct.pack("<8sqQI", b"pgfence1", fence_record.now_ns() - int(seconds * SECOND), pid, directory)
         with open(self.run / "fence", "r+b") as file:
-            os.pwrite(file.fileno(), sealed(body), fence_record.MARK_OFFSET)
+            os.pwrite(file.fileno(), with_checksum(body), fence_record.MARK_OFFSET)
 
     def lease_ends_in(self, seconds: float) -> None:
         """Changes the record behind the agent's back: the margin begins now, unless it has begun before."""

@@ -25,7 +25,7 @@ def server() -> FakeServer:
 
 @pytest.fixture
 def worker(server: FakeServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[PoolerWorker]:
-    monkeypatch.setattr(poolers, "_AGAIN", 0.001)
+    monkeypatch.setattr(poolers, "_RETRY_INTERVAL_S", 0.001)
     worker = PoolerWorker(server)
     yield worker
     worker.tell("on_stop", "primary")
@@ -113,7 +113,7 @@ def test_a_pooler_that_cannot_be_resumed_is_a_failure_until_it_is(server: FakeSe
 def test_a_pooler_that_misses_the_resume_ahead_is_resumed_after_the_start(server, worker, role):
     server.fails[RESUMED] = [ServerError("no answer")]
     worker.pause(lambda: True)
-    worker.resume_ahead()
+    worker.resume_before_promotion()
     assert eventually(lambda: server.calls == ["pause poolers", RESUMED])
     worker.tell("on_start", role)
     assert eventually(lambda: server.calls == ["pause poolers", RESUMED, RESUMED])
@@ -124,7 +124,7 @@ def test_a_resume_ahead_waits_for_the_balancers_and_outlasts_the_news_of_the_sto
     dropped = threading.Event()
     worker = PoolerWorker(server, lambda leads: asked.append(leads) or dropped.wait(PATIENCE))
     worker.pause(lambda: True)
-    worker.resume_ahead()
+    worker.resume_before_promotion()
     assert eventually(lambda: asked == [False])
     worker.tell("on_stop", "primary")
     assert server.calls == ["pause poolers"]

@@ -19,7 +19,7 @@ def checked(times):
 def test_it_is_waited_for_by_its_own_checks_and_while_sessions_arrive(interval, sessions_until, needed):
     checks = checked((-2 * interval, -interval, 0))
     refusals = 0
-    while checks.unconvinced((refusals + 0.9) * interval):
+    while checks.balancers_still_sending((refusals + 0.9) * interval):
         refusals += 1
         checks.note(HAPROXY, "/replica", refusals * interval, passed=False)
         if refusals <= sessions_until:
@@ -31,7 +31,7 @@ def test_a_check_that_passes_begins_the_count_again():
     checks = checked((0, 1, 2))
     for at in range(3, 12):
         checks.note(HAPROXY, "/replica", at, passed=at == 7)
-    assert checks.unconvinced(11) == (HAPROXY,)
+    assert checks.balancers_still_sending(11) == (HAPROXY,)
 
 
 @pytest.mark.parametrize(
@@ -43,4 +43,4 @@ def test_a_check_that_passes_begins_the_count_again():
     ],
 )
 def test_others_are_not_waited_for(times, now):
-    assert checked(times).unconvinced(now) == ()
+    assert checked(times).balancers_still_sending(now) == ()

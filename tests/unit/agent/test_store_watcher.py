@@ -6,7 +6,7 @@ import pytest
 
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.agent.shared.wakeup import Wakeup
-from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher, matters
+from pgctl.agent.workers.store_watcher import AwaitedChanges, StoreWatcher, needs_cycle
 from pgctl.dcs.cluster_store import ClusterStore
 from pgctl.primitives.clock import SystemClock
 from pgctl.primitives.units import Seconds
@@ -33,7 +33,7 @@ from tests.unit.agent.fakes import PATIENCE
     (set(), AwaitedChanges(busy=True), False),
 ])  # fmt: skip
 def test_keys_that_matter(keys: set[str], awaited: AwaitedChanges, woken: bool) -> None:
-    assert matters(frozenset(keys), awaited) is woken
+    assert needs_cycle(frozenset(keys), awaited) is woken
 
 
 def wakes(wakeup: Wakeup, within: float = PATIENCE) -> bool:

@@ -105,19 +105,19 @@ def test_late_work_gives_its_result_to_who_asks_for_the_same_again():
         return what
 
     with pytest.raises(StillRunning):
-        calls.call("lane", lambda: work("first"), Seconds(0.01), same=1)
+        calls.call("lane", lambda: work("first"), Seconds(0.01), work_key=1)
     with pytest.raises(StillRunning):
-        calls.call("lane", lambda: work("second"), Seconds(0.01), same=2)
+        calls.call("lane", lambda: work("second"), Seconds(0.01), work_key=2)
     assert calls.busy("lane") and not calls.busy("other") and calls.call("other", lambda: 5, PATIENCE) == 5
     go_on.set()
-    assert calls.call("lane", lambda: work("again"), PATIENCE, same=1) == "first"
-    assert calls.call("lane", lambda: work("third"), PATIENCE, same=1) == "third" and done == ["first", "third"]
+    assert calls.call("lane", lambda: work("again"), PATIENCE, work_key=1) == "first"
+    assert calls.call("lane", lambda: work("third"), PATIENCE, work_key=1) == "third" and done == ["first", "third"]
     go_on.clear()
     with pytest.raises(StillRunning):
-        calls.call("lane", lambda: work("old"), Seconds(0.01), same=1)
+        calls.call("lane", lambda: work("old"), Seconds(0.01), work_key=1)
     calls.forget("lane")
     go_on.set()
-    assert calls.call("lane", lambda: work("new"), PATIENCE, same=1) == "new"
+    assert calls.call("lane", lambda: work("new"), PATIENCE, work_key=1) == "new"
     with pytest.raises(ZeroDivisionError):
         calls.call("lane", lambda: 1 / 0, PATIENCE)
 
@@ -128,11 +128,11 @@ def test_late_work_stays_current_for_as_long_as_it_is_asked_for():
     go_on = threading.Event()
     for _ in range(3):
         with pytest.raises(StillRunning):
-            calls.call("lane", lambda: go_on.wait(PATIENCE) and "first", Seconds(0.01), same=1)
+            calls.call("lane", lambda: go_on.wait(PATIENCE) and "first", Seconds(0.01), work_key=1)
         clock.sleep(Seconds(9))
         calls.forget("lane", unasked_for=10)
     go_on.set()
-    assert calls.call("lane", lambda: "again", PATIENCE, same=1) == "first"
+    assert calls.call("lane", lambda: "again", PATIENCE, work_key=1) == "first"
 
 
 def test_a_leader_leads_on_while_its_configuration_is_written_and_asks_for_it_until_it_is():

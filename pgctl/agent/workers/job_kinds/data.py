@@ -1,4 +1,4 @@
-"""Jobs that create or replace the data directory."""
+"""Carries out the jobs that create or replace the data directory. A text that a job returns goes into the log."""
 
 from dataclasses import replace
 
@@ -11,8 +11,8 @@ from pgctl.model.server import clone_plan
 from pgctl.model.server.server_config import Replacement, ServerConfig, Upstream
 from pgctl.primitives.errors import NotBegun, ServerError
 
-_FREE_SPACE = "Free disk space, or run `pgctl reinit`, which offers to delete them first."
-_ACCEPT_LOSS = "Copy what you need from this member, and then run `pgctl reinit --accept-data-loss`."
+_FREE_SPACE_HINT = "Free disk space, or run `pgctl reinit`, which offers to delete them first."
+_ACCEPT_LOSS_HINT = "Copy what you need from this member, and then run `pgctl reinit --accept-data-loss`."
 
 
 def bootstrap(steps: Steps, job: Bootstrap) -> None:
@@ -22,7 +22,7 @@ def bootstrap(steps: Steps, job: Bootstrap) -> None:
 
 
 def clone(steps: Steps, job: Clone) -> str:
-    return _clone(steps, job.source, job.conf)
+    return _clone_and_start(steps, job.source, job.conf)
 
 
 def rebuild(steps: Steps, job: Rebuild) -> str:
@@ -34,9 +34,9 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     server.check_source(job.source, job.conf, job.identifier)
     can_set_aside = job.own_wal and server.check_set_aside(required=not job.requested)
     if job.must_set_aside and not can_set_aside:
-        raise NotBegun("the data may have commits that the leader has lost, and cannot be set aside", hint=_ACCEPT_LOSS)
-    data_go_first = _plan(steps, job, can_set_aside=can_set_aside)
-    keep = can_set_aside and not data_go_first
+        raise NotBegun("the data may have commits that the leader has lost, and cannot be set aside", hint=_ACCEPT_LOSS_HINT)
+    must_delete_data_first = _must_delete_data_first(steps, job, can_set_aside=can_set_aside)
+    sets_data_aside = can_set_aside and not must_delete_data_first
     steps.pass_point_of_no_return()
     if job.only_copy:  # the timelines do not show what the leader lacks, so the loss is unknown
         steps.change(lambda state: replace(state, lost=LostWal(0)))
@@ -46,20 +46,31 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     if steps.cancelled():
         raise ServerError("reinitializing was cancelled")
     reason = f"{job.rule}: {job.why}"
-    kept = server.set_data_aside(reason, required=job.must_set_aside, former=job.former) if keep else ""
-    replacing = Replacement(reason, job.wal_end, job.loss_accepted, job.permission if data_go_first else None)
-    done = _clone(steps, job.source, job.conf, None if kept else replacing)
-    return "; ".join(filter(None, (done, f"the {'former' if job.former else 'diverged'} data is in {kept}" if kept else "")))
+    aside_path = server.set_data_aside(reason, required=job.must_set_aside, former=job.former) if sets_data_aside else ""
+    replacement = Replacement(
+        reason=reason,
+        wal_end=job.wal_end,
+        loss_accepted=job.loss_accepted,
+        permission=job.permission if must_delete_data_first else None,
+    )
+    if not aside_path:
+        return _clone_and_start(steps, job.source, job.conf, replacement)
+    start_message = _clone_and_start(steps, job.source, job.conf)
+    aside_message = f"the {'former' if job.former else 'diverged'} data is in {aside_path}"
+    return f"{start_message}; {aside_message}" if start_message else aside_message
 
 
-def _plan(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:
-    """Returns whether the data must go before the clone. Raises NotBegun if they may not, or if the clone cannot fit."""
+def _must_delete_data_first(steps: Steps, job: Rebuild, *, can_set_aside: bool) -> bool:
+    """Plans the clone, and returns whether the present data must be deleted before it.
+
+    Raises NotBegun if they must but the job has no permission for that, or if the clone cannot fit.
+    """
     plan = steps.server.plan_clone(job.source, job.conf.create_replica_methods, loss_accepted=job.loss_accepted)
     if plan.refusal:
         raise clone_plan.refusal_error(plan.refusal)
     obstacle = plan.why_not_kept(can_set_aside=can_set_aside)
     if obstacle and job.permission is None:
-        hint = _ACCEPT_LOSS if job.only_copy else _FREE_SPACE
+        hint = _ACCEPT_LOSS_HINT if job.only_copy else _FREE_SPACE_HINT
         raise NotBegun("the present data cannot be kept during a clone", detail=obstacle, hint=hint)
     return obstacle is not None
 
@@ -73,19 +84,22 @@ def rewind(steps: Steps, job: Rewind) -> str:
 
 
 def recover_backup(steps: Steps, job: RecoverBackup) -> None:
+    """Recovers the restored base backup in the data directory, and then starts the server as a primary."""
     steps.tell_state(State.STARTING)
     steps.server.recover_backup(job.conf, job.timeline)
     steps.tell("starting the server")
     steps.start_primary(job.conf, steps.after(PROMOTE_WITHIN))
 
 
-def _clone(steps: Steps, source: Upstream | None, conf: ServerConfig, replacing: Replacement | None = None) -> str:
+def _clone_and_start(
+    steps: Steps, source: Upstream | None, conf: ServerConfig, replacement: Replacement | None = None
+) -> str:
     if steps.cancelled():
         raise ServerError("cloning was cancelled")
-    steps.server.clone(source, conf, replacing=replacing)
+    steps.server.clone(source, conf, replacing=replacement)
     try:
         return steps.start_standby(conf)
     except ServerError:
-        if replacing is not None and not steps.cancelled():
+        if replacement is not None and not steps.cancelled():
             steps.server.put_back_replaced_data()
         raise

@@ -1,7 +1,7 @@
-"""Does what is slow about a planned stop while clients still write. `model.failover.holdups` has the limits.
+"""Does the slow parts of a planned stop beforehand, while clients can still write, so that the write downtime is short.
 
-That is the checkpoint, the end of long transactions, the replay on the standbys that writes will wait for, and for a
-switchover also the candidate's restartpoint.
+These parts are the checkpoint, the end of long transactions, and the replay on the standbys that writes will wait for. For a
+switchover there is also the candidate's restartpoint. `model.failover.holdups` has the time limits.
 """
 
 import logging
@@ -19,9 +19,9 @@ from pgctl.primitives.units import Seconds, show_bytes, show_duration
 
 log = logging.getLogger(__name__)
 
-_WITHOUT_POOLER = 1.0
+_TRANSACTIONS_WITHIN_WITHOUT_POOLER = 1.0
 """Seconds for open transactions to end, where no pooler would keep their clients waiting."""
-_ASK_AGAIN = Seconds(0.1)
+_POLL_INTERVAL = Seconds(0.1)
 _RESTARTPOINT_WITHIN = 300.0
 """Seconds for the candidate's restartpoint to end, or to be on schedule again. Then the switchover goes ahead."""
 
@@ -34,15 +34,20 @@ def prepare(
     candidate: str = "",
     longest_replay: float = holdups.LONGEST_REPLAY,
 ) -> None:
-    """Returns when a stop would be short. Raises NotBegun if it would not be, and is `optional`."""
+    """Prepares the server so that its stop will be short.
+
+    A stop that is not `optional` only gets a checkpoint. An optional one also waits for `candidate`, if there is one, and
+    ends long transactions. It is given up, with NotBegun, if it would still keep clients waiting.
+    """
     if not optional:
         _checkpoint(steps, checkpoint_within)
         return
-    _settle(steps, checkpoint_within, candidate, longest_replay)
+    _checkpoint_and_await_candidate(steps, checkpoint_within, candidate, longest_replay)
     steps.check_not_cancelled()
-    begun = steps.clock.now()
-    if _end_transactions(steps) or steps.clock.now() - begun >= holdups.BRIEF_ROUND_S:
-        _settle(steps, checkpoint_within, candidate, longest_replay)
+    began_at = steps.clock.now()
+    has_terminated_transactions = _end_transactions(steps)
+    if has_terminated_transactions or steps.clock.now() - began_at >= holdups.BRIEF_ROUND_S:
+        _checkpoint_and_await_candidate(steps, checkpoint_within, candidate, longest_replay)
 
 
 def await_standbys(steps: Steps, names: tuple[str, ...]) -> None:
@@ -55,7 +60,10 @@ def await_standbys(steps: Steps, names: tuple[str, ...]) -> None:
 
 
 def send_padding_ahead(steps: Steps, candidate: str) -> None:
-    """This comes last, because it leaves little room in the WAL segment. A failure does not stop the job."""
+    """Sends the candidate the padding of the current WAL segment now, instead of during the write downtime.
+
+    It is the last step before the stop, because it leaves little space in the segment. A failure does not stop the job.
+    """
     steps.tell_step(f"waiting until {candidate} has the rest of the WAL segment; clients continue")
     try:
         steps.server.send_padding_ahead(candidate)
@@ -63,21 +71,25 @@ def send_padding_ahead(steps: Steps, candidate: str) -> None:
         log.info("could not send the rest of the WAL segment before the stop: %s", error)
 
 
-def _settle(steps: Steps, checkpoint_within: float, candidate: str, longest_replay: float) -> None:
-    """Alternates between the checkpoint and the candidate, because clients make work for one during a wait for the other."""
-    waits: list[float] = []
+def _checkpoint_and_await_candidate(steps: Steps, checkpoint_within: float, candidate: str, longest_replay: float) -> None:
+    """Makes a checkpoint and waits for the candidate's replay, in turns, until that wait is brief or not worth repeating.
+
+    One round is not enough, because clients keep writing: each wait leaves new work for the other step. Raises NotBegun.
+    """
+    wait_durations: list[float] = []
     while not steps.cancelled():
         if not _checkpoint(steps, checkpoint_within):
             raise NotBegun(
                 f"the server was left running: its checkpoint made no progress for {show_duration(checkpoint_within)}",
                 hint="Writes would wait for it. Look at the server's disk.",
             )
-        if not candidate or not holdups.is_worth_repeating(waits):
+        if not candidate or not holdups.is_worth_repeating(wait_durations):
             return
-        begun = steps.clock.now()
-        _await_replay(steps, candidate, _await_restartpoint(steps, candidate), longest_replay)
-        waits.append(steps.clock.now() - begun)
-        if waits[-1] < holdups.BRIEF_ROUND_S:
+        began_at = steps.clock.now()
+        status = _await_restartpoint(steps, candidate)
+        _await_replay(steps, candidate, status, longest_replay)
+        wait_durations.append(steps.clock.now() - began_at)
+        if wait_durations[-1] < holdups.BRIEF_ROUND_S:
             return
 
 
@@ -87,12 +99,15 @@ def _checkpoint(steps: Steps, within: float) -> bool:
 
 
 def _await_restartpoint(steps: Steps, candidate: str) -> PeerStatus:
-    """Waits until the candidate could turn on synchronous commits, and returns its last answer."""
+    """Waits while the candidate's checkpointer is busy with a restartpoint, and returns the candidate's last status.
+
+    The checkpointer is what turns on synchronous commits after a promotion, and it cannot while it is busy.
+    """
     deadline = steps.after(_RESTARTPOINT_WITHIN)
     status = steps.ask_member(candidate)
     while status.checkpointer_busy is True and steps.clock.now() < deadline and not steps.cancelled():
         steps.tell_step(f"waiting for a restartpoint on {candidate}; clients continue")
-        steps.clock.sleep(_ASK_AGAIN)
+        steps.clock.sleep(_POLL_INTERVAL)
         status = steps.ask_member(candidate)
     return status
 
@@ -100,34 +115,43 @@ def _await_restartpoint(steps: Steps, candidate: str) -> PeerStatus:
 def _await_replay(steps: Steps, candidate: str, status: PeerStatus, longest_replay: float) -> None:
     """Waits for as long as the candidate's replay gains on the primary. Raises NotBegun if it stays too far behind."""
     catch_up: CatchUp | None = None
-    announced = 0
-    silent_at = steps.after(replay.STALLED_AFTER_S)
-    while not steps.cancelled() and not _only_promotion_helps(status):
+    announced_backlog = 0
+    unreachable_at = steps.after(replay.STALLED_AFTER_S)
+    while not steps.cancelled() and not _is_waiting_useless(status):
         if status.lsn is not None and status.replayed is not None:
-            silent_at = steps.after(replay.STALLED_AFTER_S)
+            unreachable_at = steps.after(replay.STALLED_AFTER_S)
             sample = Sample(steps.clock.now(), status.lsn, status.replayed)
-            catch_up = catch_up.after(sample) if catch_up else CatchUp(sample, sample, sample)
+            catch_up = catch_up.after(sample) if catch_up else CatchUp(best=sample, previous=sample, latest=sample)
             if catch_up.is_done:
                 return
             if catch_up.is_stalled:
                 _accept_backlog(candidate, catch_up, longest_replay)
                 return
-            if not announced or sample.backlog < announced / 2:  # the command prints each new text
-                announced = sample.backlog
-            steps.tell_step(f"waiting until {candidate} has replayed {show_bytes(announced)} of WAL; clients continue")
-        elif steps.clock.now() >= silent_at:
+            # The command prints each new text, so the figure changes only when the backlog has halved.
+            if not announced_backlog or sample.backlog < announced_backlog / 2:
+                announced_backlog = sample.backlog
+            steps.tell_step(
+                f"waiting until {candidate} has replayed {show_bytes(announced_backlog)} of WAL; clients continue"
+            )
+        elif steps.clock.now() >= unreachable_at:
             raise NotBegun(f"the server was left running: {candidate} {status.why_unreachable}")
-        steps.clock.sleep(_ASK_AGAIN)
+        steps.clock.sleep(_POLL_INTERVAL)
         status = steps.ask_member(candidate)
 
 
-def _only_promotion_helps(status: PeerStatus) -> bool:
-    """A candidate ends the queries that hold up its replay at its promotion, and earlier only if it has much to replay."""
+def _is_waiting_useless(status: PeerStatus) -> bool:
+    """Returns whether the candidate's replay is held up by something that only its promotion ends.
+
+    A candidate ends the queries that block its replay at its promotion, and earlier only if it has much to replay.
+    """
     return status.replay_held or (bool(status.holdups) and not replay.backlog_steps(status.lsn, status.replayed))
 
 
 def _accept_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) -> None:
-    """Says what the stop costs with that backlog. Raises NotBegun if that is too much."""
+    """Logs the write downtime that the candidate's unreplayed WAL will cause.
+
+    Raises NotBegun if it exceeds `longest_replay`.
+    """
     backlog = show_bytes(catch_up.latest.backlog)
     cost = (
         f"{candidate} does not catch up, and writes would pause for about {show_duration(catch_up.seconds_left)} "
@@ -140,10 +164,15 @@ def _accept_backlog(candidate: str, catch_up: CatchUp, longest_replay: float) ->
 
 
 def _end_transactions(steps: Steps) -> bool:
-    """Returns whether there were long ones. Raises NotBegun."""
+    """Waits briefly for the open transactions, and terminates the remaining ones. Returns whether it terminated any.
+
+    Raises NotBegun if a session does not end when it is terminated.
+    """
     steps.tell_step("waiting for open transactions; clients continue")
     try:
-        ended = steps.server.end_transactions(TRANSACTIONS_WITHIN if steps.server.poolers else _WITHOUT_POOLER)
+        ended = steps.server.end_transactions(
+            TRANSACTIONS_WITHIN if steps.server.poolers else _TRANSACTIONS_WITHIN_WITHOUT_POOLER
+        )
     except ServerError as error:
         log.info("could not end the open transactions before the stop: %s", error)
         return False

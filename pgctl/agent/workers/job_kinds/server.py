@@ -1,4 +1,4 @@
-"""Jobs that start, stop or promote the server and keep its data."""
+"""Carries out the jobs that start, stop or promote the server, and keep its data. A returned text goes into the log."""
 
 import logging
 from collections.abc import Callable
@@ -18,7 +18,7 @@ PROMOTE_WITHIN = 300.0
 
 
 def start_standby(steps: Steps, job: StartStandby) -> str:
-    steps.poolers.leave()
+    steps.poolers.await_balancers_dropping_primary()
     return steps.start_standby(job.conf, archive_first=job.archive_first)
 
 
@@ -27,7 +27,10 @@ def start_primary(steps: Steps, job: StartPrimary) -> None:
 
 
 def restart(steps: Steps, job: Restart) -> str:
-    """Returns why the server has fallen back to its former settings, if it has. It runs, so the job has not failed."""
+    """Restarts the server. Raises PgctlError if it does not come up.
+
+    If it came up only with its former settings, the job has not failed, and the result says why. Otherwise that is empty.
+    """
     server = steps.server
     server.check_restart(job.conf)
     if job.request_id:
@@ -38,15 +41,15 @@ def restart(steps: Steps, job: Restart) -> str:
             planned_stop.await_standbys(steps, job.standbys)
         planned_stop.prepare(steps, max(job.timeout, holdups.CHECKPOINT_WITHIN), optional=job.primary)
     steps.pass_point_of_no_return()
-    with steps.clients_waiting(job.primary):
+    with steps.poolers_paused(job.primary):
         deadline = steps.after(job.timeout)
         if job.at_once:
             steps.stop_at_once()
         else:
-            within = min(job.timeout, job.stop_timeout)
+            stop_timeout = min(job.timeout, job.stop_timeout)
             steps.shut_down(
-                within,
-                steps.ending_holdups(),
+                stop_timeout,
+                steps.holdup_watcher(),
                 drain=not job.primary,
                 patient=not job.firm,
                 before_signal=steps.take_server_back,
@@ -60,11 +63,13 @@ def restart(steps: Steps, job: Restart) -> str:
 
 
 def copy_slots(steps: Steps, job: CopySlots) -> None:
+    """Restarts a standby to give it copies of the leader's logical slots."""
     steps.server.check_restart(job.conf, copying=True)
     restart(steps, Restart(conf=job.conf, timeout=job.timeout))
 
 
 def stop(steps: Steps, job: Stop) -> str:
+    """Prepares the stop if the job asks for a checkpoint, and stops the server. Returns the state in its control file."""
     server = steps.server
     if job.checkpoint:
         if job.handover:
@@ -83,27 +88,28 @@ def stop(steps: Steps, job: Stop) -> str:
     steps.pass_point_of_no_return()
     if job.keep:
         server.keep_data()
-    with steps.clients_waiting(job.handover):
-        control = server.stop(
+    with steps.poolers_paused(job.handover):
+        control_data = server.stop(
             job.mode,
             deadline=steps.after(job.timeout) if job.timeout > 0 else None,
             before_signal=steps.take_server_back if job.handover else lambda: None,
-            on_closed=steps.cut_off,
+            on_closed=steps.note_writes_refused,
             on_safe=lambda _: steps.wake(),
-            meanwhile=_ending_holdups(steps, job),
+            meanwhile=_shutdown_watcher(steps, job),
             patient=job.checkpoint and not job.firm,
         )
     if job.resume_poolers:
-        steps.poolers.resume_ahead()
-    return f"state={control.state!r}" if control else ""
+        steps.poolers.resume_before_promotion()
+    return f"state={control_data.state!r}" if control_data else ""
 
 
-def _ending_holdups(steps: Steps, job: Stop) -> Callable[[], None]:
-    if not job.checkpoint:  # it has no time for a query
+def _shutdown_watcher(steps: Steps, job: Stop) -> Callable[[], None]:
+    """Returns the function that is called repeatedly during this stop, to disconnect whatever delays it."""
+    if not job.checkpoint:  # such a stop is urgent, and has no time for a query
         return lambda: None
     if job.handover and not job.keep:
-        return steps.ending_holdups(job.candidate, patient=not job.optional)
-    return steps.ending_slow_receivers(job.candidate, patient=True)  # no server archives this WAL later
+        return steps.holdup_watcher(job.candidate, patient=not job.optional)
+    return steps.slow_receiver_watcher(job.candidate, patient=True)  # no server archives this WAL later
 
 
 def promote(steps: Steps, job: Promote) -> str:
@@ -111,29 +117,31 @@ def promote(steps: Steps, job: Promote) -> str:
         timeline=job.timeline,
         lsn=job.lsn,
         deadline=steps.after(PROMOTE_WITHIN),
-        point_of_no_return=lambda: _committed(steps),
+        point_of_no_return=lambda: _commit_to_promotion(steps),
         held_up=steps.end_replay_blockers,
         on_open=steps.admit_clients,
     )
-    _note_lost(steps, job, timeline)
+    _note_lost_wal(steps, job, timeline)
     return f"timeline={timeline}"
 
 
-def _committed(steps: Steps) -> bool:
-    """Checks the lease once more. From here on the job cannot be cancelled."""
+def _commit_to_promotion(steps: Steps) -> bool:
+    """Checks the lease once more, and marks the job as irrevocable. Returns whether the promotion may go ahead."""
     if steps.cancelled() or not steps.may_write():
         return False
     steps.change(lambda state: replace(state, irrevocable=True))
     return not steps.cancelled()
 
 
-def _note_lost(steps: Steps, job: Promote, timeline: int) -> None:
+def _note_lost_wal(steps: Steps, job: Promote, timeline: int) -> None:
     """Notes how much WAL of the former leader this server has not received."""
-    history = steps.server.timeline_history(timeline) if job.former_lsn is not None else None
-    if history is None or not history.switches or job.former_lsn is None:
+    if job.former_lsn is None:
         return
-    missing = lsns.lag(job.former_lsn, history.switches[-1].lsn)
-    if missing:
-        lost = LostWal(missing)
+    history = steps.server.timeline_history(timeline)
+    if history is None or not history.switches:
+        return
+    missing_bytes = lsns.lag(job.former_lsn, history.switches[-1].lsn)
+    if missing_bytes:
+        lost = LostWal(missing_bytes)
         steps.change(lambda state: replace(state, lost=lost))
         log.warning("promoted without the end of the former leader's WAL: %s is given up, and the commits in it", lost)

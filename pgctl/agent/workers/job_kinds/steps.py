@@ -1,4 +1,7 @@
-"""The steps that jobs share: start the server, shut it down, and hold its clients meanwhile."""
+"""Provides the steps that jobs share: report progress, start the server, shut it down, and hold its clients meanwhile.
+
+A job *owns* the server, the data directory or nothing (`Owns`), and the rules leave alone what it owns.
+"""
 
 import logging
 import math
@@ -24,42 +27,48 @@ from pgctl.primitives.units import Instant, Seconds
 log = logging.getLogger(__name__)
 
 STANDBY_WITHIN = 30.0
-"""Seconds that a job owns a starting standby. It may never become consistent without another upstream, or a rewind."""
-_CLEAR_WITHIN = 10.0
+"""A job owns a starting standby for at most so many seconds.
+
+Then the rules take over, because the standby may never become consistent without another upstream, or a rewind.
+"""
+_SHARED_MEMORY_FREE_WITHIN = 10.0
 """Children of a killed postmaster hold its shared memory for a moment."""
-_COUNT_WITHIN = 10.0
-_AGAIN = Seconds(0.05)
+_COUNT_WAL_WITHIN = 10.0
+_RETRY_INTERVAL = Seconds(0.05)
 
 
 @dataclass(frozen=True, slots=True)
 class Steps:
-    """What a job works with. `wake` makes the loop check its progress.
-
-    Each job gets its own `cancelled`, and its own `change`, which updates the job's state.
-    """
+    """This is what a job works with. Each job gets a copy with its own `cancelled` and `change`."""
 
     server: Server
     poolers: PoolerWorker
     bootstrap: BootstrapSection | None
     clock: Clock
     may_write: Callable[[], bool]
+    """Returns whether the lease lasts long enough to make the server writable."""
     wake: Callable[[], None]
+    """Makes the loop run a cycle, which sees the job's progress."""
     publish_promotion: Callable[[Instant], None] = lambda now: None
     warm_candidates: Callable[[list[str], Callable[[], bool], Callable[[str], None]], None] = lambda *_: None
-    ask_member: Callable[[str], PeerStatus] = lambda name: PeerStatus(name, False)
+    """This is `prewarm.warm_candidates`. It takes the candidates' names, `cancelled` and `tell_step`."""
+    ask_member: Callable[[str], PeerStatus] = lambda name: PeerStatus(name, reachable=False)
     call_standbys: Callable[[], None] = lambda: None
+    """Asks the synchronous standbys to reconnect now."""
     cancelled: Callable[[], bool] = lambda: False
     change: Callable[[Callable[[JobState], JobState]], None] = lambda change: None
+    """Applies a function to the job's state, which the loop reads."""
     later_conf: Callable[[], ServerConfig | None] = lambda: None
     """Returns the configuration that a cycle has written since this job began, if one has."""
     commit: Callable[[], bool] = lambda: True
     """Makes the job's request final. Returns False if that was withdrawn first."""
 
     def after(self, seconds: float) -> Instant:
+        """Returns the deadline that is so many seconds from now."""
         return Instant(self.clock.now() + seconds)
 
     def take(self, owns: Owns) -> None:
-        """From now on the rules leave that alone, and nothing else. Raises ServerError if cancelled."""
+        """Changes what the job owns from now on. Raises ServerError if the job was cancelled."""
         if self.cancelled():
             raise ServerError("the job was cancelled")
         self.change(lambda state: replace(state, taken=owns))
@@ -79,7 +88,7 @@ class Steps:
         self.change(lambda state: replace(state, taken=None))
 
     def check_not_cancelled(self) -> None:
-        """Raises NotBegun, so that clients are not disturbed for a stop that will not happen."""
+        """Raises NotBegun if the job was cancelled, so that clients are not disturbed for a stop that will not happen."""
         if self.cancelled():
             raise NotBegun("the server was not stopped for it, because the agent had something more urgent to do")
 
@@ -94,25 +103,30 @@ class Steps:
     # --- progress -----------------------------------------------------------------------------------------------------
 
     def tell(self, line: str) -> None:
+        """Sets the job's progress message, without waking the loop."""
         self.change(lambda state: replace(state, message=line))
 
     def tell_step(self, step: str) -> None:
-        """Names what a planned operation waits for now. The command that requested it shows that."""
-        earlier = []
+        """Sets the progress message to what the job waits for now, and wakes the loop if that is new.
 
-        def told(state: JobState) -> JobState:
-            earlier.append(state.message)
+        The requesting command shows it.
+        """
+        previous_messages = []
+
+        def with_step(state: JobState) -> JobState:
+            previous_messages.append(state.message)
             return replace(state, message=step)
 
-        self.change(told)
-        if earlier != [step]:
+        self.change(with_step)
+        if previous_messages != [step]:
             self.wake()
 
-    def tell_state(self, of_member: State) -> None:
-        self.change(lambda job: replace(job, state=of_member))
+    def tell_state(self, member_state: State) -> None:
+        """Sets the state that this member's key shows while the job runs."""
+        self.change(lambda job: replace(job, state=member_state))
         self.wake()
 
-    def cut_off(self) -> None:
+    def note_writes_refused(self) -> None:
         """Notes when the server stopped accepting writes."""
         self.change(lambda state: replace(state, cut_off=self.clock.now()))
         self.wake()
@@ -126,7 +140,7 @@ class Steps:
     def note_own_wal(self, source: Upstream) -> None:
         """Counts the WAL that only this server has, before it is given up. A failure does not stop the job."""
         try:
-            lost = self.server.own_wal(source, Seconds(_COUNT_WITHIN))
+            lost = self.server.own_wal(source, Seconds(_COUNT_WAL_WITHIN))
         except ServerError as error:
             log.warning("could not count the WAL that only this server has and gives up: %s", error)
             lost = LostWal(0)
@@ -139,45 +153,55 @@ class Steps:
         with suppress(ServerError):
             self.note_disconnected(self.server.end_replay_blockers(), "the promotion")
 
-    def ending_slow_receivers(self, candidate: str = "", *, patient: bool = False) -> Callable[[], None]:
-        """What to call during a shutdown, so that no receiver of WAL holds up its checkpoint.
+    def slow_receiver_watcher(self, candidate: str = "", *, patient: bool = False) -> Callable[[], None]:
+        """Returns a function to call repeatedly during a shutdown. It disconnects receivers of WAL that delay the shutdown
+        checkpoint.
 
-        The `candidate` gets longer, and with `patient` as long as it takes.
+        The `candidate` gets more time than the others, and with `patient` as much as it needs.
         """
         try:
-            watch = self.server.watch_shutdown(candidate, patient=patient)
+            end_slow_receivers = self.server.watch_shutdown(candidate, patient=patient)
         except ServerError as error:
             log.info("could not list the walsenders before the stop: %s", error)
             return lambda: None
-        return lambda: self.note_disconnected(watch(), "the shutdown")
+        return lambda: self.note_disconnected(end_slow_receivers(), "the shutdown")
 
-    def ending_holdups(self, candidate: str | None = None, *, patient: bool = False) -> Callable[[], None]:
-        """For a server that starts again: as `ending_slow_receivers`, and ends what holds it up after that checkpoint.
+    def holdup_watcher(self, candidate: str | None = None, *, patient: bool = False) -> Callable[[], None]:
+        """Returns a function like `slow_receiver_watcher` that also ends what delays the shutdown after its checkpoint.
 
-        `candidate` is None for a restart, and empty if any standby may take over.
+        It is for a server that starts again. `candidate` is None for a restart, and empty if any standby may take over.
         """
-        patience = 0.0 if candidate is None else math.inf if patient else holdups.CANDIDATE_WITHIN
-        receivers, last = self.ending_slow_receivers(candidate or "", patient=patient), self.server.watch_last_wal(patience)
+        if candidate is None:
+            walsender_timeout = 0.0
+        elif patient:
+            walsender_timeout = math.inf
+        else:
+            walsender_timeout = holdups.CANDIDATE_WITHIN
+        end_slow_receivers = self.slow_receiver_watcher(candidate or "", patient=patient)
+        end_last_wal_holdups = self.server.watch_last_wal(walsender_timeout)
 
-        def end() -> None:
-            receivers()
-            self.note_disconnected(last(), "the shutdown")
+        def end_holdups() -> None:
+            end_slow_receivers()
+            self.note_disconnected(end_last_wal_holdups(), "the shutdown")
 
-        return end
+        return end_holdups
 
-    def note_disconnected(self, clients: tuple[str, ...], held_up: str) -> None:
-        def noted(state: JobState) -> JobState:
-            new = tuple(client for client in clients if client not in state.disconnected)
-            for client in new:
-                log.warning("disconnected %s: it held up %s", client, held_up)
-            return replace(state, disconnected=(*state.disconnected, *new))
+    def note_disconnected(self, clients: tuple[str, ...], delayed_step: str) -> None:
+        """Logs each of the disconnected clients once, and adds it to the job's state."""
+
+        def with_clients(state: JobState) -> JobState:
+            new_clients = tuple(client for client in clients if client not in state.disconnected)
+            for client in new_clients:
+                log.warning("disconnected %s: it held up %s", client, delayed_step)
+            return replace(state, disconnected=(*state.disconnected, *new_clients))
 
         if clients:
-            self.change(noted)
+            self.change(with_clients)
 
     # --- starting -----------------------------------------------------------------------------------------------------
 
     def start_standby(self, conf: ServerConfig, *, archive_first: bool = False) -> str:
+        """Starts the server as a standby. Returns a note for the log if it is still starting after `STANDBY_WITHIN`."""
         deadline = self.after(STANDBY_WITHIN)
         try:
             self.start(conf, deadline, archive_first=archive_first)
@@ -188,7 +212,10 @@ class Steps:
         return ""
 
     def start_standby_and_wait(self, conf: ServerConfig, deadline: Instant) -> None:
-        """For a job that must report whether the server came up: it waits on, while the rules look after the server."""
+        """Starts the server as a standby, for a job that must report whether it came up by `deadline`.
+
+        After `STANDBY_WITHIN` the job keeps waiting, but lets the rules look after the server.
+        """
         try:
             self.start(conf, min(deadline, self.after(STANDBY_WITHIN)))
         except StillStarting:
@@ -205,14 +232,14 @@ class Steps:
 
     def start(self, conf: ServerConfig, deadline: Instant, *, archive_first: bool = False) -> None:
         """Starts the server, once the shared memory of a killed postmaster is free."""
-        patience = self.after(_CLEAR_WITHIN)
+        retry_until = self.after(_SHARED_MEMORY_FREE_WITHIN)
         while True:
             try:
                 return self.server.start(conf, deadline=deadline, archive_first=archive_first)
             except StillEnding:
-                if self.clock.now() > min(deadline, patience) or self.cancelled():
+                if self.clock.now() > min(deadline, retry_until) or self.cancelled():
                     raise
-                self.clock.sleep(_AGAIN)
+                self.clock.sleep(_RETRY_INTERVAL)
 
     # --- stopping -----------------------------------------------------------------------------------------------------
 
@@ -230,25 +257,28 @@ class Steps:
             StopMode.FAST,
             deadline=self.after(within),
             before_signal=before_signal,
-            on_closed=self.cut_off,
+            on_closed=self.note_writes_refused,
             meanwhile=meanwhile,
             drain=drain,
             patient=patient,
         )
 
     def stop_at_once(self, *, drain: bool = False) -> None:
-        """Stops the server immediately: it serves no client, or its data are to be replaced."""
+        """Stops the server in immediate mode.
+
+        That is for a server that serves no client, or whose data are to be replaced.
+        """
         self.server.stop(StopMode.IMMEDIATE, deadline=self.after(10.0), drain=drain)
 
     @contextmanager
-    def clients_waiting(self, wanted: bool = True) -> Iterator[None]:
+    def poolers_paused(self, should_pause: bool = True) -> Iterator[None]:
         """Pauses the poolers while a primary stops, so that their clients wait for the next one."""
-        if wanted and self.server.poolers:
+        if should_pause and self.server.poolers:
             self.tell_step("waiting for the poolers to pause")
-        told = self.poolers.pause(self.may_write) if wanted else ""
-        self.change(lambda state: replace(state, poolers=told, message="waiting for the server to stop"))
+        pause_outcomes = self.poolers.pause(self.may_write) if should_pause else ""
+        self.change(lambda state: replace(state, poolers=pause_outcomes, message="waiting for the server to stop"))
         try:
             yield
         finally:
-            if told and self.server.is_running():
+            if pause_outcomes and self.server.is_running():
                 self.poolers.resume()

@@ -1,4 +1,7 @@
-"""The function for each kind of job. It may return a message for the log, and raises PgctlError."""
+"""Maps each kind of job to the function that carries it out.
+
+Such a function may return a message for the log, and raises PgctlError if the job fails.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any
