@@ -210,7 +210,7 @@ class Answering:
     clock = SystemClock()
     options = SimpleNamespace(headers={"Server": "pgctl"})
 
-    parse = staticmethod(partial(parse_request, known=HANDLERS))
+    parse = staticmethod(partial(parse_request, all_handlers=HANDLERS))
 
     def identify(self, requester):
         yield from ()

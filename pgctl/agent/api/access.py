@@ -1,9 +1,10 @@
-"""Access control. A command must pass the allowlist, the client certificate and the password; the first failure is the
-reply.
+"""Decides who may make which request of the REST API.
+
+A command must pass the allowlist, the client certificate and the password, and the first failure is the reply.
 
 Each account has a level, which includes the lower ones. Reading needs a login only if a reader is configured. A health check
-never needs one, because load balancers send no password. An access file takes the place of an account, and its
-limits hold even where no account is configured.
+never needs one, because load balancers send no password. An *access file* has a token that the cluster has granted to
+somebody. It takes the place of an account, and its limits hold even where no account is configured.
 
 Host names of the allowlist are resolved when the settings are loaded, those of members when a request needs them. A check
 that cannot be carried out refuses the request.
@@ -38,12 +39,12 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 DENIED = Reply(403, ApiAnswer.ACCESS_DENIED)
 FOREIGN_PAGE = Reply(403, "commands are not accepted from a web page of another site")
-STRANGE_NAME = Reply(
+UNKNOWN_HOST_NAME = Reply(
     403,
     "commands are not accepted from a web page that has another name for this member than its configuration: add the page "
     "to Access-Control-Allow-Origin in restapi.http_extra_headers",
 )
-STRANGE_NAME_READS = Reply(
+UNKNOWN_HOST_NAME_FOR_READS = Reply(
     403,
     "nothing is shown to a browser that has another name for this member than its configuration: use the member's address, "
     "or add the page to Access-Control-Allow-Origin in restapi.http_extra_headers",
@@ -54,25 +55,27 @@ _CHALLENGE = {"WWW-Authenticate": 'Basic realm="pgctl"'}
 
 @dataclass(frozen=True, slots=True)
 class Requester:
-    """What is known of the client: its address, the header `authorization`, whether it showed a verified certificate, and
-    whether it is on this host.
-
-    `claimed_name`: the header `From` (RFC 9110, 10.1.2), in which `pgctl` names the user who runs it. It is not checked.
-    `foreign_page`: see the function of that name. `browser_asks`: the header Host if a web page sent the request,
-    else empty. `browser_reads`: the header Host if the client seems to be a browser (`is_browser`), else empty.
-    `grant` is the client's access file, once its token is verified, and `dcs_snapshot` the reading that has verified it.
-    """
+    """This is what is known of the client that has sent a request."""
 
     address: str
     authorization: str = ""
+    """This is the header Authorization."""
     has_certificate: bool = False
+    """The client has shown a certificate, and it was verified."""
     claimed_name: str = ""
+    """This is the header From (RFC 9110, 10.1.2), in which `pgctl` names the user who runs it. It is not checked."""
     is_local: bool = False
+    """The client is on this host."""
     foreign_page: str = ""
-    browser_asks: str = ""
-    browser_reads: str = ""
+    """This is the origin of the web page that sent the request, if that page belongs to another site."""
+    host_asked_by_page: str = ""
+    """This is the header Host, if any web page sent the request."""
+    host_asked_by_browser: str = ""
+    """This is the header Host, if the client may be a browser (`is_browser`)."""
     grant: Grant | None = None
+    """This is what the client's access file permits, once its token is verified."""
     dcs_snapshot: Snapshot | None = None
+    """The token was verified against this reading of the DCS."""
 
     @property
     def token(self) -> str | None:
@@ -82,38 +85,38 @@ class Requester:
 
     @property
     def description(self) -> str:
-        """The client for the event history: the name in its access file or else the one that it gives, and its address."""
+        """Describes the client for the event history, by its address and the name in its access file or the one it claims."""
         name = "".join(char for char in self.claimed_name if char.isascii() and char.isprintable()).strip()[:64]
-        address = parse(self.address) or self.address
+        address = parse_address(self.address) or self.address
         if self.grant is not None:
             return f"{self.grant.name} (access file, from {address})"
         return f"{name} (from {address})" if name else str(address)
 
 
 class Access:
-    """The checks that the section `restapi` configures."""
+    """Applies the checks that the section `restapi` configures. Each returns the refusal to send, or None if it passes."""
 
     def __init__(self, section: RestSection) -> None:
         """Resolves the allowlist's host names; entries that cannot be used are logged and left out."""
-        self._restricted = bool(section.allowlist)
-        self._networks = tuple(network for entry in section.allowlist for network in _networks(entry))
+        self._has_allowlist = bool(section.allowlist)
+        self._allowed_networks = tuple(network for entry in section.allowlist for network in _parse_allowlist_entry(entry))
         self._include_members = section.allowlist_include_members
-        self._tls = bool(section.certfile)
-        self._certificate = section.asks_for_certificate
-        self._always_certificate = section.asks_for_certificate and section.verify_client.lower() == "required"
+        self._has_tls = bool(section.certfile)
+        self._commands_need_certificate = section.asks_for_certificate
+        self._all_requests_need_certificate = section.asks_for_certificate and section.verify_client.lower() == "required"
         self.knows_requesters = section.knows_requesters
         advertised = addresses.split(section.connect_address, section.listen_port)
-        self._names = {
-            name.lower() for name in ("localhost", section.listen_host, *(advertised or ())[:1], *section.allowlist)
-        }
+        advertised_hosts = advertised[:1] if advertised else ()
+        host_names = ("localhost", section.listen_host, *advertised_hosts, *section.allowlist)
+        self._own_host_names = {name.lower() for name in host_names}
         headers = (*section.http_extra_headers.items(), *section.https_extra_headers.items())
-        self._pages = {str(value) for name, value in headers if name.lower() == "access-control-allow-origin"}
+        self._allowed_origins = {str(value) for name, value in headers if name.lower() == "access-control-allow-origin"}
         accounts = {
             Level.ADMINISTER: section.administrator,
             Level.OPERATE: section.operator,
             Level.READ: section.reader,
         }
-        self._accounts = {
+        self._credentials_by_level = {
             level: tuple(
                 base64.b64encode(f"{account.username}:{password}".encode())
                 for password in (account.password, account.previous_password)
@@ -122,6 +125,7 @@ class Access:
             for level, account in accounts.items()
             if account.username
         }
+        """For each account, this has `user:password` in base64, with its present and its previous password."""
 
     def refusal(
         self,
@@ -132,74 +136,89 @@ class Access:
         level: Level = Level.ADMINISTER,
         endpoint: str = "",
     ) -> Reply | None:
-        """Why `requester` may not do this; None if it may. `members` returns the members' addresses."""
-        if requester.foreign_page and not self._pages & {"*", requester.foreign_page}:
+        """Returns why `requester` may not send a command that needs `level`, or None if it may.
+
+        `members` returns the members' addresses. `failsafe` marks a leader's request for a promise. Members' addresses are
+        not consulted for it, because they come from the DCS, which is unreachable then.
+        """
+        if requester.foreign_page and not self._allowed_origins & {"*", requester.foreign_page}:
             return FOREIGN_PAGE
-        if requester.browser_asks and not self._is_ours(requester.browser_asks):
-            return STRANGE_NAME
-        include = self._include_members and not failsafe
-        if (self._restricted or include) and not self._listed(requester.address, members() if include else frozenset()):
-            return DENIED
+        if requester.host_asked_by_page and not self._is_own_host(requester.host_asked_by_page):
+            return UNKNOWN_HOST_NAME
+        includes_members = self._include_members and not failsafe
+        if self._has_allowlist or includes_members:
+            addresses_of_members = members() if includes_members else frozenset()
+            if not self._is_in_allowlist(requester.address, addresses_of_members):
+                return DENIED
         if level is Level.NOTHING:
             return None
-        if self._certificate and not requester.has_certificate:
+        if self._commands_need_certificate and not requester.has_certificate:
             return NO_CERTIFICATE
         if requester.grant is not None:
             return _refusal_by_grant(requester.grant, level, endpoint)
-        return self._refusal_by_account(requester, level) if self._accounts else None
+        return self._refusal_by_account(requester, level) if self._credentials_by_level else None
 
-    def refusal_of_all(self, requester: Requester) -> Reply | None:
+    def refusal_of_any_request(self, requester: Requester) -> Reply | None:
         """Why `requester` gets no answer at all, not even to health checks; None if it does."""
-        return NO_CERTIFICATE if self._always_certificate and not requester.has_certificate else None
+        return NO_CERTIFICATE if self._all_requests_need_certificate and not requester.has_certificate else None
 
     def refusal_to_read(self, requester: Requester, *, resolve: bool = True) -> Reply | None:
-        """Why `requester` may not read documents; None if it may. Without `resolve` no name server is asked.
+        """Returns why `requester` may not read documents, or None if it may. Without `resolve` no name server is asked.
 
-        A page gains nothing by DNS rebinding where reading needs a login, or where its name must be in our certificate.
+        A browser's header Host is checked against DNS rebinding, unless a login or our TLS certificate prevents that anyway.
         """
         if requester.grant is not None:
             return None
-        if Level.READ in self._accounts:
+        if Level.READ in self._credentials_by_level:
             return self._refusal_by_account(requester, Level.READ)
-        if requester.browser_reads and not self._tls and not self._is_ours(requester.browser_reads, resolve=resolve):
-            return STRANGE_NAME_READS
+        if (
+            requester.host_asked_by_browser
+            and not self._has_tls
+            and not self._is_own_host(requester.host_asked_by_browser, resolve=resolve)
+        ):
+            return UNKNOWN_HOST_NAME_FOR_READS
         return None
 
     def _refusal_by_account(self, requester: Requester, needed: Level) -> Reply | None:
         if not requester.authorization:
             return Reply(401, "no auth header received", headers=_CHALLENGE)
-        level = self._level(requester.authorization)
+        level = self._account_level(requester.authorization)
         if level is Level.NOTHING:
             return Reply(401, "not authenticated", headers=_CHALLENGE)
         if level < needed:
             return Reply(403, f"this account may {level.name.lower()}, and this takes one that may {needed.name.lower()}")
         return None
 
-    def _is_ours(self, host: str, *, resolve: bool = True) -> bool:
-        """Whether `host` names this host. The owner of another name can point it at this host, and a browser then treats
-        that owner's pages as this member's (DNS rebinding).
+    def _is_own_host(self, host: str, *, resolve: bool = True) -> bool:
+        """Returns whether the header Host has an IP address, or a name that is known to belong to this member.
+
+        The owner of another name can point it at this host, and a browser then treats that owner's pages as this member's
+        (DNS rebinding).
         """
-        pair = addresses.split(host, 80)
-        name = pair[0].lower().rstrip(".") if pair else ""
+        name_and_port = addresses.split(host, 80)
+        name = name_and_port[0].lower().rstrip(".") if name_and_port else ""
+        allowed_hosts = {origin.rpartition("://")[2] for origin in self._allowed_origins}
         return (
-            parse(name) is not None
-            or name in self._names
-            or any(page in ("*", host) for _, _, page in (page.rpartition("://") for page in self._pages))
+            parse_address(name) is not None
+            or name in self._own_host_names
+            or not allowed_hosts.isdisjoint(("*", host))
             or name == socket.gethostname().lower()
             or (resolve and name == socket.getfqdn().lower())
         )
 
-    def _listed(self, text: str, members: frozenset[str]) -> bool:
-        address = parse(text)
+    def _is_in_allowlist(self, text: str, members: frozenset[str]) -> bool:
+        address = parse_address(text)
         if address is None:
             return False
-        return str(address) in members or any(address in network for network in self._networks)
+        return str(address) in members or any(address in network for network in self._allowed_networks)
 
-    def _level(self, authorization: str) -> Level:
-        """Each account and password is compared, in constant time, as base64 text."""
+    def _account_level(self, authorization: str) -> Level:
+        """Returns the highest level whose credentials the header has. All are compared, in constant time."""
         scheme, _, token = authorization.partition(" ")
         given = token.strip().encode(errors="replace")
-        matching = [level for level, known in self._accounts.items() for each in known if hmac.compare_digest(given, each)]
+        matching = []
+        for level, credentials in self._credentials_by_level.items():
+            matching += [level for credential in credentials if hmac.compare_digest(given, credential)]
         return max(matching, default=Level.NOTHING) if scheme == "Basic" else Level.NOTHING
 
 
@@ -217,8 +236,12 @@ def foreign_page(origin: str, host: str, site: str) -> str:
     A browser sends its password or certificate for us, whichever page makes the request. `origin`, `host` and `site` are the
     headers Origin, Host and Sec-Fetch-Site. Browsers leave the last out where there is no TLS; programs send none but Host.
     """
-    own = site in ("same-origin", "none") if site else origin.partition("://")[2].lower() == host.lower()
-    return "" if own or not (origin or site) else origin or "null"
+    if not origin and not site:
+        return ""
+    is_same_origin = site in ("same-origin", "none") if site else origin.partition("://")[2].lower() == host.lower()
+    if is_same_origin:
+        return ""
+    return origin or "null"
 
 
 def is_browser(headers: Mapping[str, str]) -> bool:
@@ -229,12 +252,12 @@ def is_browser(headers: Mapping[str, str]) -> bool:
     """
     if "origin" in headers or "sec-fetch-site" in headers:
         return True
-    marked = "accept-language" in headers or headers.get("user-agent", "").startswith("Mozilla/")
-    return marked and "sec-fetch-mode" not in headers
+    has_browser_headers = "accept-language" in headers or headers.get("user-agent", "").startswith("Mozilla/")
+    return has_browser_headers and "sec-fetch-mode" not in headers
 
 
-def parse(text: str) -> Address | None:
-    """An address without its zone. An IPv4 address mapped to IPv6 becomes IPv4 again."""
+def parse_address(text: str) -> Address | None:
+    """Parses an IP address and drops its IPv6 zone. An IPv4 address that is mapped to IPv6 becomes IPv4 again."""
     try:
         address = ipaddress.ip_address(text.partition("%")[0])
     except ValueError:
@@ -243,24 +266,27 @@ def parse(text: str) -> Address | None:
     return mapped or address
 
 
-def on_one_host(peer: str, own: str) -> bool:
+def on_one_host(peer: str, local_address: str) -> bool:
     """Whether a connection between these addresses never left this host."""
-    address = parse(peer)
-    return address is not None and (address.is_loopback or address == parse(own))
+    address = parse_address(peer)
+    return address is not None and (address.is_loopback or address == parse_address(local_address))
 
 
 def member_addresses(cluster: Cluster | None) -> frozenset[str]:
-    """Addresses of the hosts in all members' API URLs; none without a reading of the DCS. Unknown names are skipped."""
-    found: set[str] = set()
+    """Returns the IP addresses of the hosts in all members' API URLs. Names that do not resolve are skipped."""
+    ip_addresses: set[str] = set()
     for member in cluster.members if cluster else ():
         with suppress(OSError, ValueError):
             host = urlsplit(member.api_url or "").hostname or ""
-            address = parse(host)
-            found |= {str(each) for each in ((address,) if address else _resolve(host) if host else ())}
-    return frozenset(found)
+            address = parse_address(host)
+            if address:
+                ip_addresses.add(str(address))
+            elif host:
+                ip_addresses |= {str(resolved) for resolved in _resolve(host)}
+    return frozenset(ip_addresses)
 
 
-def _networks(entry: str) -> Iterable[Network]:
+def _parse_allowlist_entry(entry: str) -> Iterable[Network]:
     """The networks that an entry of the allowlist means: an address, a CIDR, or whatever its host name resolves to."""
     try:
         return (ipaddress.ip_network(entry.strip(), strict=False),)
@@ -274,6 +300,6 @@ def _networks(entry: str) -> Iterable[Network]:
 
 
 def _resolve(name: str) -> frozenset[Address]:
-    """Raises OSError or UnicodeError."""
-    addresses = map(parse, resolver.addresses(name))
+    """Returns the IP addresses of a host name. Raises OSError or UnicodeError."""
+    addresses = map(parse_address, resolver.addresses(name))
     return frozenset(address for address in addresses if address is not None)

@@ -1,9 +1,13 @@
-"""One client of the REST API, as a generator (`waits`).
+"""Serves one connection to the REST API: reads its HTTP requests, and writes the replies.
+
+The code is a generator that yields whenever it must wait, as `waits` explains. The *head* of a request is its first line and
+its headers.
 
 Each request and each reply has a deadline that a trickle of bytes does not extend. Head and body have a size limit.
 A body may come in chunks, and is read only if its sender may make the request.
 
-uvicorn lacks deadlines and the limit on heads, too. Adding them there takes more code, and private classes of asyncio.
+A server such as uvicorn is not used, because it lacks these deadlines and the limit on heads. Adding them there would take
+more code than this, and private classes of asyncio.
 """
 
 import logging
@@ -25,37 +29,39 @@ from pgctl.rest import schema
 
 log = logging.getLogger(__name__)
 
-SLOWEST = 10.0
+CLIENT_TIMEOUT_S = 10.0
 """Seconds a client has for a TLS handshake, for a whole request, and to take its reply."""
-_IDLE = 60.0
+_IDLE_TIMEOUT_S = 60.0
 """Seconds a connection may be kept between two requests."""
 _HEAD_LIMIT = 16 * 1024
-_LARGE = 16 * 1024
-LARGE_AT_ONCE = 2
-"""Large bodies wait for each other: 1 MB of JSON may take 100 MB when it is parsed."""
-_TLS_GREETING = 0x16
+_LARGE_BODY_BYTES = 16 * 1024
+MAX_LARGE_BODIES = 2
+"""Only so many large bodies are read at a time, because 1 MB of JSON may take 100 MB when it is parsed."""
+_FIRST_BYTE_OF_TLS = 0x16
+_CHUNK_SIZE_LINE = rb"([0-9a-fA-F]{1,8})[ \t]*(;.*)?\r?\n"
+"""It matches a size in hexadecimal with optional extensions, such as `1a2f;name=value`."""
 _TOO_LARGE = 413, "the body of the request is too large"
 
 
 class Connection:
-    """The server runs `steps`, and notes in `wait` where they stand."""
+    """This is one client's connection. The server advances the generator `steps`, and keeps its last yield in `wait`."""
 
     def __init__(
-        self, wire: Wire, peer: str, handler: RequestHandler, large_bodies: Turns, slowest: float, *, local: bool
+        self, wire: Wire, peer: str, handler: RequestHandler, large_bodies: Turns, client_timeout: float, *, local: bool
     ) -> None:
         self.wire = wire
         self.peer = peer
-        self.since = handler.clock.now()
+        self.idle_since = handler.clock.now()
         """When the connection was accepted, or last got a reply."""
-        self.changing = False
-        """A complete request to change something waits for its reply, and so does not give way to another connection."""
+        self.awaits_command = False
+        """A complete command waits for its reply, so the server must not close this connection to admit another."""
         self.steps = self._run()
         self.wait = Wait(Instant(0))
-        self._local = local
-        self._certified = False
+        self._is_local = local
+        self._has_certificate = False
         self._handler = handler
         self._large_bodies = large_bodies
-        self._slowest = slowest
+        self._client_timeout = client_timeout
 
     def close(self) -> None:
         """Gives up what the request holds or waits for."""
@@ -65,29 +71,31 @@ class Connection:
     def _run(self) -> Steps[None]:
         self._is_closing = False
         with suppress(OSError):  # the client is gone, stays idle, or does not take its reply
-            self.wire.allow(self._slowest)
-            self._certified = yield from self.wire.greet()
+            self.wire.set_timeout(self._client_timeout)
+            self._has_certificate = yield from self.wire.handshake()
             while not self._is_closing:
-                first = yield from self.wire.peek()
-                self.wire.allow(self._slowest)
-                parts = self._parts((yield from self._reply(first)))
-                self.changing = False
-                self.since = self._handler.clock.now()
-                self.wire.allow(self._slowest)
+                first_byte = yield from self.wire.peek()
+                self.wire.set_timeout(self._client_timeout)
+                reply = yield from self._read_and_answer(first_byte)
+                parts = self._format_reply(reply)
+                self.awaits_command = False
+                self.idle_since = self._handler.clock.now()
+                self.wire.set_timeout(self._client_timeout)
                 while parts:
                     yield from self.wire.send(parts.pop(0))
-                self.wire.allow(_IDLE)
-        yield from self.wire.end()
+                self.wire.set_timeout(_IDLE_TIMEOUT_S)
+        yield from self.wire.close_gracefully()
 
-    def _reply(self, first: int) -> Steps[Reply]:
-        """Reads the request that begins with the byte `first`, and answers it. Raises OSError if the client is gone."""
-        self._request = heads.RequestHead("", "", {}, keeps_connection=False)
+    def _read_and_answer(self, first_byte: int) -> Steps[Reply]:
+        """Reads the request that begins with the byte `first_byte`, and answers it. Raises OSError if the client is gone."""
+        self._request = heads.RequestHead(method="", path="", headers={}, keeps_connection=False)
         try:
-            if first == _TLS_GREETING:  # it has no end of a line to wait for
+            if first_byte == _FIRST_BYTE_OF_TLS:  # a TLS client on a plain port would never send a line break
                 raise Refused(*heads.MALFORMED)
-            self._request = heads.parse_request((yield from self._head()))
+            head = yield from self._read_head()
+            self._request = heads.parse_request(head)
             self._is_closing = not self._request.keeps_connection
-            with ExitStack() as self._until_answered:
+            with ExitStack() as self._held_until_answered:
                 request = self._handler.parse(self._request.method, self._request.path)
                 return (yield from self._answer(request, self._requester()))
         except Refused as refused:
@@ -102,12 +110,15 @@ class Connection:
         self._is_closing = True
         return reply
 
-    def _head(self, before: bytes = b"") -> Steps[bytes]:
-        """All lines up to the blank one, or a request of one line. `before` is the end of the previous line, if any."""
+    def _read_head(self, before: bytes = b"") -> Steps[bytes]:
+        """Reads all lines up to the blank one, or a request of one line.
+
+        `before` is the end of the previous line, if any.
+        """
         head = bytearray(before)
         while not head.endswith((b"\r\n\r\n", b"\n\n")):
-            line = yield from self.wire.line(_HEAD_LIMIT + 1 - len(head))
-            head += line if head else line.lstrip(b"\r\n")  # RFC 9112, 2.2
+            line = yield from self.wire.read_line(_HEAD_LIMIT + 1 - len(head))
+            head += line if head else line.lstrip(b"\r\n")  # blank lines before a request are ignored (RFC 9112, 2.2)
             if len(head) > _HEAD_LIMIT:
                 raise Refused(*heads.TOO_LARGE)
             is_first_line = not before and head.count(b"\n") == 1
@@ -116,33 +127,41 @@ class Connection:
         return bytes(head)
 
     def _requester(self) -> Requester:
-        origin, host, site = (self._request.headers.get(name, "") for name in ("origin", "host", "sec-fetch-site"))
+        headers = self._request.headers
+        origin = headers.get("origin", "")
+        host = headers.get("host", "")
+        site = headers.get("sec-fetch-site", "")
         return Requester(
-            self.peer,
-            self._request.headers.get("authorization", ""),
-            self._certified,
-            self._request.headers.get("from", ""),
-            self._local,
-            access.foreign_page(origin, host, site),
-            host if origin or site else "",
-            host if access.is_browser(self._request.headers) else "",
+            address=self.peer,
+            authorization=headers.get("authorization", ""),
+            has_certificate=self._has_certificate,
+            claimed_name=headers.get("from", ""),
+            is_local=self._is_local,
+            foreign_page=access.foreign_page(origin, host, site),
+            host_asked_by_page=host if origin or site else "",
+            host_asked_by_browser=host if access.is_browser(headers) else "",
         )
 
     def _answer(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
-        self._unread = (
+        """Checks access, reads the body of a permitted command, and returns the reply.
+
+        An unread body ends the connection.
+        """
+        self._has_unread_body = (
             self._request.headers.get("content-length", "0") != "0" or "transfer-encoding" in self._request.headers
         )
         requester = yield from self._handler.identify(requester)
         refusal = yield from self._handler.refusal(request, requester)
         if refusal is None and request.is_command:
-            request = replace(request, body=(yield from self._body(_LARGE if request.is_anonymous else schema.BODY_LIMIT)))
-            self.changing = not request.is_anonymous  # else anybody could fill all places with such requests
-        self._is_closing |= self._unread
-        held_check = self._request.headers.get(held_checks.HEADER, "")
-        return refusal or (yield from self._handler.answer(request, requester, held_check))
+            body = yield from self._read_body(_LARGE_BODY_BYTES if request.is_anonymous else schema.BODY_LIMIT)
+            request = replace(request, body=body)
+            self.awaits_command = not request.is_anonymous  # or anybody could use up all connections with such requests
+        self._is_closing |= self._has_unread_body
+        balancer_state = self._request.headers.get(held_checks.HEADER, "")
+        return refusal or (yield from self._handler.answer(request, requester, balancer_state))
 
-    def _body(self, limit: int) -> Steps[bytes | None]:
-        """None: neither a length nor chunks were announced."""
+    def _read_body(self, limit: int) -> Steps[bytes | None]:
+        """Reads a body of at most `limit` bytes. Returns None if the head announces neither a length nor chunks."""
         length = self._request.headers.get("content-length")
         encoding = self._request.headers.get("transfer-encoding")
         if length is None and encoding is None:
@@ -154,47 +173,56 @@ class Connection:
         size = None if length is None else int(length)
         if (size or 0) > limit:
             raise Refused(*_TOO_LARGE)
-        if (limit if size is None else size) > _LARGE:
-            until = Instant(self._handler.clock.now() + self._slowest)
+        max_size = limit if size is None else size
+        if max_size > _LARGE_BODY_BYTES:
+            until = Instant(self._handler.clock.now() + self._client_timeout)
             yield from self._large_bodies.take(until, "other large requests are under way")
-            self._until_answered.callback(self._large_bodies.release)
-        self.wire.allow(self._slowest)  # the time that the client has waited for us does not count
+            self._held_until_answered.callback(self._large_bodies.release)
+        self.wire.set_timeout(self._client_timeout)  # the time that the client has waited for us does not count
         if self._request.headers.get("expect", "").lower() == "100-continue":
             yield from self.wire.send(b"HTTP/1.1 100 Continue\r\n\r\n")
-        body = yield from (self._chunks(limit) if size is None else self.wire.read(size))
-        self._unread = False
+        body = yield from (self._read_chunks(limit) if size is None else self.wire.read(size))
+        self._has_unread_body = False
         return body
 
-    def _chunks(self, limit: int) -> Steps[bytes]:
-        """RFC 9112, 7.1."""
+    def _read_chunks(self, limit: int) -> Steps[bytes]:
+        """Reads a body in the chunked transfer coding (RFC 9112, 7.1)."""
         body = bytearray()
         while True:
-            size = re.fullmatch(rb"([0-9a-fA-F]{1,8})[ \t]*(;.*)?\r?\n", (yield from self.wire.line(_HEAD_LIMIT)))
-            if size is None:
+            size_line = yield from self.wire.read_line(_HEAD_LIMIT)
+            match = re.fullmatch(_CHUNK_SIZE_LINE, size_line)
+            if match is None:
                 raise Refused(*heads.MALFORMED)
-            if int(size[1], 16) == 0:
-                yield from self._head(before=b"\r\n")  # trailers are ignored
+            size = int(match[1], 16)
+            if size == 0:
+                yield from self._read_head(before=b"\r\n")  # trailers are ignored
                 return bytes(body)
-            if len(body) + int(size[1], 16) > limit:
+            if len(body) + size > limit:
                 raise Refused(*_TOO_LARGE)
-            body += yield from self.wire.read(int(size[1], 16))
-            if (yield from self.wire.line(2)) not in (b"\r\n", b"\n"):
+            body += yield from self.wire.read(size)
+            if (yield from self.wire.read_line(2)) not in (b"\r\n", b"\n"):
                 raise Refused(*heads.MALFORMED)
 
-    def _parts(self, reply: Reply) -> list[bytes]:
-        """What to send. HEAD gets the headers of GET; OPTIONS gets an empty body. A small reply is sent in one piece."""
+    def _format_reply(self, reply: Reply) -> list[bytes]:
+        """Returns the pieces to send, which are one for a small reply.
+
+        HEAD gets the headers of GET, and OPTIONS an empty body.
+        """
         body = b"" if self._request.method == "OPTIONS" else _encoded(reply.body)
-        common = self._handler.options.headers
-        headers = {"Server": common["Server"], "Date": formatdate(usegmt=True), **reply.headers}
+        common_headers = self._handler.options.headers
+        headers = {"Server": common_headers["Server"], "Date": formatdate(usegmt=True), **reply.headers}
         if body:
             headers["Content-Type"] = reply.content_type
         headers["Content-Length"] = str(len(body))
         headers["Connection"] = "close" if self._is_closing else "keep-alive"
-        parts = [heads.format_reply(reply.status, headers | dict(common)), b"" if self._request.method == "HEAD" else body]
-        return parts if len(body) > _LARGE else [b"".join(parts)]
+        parts = [
+            heads.format_reply(reply.status, headers | dict(common_headers)),
+            b"" if self._request.method == "HEAD" else body,
+        ]
+        return parts if len(body) > _LARGE_BODY_BYTES else [b"".join(parts)]
 
 
 @lru_cache(maxsize=1)
 def _encoded(text: str) -> bytes:
-    """Clients that take the same large document slowly share its bytes."""
+    """Encodes a body. The result is cached, so that slow clients of the same large document share its bytes."""
     return text.encode()

@@ -16,9 +16,9 @@ from pgctl.model.stored.access_grants import Grant
 from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
-_BUDGET = Seconds(3.0)
-_SPACING = 0.05
-"""The least seconds between two readings. Anybody can send a token, and must not flood the DCS that way."""
+_READ_TIMEOUT = Seconds(3.0)
+_MIN_READ_INTERVAL_S = 0.05
+"""Anybody can send a token, and must not be able to flood the DCS that way."""
 
 
 class DcsReading(NamedTuple):
@@ -27,22 +27,22 @@ class DcsReading(NamedTuple):
 
 
 class DcsReader:
-    """One thread uses it. A reading, or its failure, serves all requests that have waited for it."""
+    """Reads the DCS, for one thread. A reading, or its failure, serves all requests that have waited for it."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services
-        self._begun = Instant(0)
+        self._last_read_began_at = Instant(0)
         self._reading: DcsReading | None = None
 
     def read_after(self, moment: Instant) -> DcsReading:
         """Returns a reading that began after that moment. Raises Refused."""
         clock = self._services.clock
-        if self._begun <= moment:
-            clock.sleep(Seconds(self._begun + _SPACING - clock.now()))
-            self._begun = clock.now()
+        if self._last_read_began_at <= moment:
+            clock.sleep(Seconds(self._last_read_began_at + _MIN_READ_INTERVAL_S - clock.now()))
+            self._last_read_began_at = clock.now()
             self._reading = None
             with suppress(StoreUnreachable):  # the loop logs the cause, which is not for a client that is still unknown
-                snapshot = self._services.store.snapshot(budget=_BUDGET)
+                snapshot = self._services.store.snapshot(budget=_READ_TIMEOUT)
                 stored = snapshot.items.get(keys.ACCESS)
                 self._reading = DcsReading(snapshot, access_grants.read(stored.value) if stored else ())
         if self._reading is None:

@@ -31,7 +31,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> Explanation:
         sentence=decision.sentence if decision else "no cycle has ended yet",
         reason=decision.reason if decision else "",
         facts=tuple(decision.facts) if decision else (),
-        passed_over=_passed_over(decided_view, decision) if decision else (),
+        passed_over=_skipped_rules(decided_view, decision) if decision else (),
         since_s=round(max(0.0, now - snapshot.rule_since), 3),
         cycle_age_s=round(max(0.0, now - snapshot.cycle_done_at), 3),
         looked_age_s=round(max(0.0, now - snapshot.view.now), 3),
@@ -53,11 +53,11 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> Explanation:
         overrides=tuple(view.server.overrides),
         problems=tuple(member_key.problems(view)),
         recent_events=view.recall(OwnEvents).recent_events,
-        tasks=tuple(_task(state, now) for state in snapshot.tasks()),
+        tasks=tuple(_task_report(state, now) for state in snapshot.tasks()),
     )
 
 
-def _task(state: TaskState, now: Instant) -> TaskReport:
+def _task_report(state: TaskState, now: Instant) -> TaskReport:
     last = state.last
     running_since = state.running_since
     due_in = max(0.0, state.due_at - now)
@@ -73,7 +73,7 @@ def _task(state: TaskState, now: Instant) -> TaskReport:
     )
 
 
-def _passed_over(view: View, decision: Decision) -> tuple[SkippedRule, ...]:
+def _skipped_rules(view: View, decision: Decision) -> tuple[SkippedRule, ...]:
     """The rules that were tried before, and why each did not hold. The view may be a later one than the decision's."""
     return tuple(
         SkippedRule(rule, RULES.by_id[rule].sentence, failed=fact, because=RULES.facts[fact].why_not(view))

@@ -5,7 +5,7 @@ A promise to a leader that cannot reach the DCS is made here and not by the loop
 Health checks and `/patroni` are answered in the server's thread. All that may block or take long goes to a lane (`waits`),
 one for each thing that can be slow, so that neither it nor a flood of requests for it delays the others.
 
-Knows no socket and no HTTP.
+This module knows no socket, and does not parse HTTP.
 """
 
 import logging
@@ -57,17 +57,18 @@ T = TypeVar("T")
 
 _FORWARD_TIMEOUT = Seconds(600.0)
 """Time for another member to carry out a command: a restart waits for the checkpoint."""
-_HANDED_ON_AT_ONCE = 3
-_LONGEST = Seconds(60.0)
+_MAX_FORWARDED_AT_ONCE = 3
+_LANE_TIMEOUT = Seconds(60.0)
 """Time for a request to get through a lane."""
-_PATIENCE = Seconds(1.0)
+_FORWARD_TURN_WITHIN = Seconds(1.0)
+_POSITIONS_QUERY_TIMEOUT = Seconds(1.0)
 _ETCD_POLL_WITHIN = 2.5
 """Seconds for a poll of etcd's members, of which one may be lost."""
 _CATALOGS_WITHIN = 0.25
 _TRIALS_WITHIN = Seconds(4.5)
 _ALL_TRIALS_WITHIN = 12.0
 _POSITIONS_WITHIN = Seconds(0.5)
-"""Less than another member waits for the answer: a slow server must not make its agent seem gone."""
+"""This is less than another member waits for the answer, so that a slow server does not make its agent seem gone."""
 BECOMING_PRIMARY = 0.5
 """Seconds for which a check for the primary waits while this server becomes it: less than a load balancer's timeout."""
 _POSITIONS_AGE_FOR_METRICS = 0.1
@@ -89,19 +90,25 @@ class ApiOptions:
     @classmethod
     def of(cls, section: RestSection) -> "ApiOptions":
         """Resolves the allowlist's names, so it may take a while."""
-        product_only = section.server_tokens.lower() == "productonly"
-        server = "pgctl" if product_only else f"pgctl/{pgctl.__version__}"
-        more = {**section.http_extra_headers, **(section.https_extra_headers if section.certfile else {})}
-        return cls(section, Access(section), {"Server": server} | {name: _line(text) for name, text in more.items()})
+        hides_version = section.server_tokens.lower() == "productonly"
+        server = "pgctl" if hides_version else f"pgctl/{pgctl.__version__}"
+        extra_headers = {**section.http_extra_headers, **(section.https_extra_headers if section.certfile else {})}
+        return cls(
+            section,
+            Access(section),
+            {"Server": server} | {name: _header_value(text) for name, text in extra_headers.items()},
+        )
 
 
 class _Scrape(NamedTuple):
+    """This is the last reply to `/metrics`, with the state from which it was made."""
+
     at: Instant
     snapshot: AgentSnapshot
     reply: Reply
 
 
-def _line(text: str) -> str:
+def _header_value(text: str) -> str:
     """The text without line breaks, which would end the header."""
     return text.replace("\r", " ").replace("\n", " ").encode("latin-1", "replace").decode("latin-1")
 
@@ -111,14 +118,14 @@ def _may_resolve_names(request: HttpRequest, requester: Requester) -> bool:
     if request.is_health_check:
         return False
     asks_for_rights = request.endpoint in (schema.LOGIN, schema.PERMISSION)
-    return bool(requester.browser_reads) or asks_for_rights or (request.is_command and not request.is_ping)
+    return bool(requester.host_asked_by_browser) or asks_for_rights or (request.is_command and not request.is_ping)
 
 
 class RequestHandler:
-    """Only `options` is replaced while the agent runs."""
+    """Answers the requests of all connections. Only `options` is replaced while the agent runs."""
 
-    def __init__(self, options: ApiOptions, services: SharedServices, known: Handlers = ()) -> None:
-        self.parse = lru_cache(maxsize=32)(partial(routes.parse_request, known=known))
+    def __init__(self, options: ApiOptions, services: SharedServices, handlers: Handlers = ()) -> None:
+        self.parse = lru_cache(maxsize=32)(partial(routes.parse_request, all_handlers=handlers))
         """Parses a method and a target. The result is cached, because health checks repeat the same few requests."""
         self.options = options
         self.clock = services.clock
@@ -128,19 +135,19 @@ class RequestHandler:
         self._members = MemberPoller(services.client, services.clock)
         self._held_checks = HeldChecks(services.published_state, services.clock)
         self._dcs = DcsReader(services)
-        self._asked_at = Instant(0)
+        self._positions_read_at = Instant(0)
         """When the server was last asked for its positions."""
-        self._scraped: _Scrape | None = None
-        self._forwarding = Turns(_HANDED_ON_AT_ONCE)
-        self.lanes = Lanes({"handed on": _HANDED_ON_AT_ONCE})
+        self._last_scrape: _Scrape | None = None
+        self._forwarding = Turns(_MAX_FORWARDED_AT_ONCE)
+        self.lanes = Lanes({"handed on": _MAX_FORWARDED_AT_ONCE})
 
-    def _run_in_lane(self, lane: str, work: Callable[[], T], within: float = _LONGEST) -> Steps[T]:
-        """Raises Refused if the work is not done in time."""
+    def _run_in_lane(self, lane: str, work: Callable[[], T], within: float = _LANE_TIMEOUT) -> Steps[T]:
+        """Runs `work` in a helper thread, and returns its result. Raises Refused if it is not done in time."""
         return self.lanes.run(lane, work, Instant(self.clock.now() + within))
 
     def identify(self, requester: Requester) -> Steps[Requester]:
         """Returns the requester with the grant of its access file, if it has one. Raises Refused unless that is valid."""
-        if requester.token is None or self.options.access.refusal_of_all(requester):
+        if requester.token is None or self.options.access.refusal_of_any_request(requester):
             return requester
         reading = yield from self._run_in_lane("dcs", partial(self._dcs.read_after, self.clock.now()))
         grant = access_grants.find(reading.grants, requester.token)
@@ -156,7 +163,7 @@ class RequestHandler:
 
     def _refusal(self, request: HttpRequest, requester: Requester) -> Reply | None:
         access = self.options.access
-        if refusal := access.refusal_of_all(requester):
+        if refusal := access.refusal_of_any_request(requester):
             return refusal
         if request.endpoint == schema.LOGIN:
             return self._refusal_to_operate(requester)
@@ -175,7 +182,7 @@ class RequestHandler:
         refusal = self.options.access.refusal(
             requester, self._member_addresses, failsafe=request.is_ping, level=request.level, endpoint=request.endpoint
         )
-        needs_login = any(each.operation.needs_login for each in request.handlers)
+        needs_login = any(handler.operation.needs_login for handler in request.handlers)
         if refusal is None and needs_login and not self._is_trusted(requester):
             return Reply(403, "from another host, this request needs restapi.authentication")
         return refusal
@@ -185,9 +192,9 @@ class RequestHandler:
         return requester.grant is None and (self.options.access.knows_requesters or requester.is_local)
 
     def answer(self, request: HttpRequest, requester: Requester, balancer_state: str = "") -> Steps[Reply]:
-        """The reply to a request that was not refused. For a command it waits until the loop replies or time is up.
+        """Returns the reply to a request that was not refused. For a command it waits until the loop replies or time is up.
 
-        `balancer_state` is what HAProxy believes of this member, if its health check says so.
+        `balancer_state` is what HAProxy believes of this member, if its check says so. See `held_checks`.
         """
         if requester.grant is not None:
             request = replace(request, has_access_file=True)
@@ -196,16 +203,8 @@ class RequestHandler:
             self._services.role_checks.note_state(requester.address, request.role_check, self.clock.now(), balancer_state)
         if is_held:
             yield from self._held_checks.hold(request, balancer_state)
-        if (name := request.for_member) and name != self._me:
-            yield from self._forwarding.take(Instant(self.clock.now() + _PATIENCE), "too many requests are being handed on")
-            try:
-                return (
-                    yield from self._run_in_lane(
-                        "handed on", partial(self._forward, request, requester, name), _FORWARD_TIMEOUT + 1
-                    )
-                )
-            finally:
-                self._forwarding.release()
+        if request.for_member and request.for_member != self._me:
+            return (yield from self._forward_in_turn(request, requester))
         if request.trials_within:
             repeat_trials = partial(self._published_state.repeat_trials, request.is_routine)
             with suppress(Refused):  # the answer then has the last outcomes
@@ -213,10 +212,23 @@ class RequestHandler:
         if request.endpoint == schema.METRICS and request.method in schema.READS:
             return (yield from self._scrape(request))
         if request.endpoint == schema.DCS and request.method in schema.READS:
-            if requester.dcs_snapshot is not None and "etcd" in request.query:
-                with suppress(Refused):  # the answer then has the last poll, with its age
-                    yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _ETCD_POLL_WITHIN)
-            return (yield from self._run_in_lane("documents", partial(self._relay, requester.dcs_snapshot)))
+            return (yield from self._answer_dcs(request, requester))
+        request = yield from self._refresh_state(request, requester, is_held=is_held)
+        outcome = yield from self._route_in_lane(request)
+        if isinstance(outcome, AcceptedCommand):
+            if outcome.operation is operations.SWITCHOVER:
+                yield from self._run_in_lane("members", partial(self._try_candidates, outcome.body))
+            return (yield from self._enqueue(request, requester, outcome))
+        passed = outcome.status == 200
+        if request.asks_for_primary and not is_held:  # a held check learns of a change at once, so nobody waits for it
+            self.balancers.note(requester.address, self.clock.now(), leads=passed)
+        if request.role_check and not balancer_state:
+            self._services.role_checks.note(requester.address, request.role_check, self.clock.now(), passed=passed)
+        hides_body = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
+        return Reply(outcome.status) if hides_body else outcome
+
+    def _refresh_state(self, request: HttpRequest, requester: Requester, *, is_held: bool) -> Steps[HttpRequest]:
+        """Renews the parts of the published state that the answer needs, and returns the request with the results."""
         if (max_age := self._max_positions_age(request)) is not None:
             request = yield from self._with_positions(request, max_age)
         if request.wants_catalogs:
@@ -229,52 +241,70 @@ class RequestHandler:
                 yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _CATALOGS_WITHIN)
         if request.asks_members:
             request = yield from self._run_in_lane("members", partial(self._with_members, request, requester))
-        if request.is_health_check or request.endpoint == schema.STATUS:
-            found = self._route(request)
-        else:
-            lane = "promises" if request.is_ping else "checks" if request.is_command else "documents"
-            found = yield from self._run_in_lane(lane, partial(self._route, request))
-        if isinstance(found, AcceptedCommand):
-            if found.operation is operations.SWITCHOVER:
-                yield from self._run_in_lane("members", partial(self._try_candidates, found.body))
-            return (yield from self._enqueue(request, requester, found))
-        if request.asks_for_primary and not is_held:  # a held check learns of a change at once, so nobody waits for it
-            self.balancers.note(requester.address, self.clock.now(), leads=found.status == 200)
-        if request.role_check and not balancer_state:
-            self._services.role_checks.note(
-                requester.address, request.role_check, self.clock.now(), passed=found.status == 200
-            )
-        hides_body = request.is_health_check and self.options.access.refusal_to_read(requester, resolve=False)
-        return Reply(found.status) if hides_body else found
+        return request
 
-    def _relay(self, snapshot: Snapshot | None) -> Reply:
+    def _route_in_lane(self, request: HttpRequest) -> Steps[Reply | AcceptedCommand]:
+        """Routes the request in the lane for its kind. Health checks and `/patroni` are quick, and need no lane."""
+        if request.is_health_check or request.endpoint == schema.STATUS:
+            return self._route(request)
+        if request.is_ping:
+            lane = "promises"
+        elif request.is_command:
+            lane = "checks"
+        else:
+            lane = "documents"
+        return (yield from self._run_in_lane(lane, partial(self._route, request)))
+
+    def _forward_in_turn(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
+        """Forwards a command to the member that it names. Raises Refused if too many are being forwarded."""
+        until = Instant(self.clock.now() + _FORWARD_TURN_WITHIN)
+        yield from self._forwarding.take(until, "too many requests are being handed on")
+        try:
+            forward = partial(self._forward, request, requester, request.for_member)
+            return (yield from self._run_in_lane("handed on", forward, _FORWARD_TIMEOUT + 1))
+        finally:
+            self._forwarding.release()
+
+    def _answer_dcs(self, request: HttpRequest, requester: Requester) -> Steps[Reply]:
+        """Answers `/dcs`, after a new poll of the DCS's servers if the client asks for one."""
+        if requester.dcs_snapshot is not None and "etcd" in request.query:
+            with suppress(Refused):  # the answer then has the last poll, with its age
+                yield from self._run_in_lane("etcd", self._published_state.renew_dcs_poll, _ETCD_POLL_WITHIN)
+        return (yield from self._run_in_lane("documents", partial(self._relay_dcs_reading, requester.dcs_snapshot)))
+
+    def _relay_dcs_reading(self, snapshot: Snapshot | None) -> Reply:
         """Answers `/dcs` with the reading against which the client's access file was checked."""
         if snapshot is None:
             return Reply(403, "only an access file may read the DCS through an agent")
         state = self._published_state.read()
         alarms = state.cluster.alarms if state.cluster else ()
         reading = RelayedReading(
-            state.scope, snapshot, alarms, state.etcd_members, self.clock.now() - state.dcs_polled_at, dcs=state.dcs
+            scope=state.scope,
+            snapshot=snapshot,
+            alarms=alarms,
+            etcd_members=state.etcd_members,
+            etcd_age=self.clock.now() - state.dcs_polled_at,
+            dcs=state.dcs,
         )
         return Reply(200, relay.write(reading), JSON)
 
     def _scrape(self, request: HttpRequest) -> Steps[Reply]:
         """Answers `/metrics`. Scrapes that share WAL positions also share their text, whose verdict is costly."""
-        last = self._scraped
+        last = self._last_scrape
         arrived = self.clock.now()
-        recent = last is not None and arrived - min(last.at, self._asked_at) < _POSITIONS_AGE_FOR_METRICS
-        if last is not None and recent and last.snapshot == self._published_state.read():
+        is_recent = last is not None and arrived - min(last.at, self._positions_read_at) < _POSITIONS_AGE_FOR_METRICS
+        if last is not None and is_recent and last.snapshot == self._published_state.read():
             return last.reply
         yield from self._with_positions(request, _POSITIONS_AGE_FOR_METRICS)
         return (yield from self._run_in_lane("documents", partial(self._metrics_after, self.clock.now())))
 
     def _metrics_after(self, moment: Instant) -> Reply:
         """Returns metrics that were read after that moment. One text serves all scrapes that have waited for it."""
-        if self._scraped is None or self._scraped.at <= moment:
+        if self._last_scrape is None or self._last_scrape.at <= moment:
             now = self.clock.now()
             snapshot = self._published_state.read()
-            self._scraped = _Scrape(now, snapshot, Reply(200, metrics.render(snapshot, now), metrics.TYPE))
-        return self._scraped.reply
+            self._last_scrape = _Scrape(now, snapshot, Reply(200, metrics.render(snapshot, now), metrics.TYPE))
+        return self._last_scrape.reply
 
     def _await_primary(self) -> Steps[None]:
         """Waits a moment for the end of a start or promotion. The server accepts writes before a cycle has seen that."""
@@ -286,8 +316,8 @@ class RequestHandler:
                 edition = yield from waits.delivery(partial(state.after_edition, edition), until)
 
     def _route(self, request: HttpRequest) -> Reply | AcceptedCommand:
-        found = routes.answer(request, self._published_state.read(), self.clock.now(), self.clock.wall())
-        return self._promise_reply(found) if isinstance(found, Ping) else found
+        outcome = routes.answer(request, self._published_state.read(), self.clock.now(), self.clock.wall())
+        return self._promise_reply(outcome) if isinstance(outcome, Ping) else outcome
 
     @property
     def _me(self) -> str:
@@ -307,22 +337,29 @@ class RequestHandler:
         if cluster is None or switchover.allow_hazard or switchover.scheduled_at:
             return
         standbys = (member for member in cluster.members if member.name != cluster.leader_name and member.api_url)
-        candidates = [each for each in standbys if switchover.candidate in (None, each.name)]
+        candidates = [member for member in standbys if switchover.candidate in (None, member.name)]
         for answer in self._services.client.after_trials(candidates, budget=_TRIALS_WITHIN, longest=_ALL_TRIALS_WITHIN):
             if answer.reachable and not answer.tags.nofailover and (why := hazards.why_unknown(answer)):
                 raise Refused(412, f"switchover is not possible: {answer.name} {why}; try again")
 
     def _permission(self, requester: Requester) -> str:
-        """`operate`, `read`, or `log in` where an account is all that is missing."""
+        """Returns what the client may do on the web page: `operate`, `read`, or `log in` if only an account is missing."""
         refusal = self._refusal_to_operate(requester)
-        return "operate" if refusal is None else "log in" if refusal.status == 401 else "read"
+        if refusal is None:
+            return "operate"
+        return "log in" if refusal.status == 401 else "read"
 
     def _refusal_to_operate(self, requester: Requester) -> Reply | None:
-        """Asks a client whose account may not operate for another account."""
+        """Returns why the client may not request a switchover, or None if it may.
+
+        A client whose account is too weak is refused as if it had sent none, so that a browser asks its user for another.
+        """
         refusal = partial(
             self.options.access.refusal, members=self._member_addresses, level=Level.OPERATE, endpoint=schema.SWITCHOVER
         )
-        return refusal(requester) and refusal(replace(requester, authorization=""))
+        if refusal(requester) is None:
+            return None
+        return refusal(replace(requester, authorization=""))
 
     def _forward(self, request: HttpRequest, requester: Requester, name: str) -> Reply:
         """Forwards a command to another member, which checks it again."""
@@ -337,14 +374,15 @@ class RequestHandler:
         try:
             answer = self._services.client.call(call, budget=_FORWARD_TIMEOUT)
         except PgctlError as error:
-            return Reply(503, f"{error}{f': {error.detail}' if error.detail else ''}")
+            detail = f": {error.detail}" if error.detail else ""
+            return Reply(503, f"{error}{detail}")
         return Reply(answer.status, answer.text)
 
     def _member_addresses(self) -> frozenset[str]:
         return member_addresses(api_status.known_cluster(self._published_state.read(), self.clock.now()))
 
     def _max_positions_age(self, request: HttpRequest) -> float | None:
-        """How old positions in the answer may be, in seconds; None: as the last cycle saw them."""
+        """Returns how many seconds old the WAL positions in the answer may be, or None if those of the last cycle will do."""
         if request.detailed or request.asks_members:
             return _POSITIONS_AGE_FOR_METRICS
         is_handover_near = request.endpoint == schema.STATUS and failover_requests.is_handover_near(
@@ -363,13 +401,21 @@ class RequestHandler:
         """Reads the server's positions again, if it answered in the last cycle. One query serves all waiting clients."""
         with suppress(ServerError):  # the cycles query the server too, and report the error
             server = self._published_state.read().view.server
-            if api_status.answers_queries(server) and not server.problem and self.clock.now() - self._asked_at >= max_age:
-                positions = self._services.server.positions(_PATIENCE)
-                self._asked_at = self.clock.now()
-                self._published_state.set_positions(positions, self._asked_at)
+            if (
+                api_status.answers_queries(server)
+                and not server.problem
+                and self.clock.now() - self._positions_read_at >= max_age
+            ):
+                positions = self._services.server.positions(_POSITIONS_QUERY_TIMEOUT)
+                self._positions_read_at = self.clock.now()
+                self._published_state.set_positions(positions, self._positions_read_at)
 
     def _promise_reply(self, ping: Ping) -> Reply:
-        """Makes the promise. It runs from now, which is later than the moment when the leader sent its request."""
+        """Makes the failsafe promise that a leader asks for, and returns the reply.
+
+        The promise counts from now, and the leader counts from when it sent the request. So the promise outlasts the
+        leader's use of it.
+        """
         now = self.clock.now()
         snapshot = self._published_state.read()
         until = Instant(now + max(snapshot.view.settings.ttl, ping.ttl))
@@ -381,11 +427,17 @@ class RequestHandler:
     def _enqueue(self, request: HttpRequest, requester: Requester, accepted: AcceptedCommand) -> Steps[Reply]:
         """Queues a command, and waits for the loop's reply until the time limit."""
         deadline = Instant(self.clock.now() + accepted.limit.seconds)
-        is_known = self._is_trusted(requester)
+        may_name_programs = self._is_trusted(requester)
 
         def queue(reply: Callable[[Reply], None]) -> None:
             command = Command(
-                accepted.operation, accepted.body, reply, deadline, requester.description, is_known, request.query
+                operation=accepted.operation,
+                body=accepted.body,
+                reply=reply,
+                deadline=deadline,
+                requested_by=requester.description,
+                may_name_programs=may_name_programs,
+                query=request.query,
             )
             if not self._services.command_queue.put(command):
                 reply(Reply(503, "too many requests wait: the member is busy or stuck"))

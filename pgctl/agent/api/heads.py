@@ -13,14 +13,14 @@ from pgctl.agent.shared.command_queue import Refused
 
 MALFORMED = 400, "malformed request"
 TOO_LARGE = 431, "the head of the request is too large"
-_MOST_LINES = 100
+_MAX_HEADER_LINES = 100
 _PHRASES = {status.value: status.phrase for status in HTTPStatus}
 _AMBIGUOUS = re.compile(rb"\r(?!\n)|\n[ \t]")
 """A lone CR or a folded line. The parser accepts both, and a proxy may see other headers in them (RFC 9112, 2.2, 5.2)."""
 
 
 class RequestHead(NamedTuple):
-    """The names of the headers are in lower case."""
+    """This is the first line of a request with its headers, whose names are in lower case."""
 
     method: str
     path: str
@@ -53,15 +53,15 @@ def parse_request(head: bytes) -> RequestHead:
 
 
 def _parse_fields(fields: bytes) -> dict[str, str]:
-    if fields.count(b"\n") > _MOST_LINES:
+    if fields.count(b"\n") > _MAX_HEADER_LINES:
         raise Refused(*TOO_LARGE)
     message = Parser().parsestr(fields.decode("latin-1"))
     if message.defects:
         raise Refused(*MALFORMED)
     headers: dict[str, str] = {}
-    for name, value in message.raw_items():  # repeated ones are joined (RFC 9110, 5.2): two lengths are no number
-        before = headers.get(name.lower())
-        headers[name.lower()] = value.strip(" \t") if before is None else f"{before},{value}"
+    for name, value in message.raw_items():  # repeated headers are joined (RFC 9110, 5.2), so two lengths are invalid
+        earlier_value = headers.get(name.lower())
+        headers[name.lower()] = value.strip(" \t") if earlier_value is None else f"{earlier_value},{value}"
     return headers
 
 

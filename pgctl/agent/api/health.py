@@ -1,4 +1,4 @@
-"""Health checks: which path asks for which check, and whether the published state passes it. Pure.
+"""Decides which health check a URL path asks for, and whether the published state passes it. Pure.
 
 A load balancer must never be sent to a server in another role than it asks for. So, unlike in Patroni, `primary` and
 `standby_leader` need both the lease and a server that was *seen* in that role, by a cycle or by the job that promoted it. An
@@ -37,7 +37,7 @@ class BadQuery(Exception):
 
 
 def check_name(path: str) -> str:
-    """Returns the check that a path asks for, or an empty text. The first match counts, mostly of a part of the path."""
+    """Returns the name of the check that a path asks for, or "". As in Patroni, most names may be any part of the path."""
     if path == "/":
         return "primary"
     if "standby_leader" in path or "standby-leader" in path:
@@ -53,59 +53,64 @@ def check_name(path: str) -> str:
     return "health" if "health" in path else _CHECKS_BY_EXACT_PATH.get(path, "")
 
 
-def healthy(path: str, query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
-    """Whether the check that `path` asks for holds; `report` is its `summary`. Raises BadQuery."""
+def passes_check(path: str, query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
+    """Returns whether this member passes the check that `path` asks for.
+
+    `report` is its `status.summary`. Raises BadQuery.
+    """
     name = check_name(path)
-    return _results(query, snapshot, report, now).get(name, False) and (
-        name in _LEADER_CHECKS or _tags_match(query, snapshot)
-    )
+    if not _check_results(query, snapshot, report, now).get(name, False):
+        return False
+    return name in _LEADER_CHECKS or _tags_match(query, snapshot)
 
 
-def _results(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> Mapping[str, bool]:
+def _check_results(
+    query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant
+) -> Mapping[str, bool]:
     """Returns the result of each check, by its name."""
     view = snapshot.view
     passes_probe = serving.reported_failure(view) is None
-    last_seen = Phase.PRIMARY if snapshot.promoted else view.server.phase
-    phase = last_seen if passes_probe and api_status.is_observed_recently(snapshot, now) else Phase.HUNG
+    last_seen_phase = Phase.PRIMARY if snapshot.promoted else view.server.phase
+    phase = last_seen_phase if passes_probe and api_status.is_observed_recently(snapshot, now) else Phase.HUNG
     is_running = passes_probe and report.state == State.RUNNING
     is_dcs_known = api_status.known_cluster(snapshot, now) is not None
     is_standby_cluster = view.settings.standby_cluster is not None
     has_lease = snapshot.lease.left(now) > 0
-    replica = is_running and _is_fit_replica(query, snapshot, report, now)
-    if view.settings.pause and not is_dcs_known:
-        primary = phase is Phase.PRIMARY and not api_status.is_upgrade_subscriber(view)
-        standby_leader = phase is Phase.STANDBY and report.role == Role.STANDBY_LEADER
-        leader = primary or standby_leader
+    is_replica = is_running and _can_serve_reads(query, snapshot, report, now)
+    if view.settings.pause and not is_dcs_known:  # in maintenance mode a primary keeps running without the lease
+        is_primary = phase is Phase.PRIMARY and not api_status.is_upgrade_subscriber(view)
+        is_standby_leader = phase is Phase.STANDBY and report.role == Role.STANDBY_LEADER
+        is_leader = is_primary or is_standby_leader
     else:
-        leader = has_lease
-        primary = has_lease and not is_standby_cluster and phase is Phase.PRIMARY
-        standby_leader = has_lease and is_standby_cluster and phase is Phase.STANDBY
-        replica = replica and not (has_lease and is_standby_cluster)
-    leads = primary or standby_leader
+        is_leader = has_lease
+        is_primary = has_lease and not is_standby_cluster and phase is Phase.PRIMARY
+        is_standby_leader = has_lease and is_standby_cluster and phase is Phase.STANDBY
+        is_replica = is_replica and not (has_lease and is_standby_cluster)
+    serves_as_leader = is_primary or is_standby_leader
     wraparound = view.server.wraparound
-    sync = bool(report.sync_standby)
-    quorum = bool(report.quorum_standby)
+    is_sync = bool(report.sync_standby)
+    is_quorum = bool(report.quorum_standby)
     return {
-        "leader": leader,
-        "primary": primary and not (wraparound and wraparound.stopped),
-        "standby_leader": standby_leader,
-        "replica": replica,
-        "read_only": leads or replica,
+        "leader": is_leader,
+        "primary": is_primary and not (wraparound and wraparound.stopped),
+        "standby_leader": is_standby_leader,
+        "replica": is_replica,
+        "read_only": serves_as_leader or is_replica,
         "health": is_running,
         # Only the DCS lists the synchronous standbys.
-        "sync": is_dcs_known and replica and sync,
-        "quorum": is_dcs_known and replica and quorum,
-        "async": is_dcs_known and replica and not sync and not quorum,
-        "read_only_sync": is_dcs_known and (leads or (replica and sync)),
-        "read_only_quorum": is_dcs_known and (leads or (replica and quorum)),
+        "sync": is_dcs_known and is_replica and is_sync,
+        "quorum": is_dcs_known and is_replica and is_quorum,
+        "async": is_dcs_known and is_replica and not is_sync and not is_quorum,
+        "read_only_sync": is_dcs_known and (serves_as_leader or (is_replica and is_sync)),
+        "read_only_quorum": is_dcs_known and (serves_as_leader or (is_replica and is_quorum)),
     }
 
 
-def _is_fit_replica(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
+def _can_serve_reads(query: Mapping[str, str], snapshot: AgentSnapshot, report: MemberReport, now: Instant) -> bool:
     """Whether this is a standby that may serve reads, and that meets the query's demands. Raises BadQuery."""
     view = snapshot.view
     is_standby = report.role == Role.REPLICA and not snapshot.promoted
-    if not is_standby or view.host.tags.noloadbalance or _diverged(snapshot):
+    if not is_standby or view.host.tags.noloadbalance or _has_diverged_data(snapshot):
         return False
     if _exceeds_lag(query, snapshot, now) or _exceeds_lag_time(query, snapshot, now):
         return False
@@ -113,7 +118,7 @@ def _is_fit_replica(query: Mapping[str, str], snapshot: AgentSnapshot, report: M
     return has_wanted_state and not replay_progress.hangs(view)
 
 
-def _diverged(snapshot: AgentSnapshot) -> bool:
+def _has_diverged_data(snapshot: AgentSnapshot) -> bool:
     """Whether the last decision was made on data that has diverged, or such data is being repaired or replaced now."""
     job = snapshot.view.job
     decided = snapshot.decided_view
@@ -121,20 +126,21 @@ def _diverged(snapshot: AgentSnapshot) -> bool:
     return repairing or (decided is not None and divergence.has_diverged(decided) is True)
 
 
-def alive(snapshot: AgentSnapshot, now: Instant) -> bool:
-    """`/liveness`: the next cycle is overdue by less than one TTL on a primary, or two TTLs on other members."""
+def is_alive(snapshot: AgentSnapshot, now: Instant) -> bool:
+    """Answers `/liveness`: whether the next cycle is overdue by less than one TTL on a primary, or two on other members."""
     view = snapshot.view
     if view.settings.pause:
         return True
-    planned = snapshot.cycle_done_at + view.settings.loop_wait
+    next_cycle_at = snapshot.cycle_done_at + view.settings.loop_wait
     if snapshot.decision is not None:
-        planned = min(planned, snapshot.decision.wake_at)
-    primary = api_status.role(snapshot, now) == Role.PRIMARY and view.server.running
-    return max(planned, snapshot.cycle_done_at) + view.settings.ttl * (1 if primary else 2) > now
+        next_cycle_at = min(next_cycle_at, snapshot.decision.wake_at)
+    is_primary = api_status.role(snapshot, now) == Role.PRIMARY and view.server.running
+    tolerated_delay = view.settings.ttl * (1 if is_primary else 2)
+    return max(next_cycle_at, snapshot.cycle_done_at) + tolerated_delay > now
 
 
-def ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
-    """`/readiness`: is the leader, or replicates with a lag within the limit, by stream or from the archive."""
+def is_ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
+    """Answers `/readiness`: whether this member is the leader, or replicates with a lag within the limit."""
     if snapshot.lease.left(now) > 0:
         return True
     view = snapshot.view
@@ -153,10 +159,11 @@ def ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bo
 
 
 def leader_position(snapshot: AgentSnapshot, now: Instant) -> int | None:
-    """How far the leader is known to be, in bytes: by the DCS or by this server's WAL receiver; None when by neither."""
+    """Returns the leader's LSN by the DCS or by this server's WAL receiver, whichever is further. None if neither knows."""
     cluster = api_status.known_cluster(snapshot, now)
     upstream_lsn = snapshot.view.server.upstream_lsn
-    return max((at for at in (cluster and cluster.status.optime, upstream_lsn) if at is not None), default=None)
+    lsn_in_dcs = cluster.status.optime if cluster else None
+    return max((lsn for lsn in (lsn_in_dcs, upstream_lsn) if lsn is not None), default=None)
 
 
 def _exceeds_lag(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
@@ -183,17 +190,19 @@ def _exceeds_lag_time(query: Mapping[str, str], snapshot: AgentSnapshot, now: In
     server = snapshot.view.server
     if server.apply_delay or server.replay_paused:
         return True
-    earlier = snapshot.leader_position_at(Instant(snapshot.view.now - limit))
+    earlier_leader_lsn = snapshot.leader_position_at(Instant(snapshot.view.now - limit))
     # A failover may have given up WAL that the former leader had, and no standby will ever replay that.
-    due = min(earlier, leader_position(snapshot, now) or earlier)
-    return due > (server.replay_lsn or 0)
+    required_lsn = min(earlier_leader_lsn, leader_position(snapshot, now) or earlier_leader_lsn)
+    return required_lsn > (server.replay_lsn or 0)
 
 
 def _tags_match(query: Mapping[str, str], snapshot: AgentSnapshot) -> bool:
-    """Every `tag_NAME=VALUE` of the query is a tag of this member: texts as they are, other values as JSON in lower case."""
-    own = snapshot.view.host.tags.published
+    """Returns whether this member has each `tag_NAME=VALUE` of the query. A value that is no text is compared as JSON."""
+    own_tags = snapshot.view.host.tags.published
     return all(
-        _tag_text(own.get(name.removeprefix("tag_"))) == value for name, value in query.items() if name.startswith("tag_")
+        _tag_text(own_tags.get(name.removeprefix("tag_"))) == value
+        for name, value in query.items()
+        if name.startswith("tag_")
     )
 
 

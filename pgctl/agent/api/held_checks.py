@@ -1,4 +1,4 @@
-"""Holds a health check of HAProxy until its answer would be news, so that HAProxy follows a change at once and seldom asks.
+"""Delays the answer to a health check of HAProxy until it changes, so that HAProxy follows at once and seldom asks.
 
 HAProxy says in each check what it believes of this member (`http-check send-state`). A check with the parameter `wait` is
 answered as soon as the truth differs from that, or else after that time. The agent remembers nothing about HAProxy, so
@@ -20,23 +20,23 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.units import Instant, parse_seconds
 
 HEADER = "x-haproxy-server-state"
-_LONGEST = 60.0
-_LOOK_EVERY = 1.0
-"""Seconds between two looks at what changes without a cycle, such as a shutdown that somebody began by hand."""
-_STATUS = {"UP": 200, "NOLB": 503}
-"""The answers that confirm a settled state. One such as "UP 4/6" follows a failed check, and needs quick answers."""
+_MAX_HOLD_S = 60.0
+_REFRESH_INTERVAL_S = 1.0
+"""The answers are computed at least this often, for changes that no cycle publishes, such as a manual shutdown."""
+_STATUS_BY_HAPROXY_STATE = {"UP": 200, "NOLB": 503}
+"""These answers confirm a settled state. A state such as "UP 4/6" follows a failed check, and needs quick answers."""
 
 
 def believed_status(header: str) -> int | None:
-    """Returns the answer that would tell HAProxy nothing new, or None if any answer would."""
+    """Returns the HTTP status that would confirm HAProxy's state header, or None if the check should be answered at once."""
     state = header.partition(";")[0].strip()
-    return 503 if state.startswith("DOWN") else _STATUS.get(state)
+    return 503 if state.startswith("DOWN") else _STATUS_BY_HAPROXY_STATE.get(state)
 
 
 @dataclass(eq=False)
-class _Check:
+class _HeldCheck:
     request: HttpRequest
-    believed: int | None
+    believed_status: int | None
     resume: Resume | None = None
 
     def wake(self) -> None:
@@ -45,62 +45,63 @@ class _Check:
 
 
 class HeldChecks:
-    """Only the server's thread uses it.
+    """Keeps the checks that wait for their answer. Only the server's thread uses it.
 
-    The oldest check watches for news, and wakes those that it concerns. So more hosts cost hardly more.
+    Only the oldest check waits for changes of the published state. It wakes the others whose answer has changed, so that
+    more proxies cost hardly more.
     """
 
     def __init__(self, published_state: PublishedState, clock: Clock) -> None:
         self._published_state = published_state
         self._clock = clock
-        self._checks: list[_Check] = []
+        self._checks: list[_HeldCheck] = []
         self._edition = published_state.edition
-        self._next_look = Instant(0)
+        self._next_refresh_at = Instant(0)
         self._statuses: dict[object, int] = {}
-        """The answers for `_edition`, until `_next_look`. All hosts ask the same."""
+        """This caches the status for each path and query, until `_edition` is replaced or `_next_refresh_at` comes."""
 
     def hold(self, request: HttpRequest, header: str) -> Steps[None]:
         """Returns when the check is to be answered. Raises Refused if its `wait` is no duration."""
         try:
-            until = Instant(self._clock.now() + min(_LONGEST, parse_seconds(request.query["wait"])))
+            until = Instant(self._clock.now() + min(_MAX_HOLD_S, parse_seconds(request.query["wait"])))
         except ValueError as error:
             raise Refused(400, f"wait: {error}") from error
-        check = _Check(request, believed_status(header))
+        check = _HeldCheck(request, believed_status(header))
         self._checks.append(check)
         try:
-            self._look()
-            while self._clock.now() < until and not self._has_news(check):
+            self._refresh_statuses()
+            while self._clock.now() < until and not self._differs_from_belief(check):
                 with suppress(TimeoutError):
                     yield from self._wait(check, until)
-                self._look()
+                self._refresh_statuses()
         finally:
             was_watching = check is self._checks[0]
             self._checks.remove(check)
             if was_watching and self._checks:
                 self._checks[0].wake()
 
-    def _wait(self, check: _Check, until: Instant) -> Steps[None]:
+    def _wait(self, check: _HeldCheck, until: Instant) -> Steps[None]:
         if check is self._checks[0]:
             next_edition = partial(self._published_state.after_edition, self._edition)
-            yield from waits.delivery(next_edition, min(until, self._next_look))
+            yield from waits.delivery(next_edition, min(until, self._next_refresh_at))
         else:
             yield Wait(until, begin=partial(setattr, check, "resume"))
 
-    def _look(self) -> None:
-        """Renews the answers if they may be outdated, and wakes the checks for which they are news."""
+    def _refresh_statuses(self) -> None:
+        """Computes the answers again if they may be outdated, and wakes the checks whose HAProxy believes otherwise."""
         edition = self._published_state.edition
         now = self._clock.now()
-        if edition is self._edition and now < self._next_look:
+        if edition is self._edition and now < self._next_refresh_at:
             return
         self._edition = edition
-        self._next_look = Instant(now + _LOOK_EVERY)
+        self._next_refresh_at = Instant(now + _REFRESH_INTERVAL_S)
         self._statuses.clear()
-        for check in filter(self._has_news, self._checks):
+        for check in filter(self._differs_from_belief, self._checks):
             check.wake()
 
-    def _has_news(self, check: _Check) -> bool:
+    def _differs_from_belief(self, check: _HeldCheck) -> bool:
         request = check.request
-        question = (request.path, *request.query.items())
-        if question not in self._statuses:
-            self._statuses[question] = routes.check_status(request, self._published_state.read(), self._clock.now())
-        return self._statuses[question] != check.believed
+        cache_key = (request.path, *request.query.items())
+        if cache_key not in self._statuses:
+            self._statuses[cache_key] = routes.check_status(request, self._published_state.read(), self._clock.now())
+        return self._statuses[cache_key] != check.believed_status

@@ -17,28 +17,36 @@ _RESOLVE_WITHIN = 1.0
 _BACKLOG = 128
 """At least so many connections may wait: a load balancer's checks arrive together, and a lost one waits a second."""
 
-_TCP = ((socket.TCP_KEEPIDLE, 3), (socket.TCP_KEEPINTVL, 3), (socket.TCP_USER_TIMEOUT, 10_000), (socket.TCP_NODELAY, 1))
+_TCP_OPTIONS = (
+    (socket.TCP_KEEPIDLE, 3),
+    (socket.TCP_KEEPINTVL, 3),
+    (socket.TCP_USER_TIMEOUT, 10_000),
+    (socket.TCP_NODELAY, 1),
+)
+"""Keepalives begin after 3 s and repeat every 3 s, and a client that acknowledges nothing for 10 s is dropped."""
 
 
 def open_sockets(section: RestSection) -> list[socket.socket]:
     """A listening socket for each address of `listen`. Raises ConfigError naming the address and what to do."""
-    place = addresses.join(section.listen_host or "*", section.listen_port)
+    listen_text = addresses.join(section.listen_host or "*", section.listen_port)
     opened: list[socket.socket] = []
-    absent: OSError | None = None
-    for family, address in _places(section, place):
+    absent_address_error: OSError | None = None
+    for family, address in _bind_addresses(section, listen_text):
         try:
-            both = address[0] == "::"
-            opened.append(socket.create_server(address, family=family, backlog=backlog(section), dualstack_ipv6=both))
+            is_dual_stack = address[0] == "::"
+            opened.append(
+                socket.create_server(address, family=family, backlog=backlog(section), dualstack_ipv6=is_dual_stack)
+            )
         except OSError as error:
             if error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
-                absent = error
+                absent_address_error = error
                 continue
             close(opened)
-            raise _refused(place, section.listen_port, error) from error
+            raise _listen_error(listen_text, section.listen_port, error) from error
         if family == socket.AF_INET6 and section.listen_host in ("", "*"):
             break  # takes IPv4 as well
     if not opened:
-        raise _refused(place, section.listen_port, absent)
+        raise _listen_error(listen_text, section.listen_port, absent_address_error)
     return opened
 
 
@@ -63,31 +71,33 @@ def backlog(section: RestSection) -> int:
     return max(_BACKLOG, section.request_queue_size)
 
 
-def _places(section: RestSection, place: str) -> list[tuple[int, tuple[str, int]]]:
-    """(family, address) to listen on, in order."""
+def _bind_addresses(section: RestSection, listen_text: str) -> list[tuple[int, tuple[str, int]]]:
+    """Returns the pairs of address family and socket address to listen on, in the order to try them."""
     port = section.listen_port
     host = section.listen_host
     if host in ("", "*"):
-        wide = [(socket.AF_INET6, ("::", port))] if socket.has_dualstack_ipv6() else []
-        return [*wide, (socket.AF_INET, ("0.0.0.0", port))]
+        dual_stack = [(socket.AF_INET6, ("::", port))] if socket.has_dualstack_ipv6() else []
+        return [*dual_stack, (socket.AF_INET, ("0.0.0.0", port))]
     try:
         resolved = resolver.addresses(host)
     except (OSError, UnicodeError) as error:
         raise ConfigError(
-            f"cannot listen on {place}", detail=str(error), hint="Set restapi.listen to an address of this host, or to *."
+            f"cannot listen on {listen_text}",
+            detail=str(error),
+            hint="Set restapi.listen to an address of this host, or to *.",
         ) from error
     return [(socket.AF_INET6 if ":" in address else socket.AF_INET, (address, port)) for address in resolved]
 
 
 def close(opened: list[socket.socket]) -> None:
     """Stops listening at once, even if a child that is being started still has the sockets."""
-    for each in opened:
+    for listening in opened:
         with suppress(OSError):
-            each.shutdown(socket.SHUT_RDWR)
-        each.close()
+            listening.shutdown(socket.SHUT_RDWR)
+        listening.close()
 
 
-def _refused(place: str, port: int, error: OSError | None) -> ConfigError:
+def _listen_error(listen_text: str, port: int, error: OSError | None) -> ConfigError:
     """The error for an address that cannot be used, with a hint."""
     detail = os.strerror(error.errno).lower() if error and error.errno else "no address found"
     hint = "Set restapi.listen to an address of this host, or to *."
@@ -98,13 +108,13 @@ def _refused(place: str, port: int, error: OSError | None) -> ConfigError:
         )
     elif error is not None and error.errno in (errno.EACCES, errno.EPERM):
         hint = "Ports below 1024 need a privilege: choose a higher one in restapi.listen."
-    return ConfigError(f"cannot listen on {place}", detail=detail, hint=hint)
+    return ConfigError(f"cannot listen on {listen_text}", detail=detail, hint=hint)
 
 
 def tune(accepted: socket.socket) -> None:
     """Makes the kernel notice within seconds that a client is gone."""
     accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in _TCP:
+    for option, value in _TCP_OPTIONS:
         accepted.setsockopt(socket.IPPROTO_TCP, option, value)
 
 
@@ -113,17 +123,19 @@ def context(section: RestSection) -> ssl.SSLContext:
 
     Raises ConfigError when a file or the ciphers cannot be used.
     """
-    renewed = RenewedContext((section.certfile, section.keyfile, section.cafile), partial(_load, section))
+    renewed = RenewedContext((section.certfile, section.keyfile, section.cafile), partial(_load_context, section))
 
-    def begin(connection: ssl.SSLObject, name: str, context: ssl.SSLContext) -> None:
+    def use_current_files(connection: ssl.SSLObject, name: str, context: ssl.SSLContext) -> None:
         connection.context = renewed.current()
 
-    found = renewed.current()
-    found.sni_callback = begin  # which OpenSSL calls in each handshake, whether the client names a server or not
-    return found
+    first_context = renewed.current()
+    first_context.sni_callback = (
+        use_current_files  # which OpenSSL calls in each handshake, whether the client names a server or not
+    )
+    return first_context
 
 
-def _load(section: RestSection) -> ssl.SSLContext:
+def _load_context(section: RestSection) -> ssl.SSLContext:
     try:
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=section.cafile or None)
         context.load_cert_chain(section.certfile, section.keyfile or None, lambda: section.keyfile_password)
@@ -136,6 +148,6 @@ def _load(section: RestSection) -> ssl.SSLContext:
             detail=f"{files}: {error}",
             hint="Check restapi.certfile, keyfile, keyfile_password, cafile and ciphers.",
         ) from error
-    # `access` refuses a client without a certificate. After a failed handshake the client could only guess what was done.
+    # A missing certificate does not fail the handshake, which would explain nothing. `access` refuses it with a message.
     context.verify_mode = ssl.CERT_OPTIONAL if section.asks_for_certificate else ssl.CERT_NONE
     return context

@@ -16,7 +16,7 @@ from pgctl.primitives.units import Instant, Seconds
 from pgctl.rest import schema
 from pgctl.rest.client import MemberClient, listening
 
-_REUSED_FOR = 1.0
+_REUSED_FOR_S = 1.0
 """Seconds for which an answer is reused."""
 _TIMEOUT = Seconds(1.0)
 _COMPARABLE_WITHIN = 10.0
@@ -37,14 +37,17 @@ class MemberPoll(NamedTuple):
     has_primary: bool = False
     """One of the members seems to be a primary."""
     seen_lost: frozenset[str] = frozenset()
-    """These have been polled since before they became unreachable. The others may have been so before `silent_since`."""
+    """These unreachable members answered an earlier poll, so their `silent_since` is exact.
+
+    Others may be gone for longer.
+    """
 
 
 NO_ANSWERS = MemberPoll()
 
 
 class MemberPoller:
-    """One thread uses it, for all requests."""
+    """Polls the members for all requests, from one thread."""
 
     def __init__(self, client: MemberClient, clock: Clock, path: str = schema.DETAILED) -> None:
         self._path = path
@@ -54,31 +57,41 @@ class MemberPoller:
 
     def poll(self, cluster: Cluster, me: str) -> MemberPoll:
         """Returns the members' answers, which are at most a second old."""
-        if self._last_poll is NO_ANSWERS or self._clock.now() - self._last_poll.at > _REUSED_FOR:
+        if self._last_poll is NO_ANSWERS or self._clock.now() - self._last_poll.at > _REUSED_FOR_S:
             self._last_poll = self._ask(cluster, me)
         return self._last_poll
 
     def _ask(self, cluster: Cluster, me: str) -> MemberPoll:
         began = self._clock.now()
-        last = self._last_poll
+        last_poll = self._last_poll
         others = {str(member.name): member for member in with_silent(cluster) if member.name != me}
         asked = [member for member in others.values() if member.api_url]
         answers = self._client.status(asked, budget=_TIMEOUT, path=self._path)
         statuses = {status.name: replace(status, live=True) for status in answers}
-        silent = [name for name in others if name not in statuses or not answered(statuses[name])]
-        recent = last if began - last.at < _COMPARABLE_WITHIN else NO_ANSWERS
-        # A member may have come back and gone again while nobody asked.
-        answered_last = {name for name in silent if answered(recent.statuses.get(name))}
-        since = {name: recent.silent_since.get(name, recent.at if name in answered_last else began) for name in silent}
-        seen_lost = frozenset(name for name in silent if name in answered_last or name in recent.seen_lost)
+        unreachable = [name for name in others if name not in statuses or not answered(statuses[name])]
+        comparable_poll = last_poll if began - last_poll.at < _COMPARABLE_WITHIN else NO_ANSWERS
+        # An older poll proves nothing, because a member may have come back and gone again while nobody asked.
+        answered_last = {name for name in unreachable if answered(comparable_poll.statuses.get(name))}
+        silent_since = {}
+        for name in unreachable:
+            last_answer_at = comparable_poll.at if name in answered_last else began
+            silent_since[name] = comparable_poll.silent_since.get(name, last_answer_at)
+        seen_lost = frozenset(name for name in unreachable if name in answered_last or name in comparable_poll.seen_lost)
         listening_servers = listening(self._client, cluster.members, answers)
         has_primary = cluster.leader_name in listening_servers or any(status.primary for status in answers)
         poll = MemberPoll(
-            self._clock.now(), statuses, since, listening_servers, has_primary=has_primary, seen_lost=seen_lost
+            at=self._clock.now(),
+            statuses=statuses,
+            silent_since=silent_since,
+            listening=listening_servers,
+            has_primary=has_primary,
+            seen_lost=seen_lost,
         )
         if has_primary:
             return poll
-        return poll._replace(primary_last_seen_at=recent.at if recent.has_primary else last.primary_last_seen_at)
+        return poll._replace(
+            primary_last_seen_at=comparable_poll.at if comparable_poll.has_primary else last_poll.primary_last_seen_at
+        )
 
 
 def answered(status: PeerStatus | None) -> bool:

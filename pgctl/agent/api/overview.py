@@ -1,7 +1,8 @@
-"""`GET /overview`: whether writes work, who is the leader, who could take over and why the others could not, and how each
-member is.
+"""Builds the document of `GET /overview`, which the web page shows. Pure.
 
-It is the verdict and the picture of the cluster, as JSON. Pure.
+It says whether writes work, who is the leader, who could take over and why the others could not, and how each member is. It
+has two sources: the *verdict*, which judges the cluster's health, and the *picture*, which merges the DCS's keys with the
+members' own answers. Both are made from a `Reading`.
 """
 
 import json
@@ -35,7 +36,7 @@ from pgctl.verdict.reading import Reading
 Document = dict[str, object]
 Statuses = Mapping[str, PeerStatus]
 
-_OWN_FIELDS = ("name", "sentence", "reason", "since_s", "cycle_age_s", "job", "cut", "failsafe", "leaderless_s")
+_EXPLAIN_FIELDS = ("name", "sentence", "reason", "since_s", "cycle_age_s", "job", "cut", "failsafe", "leaderless_s")
 """The fields of `/explain` that the overview includes."""
 
 
@@ -53,13 +54,16 @@ def cluster_document(cluster: Cluster) -> Document:
 
 
 def _member_problems(picture: Picture) -> list[Mapping[str, object]]:
-    troubled = availability.problems_by_member(picture)
-    return [{"member": name, "problem": problem} for name, found in troubled.items() for problem in found]
+    rows: list[Mapping[str, object]] = []
+    for name, problems in availability.problems_by_member(picture).items():
+        rows += [{"member": name, "problem": problem} for problem in problems]
+    return rows
 
 
 def last_leader(snapshot: AgentSnapshot) -> str:
     """Returns the leader's name, or the last leader's if there is none."""
-    return (snapshot.cluster and snapshot.cluster.leader_name) or snapshot.view.memory.of(Vacancy).former_leader or ""
+    leader = snapshot.cluster.leader_name if snapshot.cluster else None
+    return leader or snapshot.view.memory.of(Vacancy).former_leader or ""
 
 
 def reading(
@@ -68,27 +72,28 @@ def reading(
     """Returns what this member knows of the cluster, as input for the verdict."""
     view = snapshot.view
     cluster = snapshot.cluster
-    if cluster is not None and cluster.leader is None and (former := last_leader(snapshot)):  # Patroni records none
+    if cluster is not None and cluster.leader is None and (former := last_leader(snapshot)):
+        # The former leader comes from this agent's memory, because Patroni does not record one in the event history.
         cluster = cluster._replace(event_history=cluster.event_history._replace(reported=Reported(former)))
     answers = tuple(all_statuses(snapshot, poll, now, has_current_lsn=has_current_lsn).values())
     date = datetime.fromtimestamp(wall, UTC)
     with_dcs = Reading(
-        snapshot.scope,
-        date,
-        cluster,
-        None,
-        answers,
-        None,
-        snapshot.etcd_members,
-        poll.listening,
+        scope=snapshot.scope,
+        now=date,
+        cluster=cluster,
+        answers=answers,
+        etcd_members=snapshot.etcd_members,
+        listening=poll.listening,
         dcs_poll_age=now - snapshot.dcs_polled_at,
         dcs=NOT_REPLICATED if snapshot.etcd_members else snapshot.dcs,
     )
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
         return with_dcs
-    others = [each for each in poll.statuses.values() if each.answered]
+    other_statuses = [status for status in poll.statuses.values() if status.answered]
     loop_wait = view.settings.loop_wait
-    is_dcs_outage = others and all(each.dcs_unseen_for > loop_wait and each.report.cluster_unlocked for each in others)
+    is_dcs_outage = other_statuses and all(
+        status.dcs_unseen_for > loop_wait and status.report.cluster_unlocked for status in other_statuses
+    )
     error = StoreUnreachable(f"{'the members' if is_dcs_outage else view.me} cannot read the DCS", detail=view.dcs_problem)
     return replace(
         with_dcs,
@@ -107,9 +112,9 @@ def _writes_refused_since(snapshot: AgentSnapshot, poll: MemberPoll) -> Instant 
     The DCS still lists a lost leader, so the moment when it became unreachable counts too.
     """
     leader = last_leader(snapshot)
-    last = snapshot.writable_at
+    writable_at = snapshot.writable_at
     if leader == snapshot.view.me or poll.primary_last_seen_at is None:
-        return min((at for at in (last, poll.silent_since.get(leader)) if at is not None), default=None)
+        return min((at for at in (writable_at, poll.silent_since.get(leader)) if at is not None), default=None)
     return poll.primary_last_seen_at
 
 
@@ -117,21 +122,13 @@ def overview(
     snapshot: AgentSnapshot, poll: MemberPoll, now: Instant, wall: Wall, permission: str, *, has_current_lsn: bool = False
 ) -> Document:
     """Returns the document of `/overview`. `permission` is what the requester may do."""
-    known = reading(snapshot, poll, now, wall, has_current_lsn=has_current_lsn)
-    verdict = judge.judge(known)
-    statuses = known.answer_by_name
+    cluster_reading = reading(snapshot, poll, now, wall, has_current_lsn=has_current_lsn)
+    verdict = judge.judge(cluster_reading)
     cluster = snapshot.cluster
-    has_no_primary = not any(status.primary for status in statuses.values())
-    refused_since = _writes_refused_since(snapshot, poll) if has_no_primary and not verdict.writes.work else None
-
-    def date(at: Instant) -> str:
-        return datetime.fromtimestamp(wall - (now - at), UTC).isoformat(timespec="seconds")
-
     writes: Document = {"work": verdict.writes.work, "why": verdict.writes.why}
-    if refused_since is not None:
-        leader = last_leader(snapshot)
-        was_watched = poll.primary_last_seen_at is not None or leader == snapshot.view.me or leader in poll.seen_lost
-        writes |= {"since": date(refused_since), **({} if was_watched else {"at_least": True})}
+    has_primary = any(status.primary for status in cluster_reading.answer_by_name.values())
+    if not has_primary and not verdict.writes.work:
+        writes |= _downtime_fields(snapshot, poll, now, wall)
     explained = explanation_document.write(explain(snapshot, now))
     document: Document = {
         "scope": snapshot.scope,
@@ -142,8 +139,8 @@ def overview(
         "writes": writes,
         "leader": last_leader(snapshot) or None,
         "leads": cluster is not None and cluster.leader is not None,
-        "store_read": known.cluster is not None,
-        "own": {key: explained[key] for key in _OWN_FIELDS},
+        "store_read": cluster_reading.cluster is not None,
+        "own": {key: explained[key] for key in _EXPLAIN_FIELDS},
     }
     if snapshot.etcd_members:
         document["votes"] = {
@@ -152,33 +149,59 @@ def overview(
         }
     if cluster is None:
         return document
-    picture = known.picture
+    picture = cluster_reading.picture
     members = tuple(restarts.without_useless_restart(cluster, member) for member in picture.cluster.members)
     cluster_fields = documents.write_cluster(picture.cluster._replace(members=members))
     document |= {key: cluster_fields[key] for key in ("pause", "scheduled_switchover") if key in cluster_fields}
     if snapshot.cluster_read_at is not None:
-        document["store_read_at"] = date(snapshot.cluster_read_at)
+        document["store_read_at"] = _timestamp(snapshot.cluster_read_at, now, wall)
     document["standby_cluster"] = cluster.settings.standby_cluster is not None
-    document["last_change"] = (
-        event_text.document(cluster.event_history, change) if (change := judge.last_leader_change(cluster)) else None
-    )
-    document["takeover"] = _takeover(cluster, poll, known, now)
-    listed = {str(each["name"]): each for each in _mappings(cluster_fields["members"])}
-    document["members"] = [
-        _member(listed.get(name, {"name": name}), shown, statuses.get(name)) | _silence(known, poll, name, now)
-        for name, shown in sorted(picture.members.items())
-    ]
-    document["problems"] = _problems(picture.cluster, poll, statuses, _member_problems(picture))
+    last_change = judge.last_leader_change(cluster)
+    document["last_change"] = event_text.document(cluster.event_history, last_change) if last_change else None
+    document["takeover"] = _takeover(cluster, poll, cluster_reading, now)
+    document["members"] = _member_rows(cluster_reading, poll, _mappings(cluster_fields["members"]), now)
+    document["problems"] = _problems(picture.cluster, poll, cluster_reading.answer_by_name, _member_problems(picture))
     return document
 
 
+def _timestamp(at: Instant, now: Instant, wall: Wall) -> str:
+    """Formats an instant of the monotonic clock in UTC. `now` and `wall` are the present time on the two clocks."""
+    return datetime.fromtimestamp(wall - (now - at), UTC).isoformat(timespec="seconds")
+
+
+def _downtime_fields(snapshot: AgentSnapshot, poll: MemberPoll, now: Instant, wall: Wall) -> Document:
+    """Says `since` when writes are refused, if that is known. With `at_least`, the downtime may have begun earlier."""
+    refused_since = _writes_refused_since(snapshot, poll)
+    if refused_since is None:
+        return {}
+    fields: Document = {"since": _timestamp(refused_since, now, wall)}
+    leader = last_leader(snapshot)
+    was_loss_observed = poll.primary_last_seen_at is not None or leader == snapshot.view.me or leader in poll.seen_lost
+    if not was_loss_observed:
+        fields["at_least"] = True
+    return fields
+
+
+def _member_rows(
+    cluster_reading: Reading, poll: MemberPoll, cluster_rows: list[Mapping[str, object]], now: Instant
+) -> list[Document]:
+    """Returns a row for each member of the picture, sorted by name. `cluster_rows` are the members of `/cluster`."""
+    cluster_row_by_name = {str(row["name"]): row for row in cluster_rows}
+    rows = []
+    for name, picture in sorted(cluster_reading.picture.members.items()):
+        cluster_row = cluster_row_by_name.get(name, {"name": name})
+        row = _member_row(cluster_row, picture, cluster_reading.answer_by_name.get(name))
+        rows.append(row | _silence(cluster_reading, poll, name, now))
+    return rows
+
+
 def _mappings(value: object) -> list[Mapping[str, object]]:
-    return [each for each in value if isinstance(each, Mapping)] if isinstance(value, list) else []
+    return [item for item in value if isinstance(item, Mapping)] if isinstance(value, list) else []
 
 
-def _takeover(cluster: Cluster, poll: MemberPoll, known: Reading, now: Instant) -> Document:
+def _takeover(cluster: Cluster, poll: MemberPoll, cluster_reading: Reading, now: Instant) -> Document:
     """Says why each member could not take over (empty if it could), and in `within_s` when a lost leader's lease expires."""
-    blockers = sorted(known.outcome.blockers.items())
+    blockers = sorted(cluster_reading.outcome.blockers.items())
     takeover: Document = {
         "members": [
             {"name": name, "why": blocker.text if blocker else ""}
@@ -192,20 +215,20 @@ def _takeover(cluster: Cluster, poll: MemberPoll, known: Reading, now: Instant) 
     return takeover
 
 
-def _member(listed: Mapping[str, object], picture: MemberPicture, status: PeerStatus | None) -> Document:
+def _member_row(cluster_row: Mapping[str, object], picture: MemberPicture, status: PeerStatus | None) -> Document:
     """Returns the member's row of `/cluster`, with what the picture and its own answer add."""
     lags = {"lag": picture.lag.receive, "receive_lag": picture.lag.receive, "replay_lag": picture.lag.replay}
-    row = dict(listed) | {key: "unknown" for key in lags if key in listed}
+    row = dict(cluster_row) | {key: "unknown" for key in lags if key in cluster_row}
     row |= {key: lag for key, lag in lags.items() if lag is not None}
     if status is None or not answered(status):
-        why = {"problem": status.problem} if status is not None and status.problem else {}
-        return row | {"state": membership.SILENT, "answers": False, **why}
+        problem_field = {"problem": status.problem} if status is not None and status.problem else {}
+        return row | {"state": membership.SILENT, "answers": False, **problem_field}
     if not status.answered:
         return row | {"answers": True, "problem": status.problem}
     row |= report_document.write_fields(status.report, "disk", "wal_kept", "last_backup")
     row["lag_record"] = report_document.write_fields(status.report, "lag").get("lag", [])
     row |= {"answers": True, "state": picture.member.replication_state or picture.member.state, "primary": status.primary}
-    if listed.get("role") == "leader" and picture.member.state == State.RUNNING and not status.primary:
+    if cluster_row.get("role") == "leader" and picture.member.state == State.RUNNING and not status.primary:
         row["state"] = "read-only"
     if status.timeline:
         row["timeline"] = status.timeline
@@ -214,19 +237,23 @@ def _member(listed: Mapping[str, object], picture: MemberPicture, status: PeerSt
     return row
 
 
-def _silence(known: Reading, poll: MemberPoll, name: str, now: Instant) -> Document:
-    """Says for how long a member has been unreachable. That may be a lower bound: it is polled only for a client."""
+def _silence(cluster_reading: Reading, poll: MemberPoll, name: str, now: Instant) -> Document:
+    """Says for how long a member has been unreachable.
+
+    Members are polled only while a client asks, so the loss may not have been observed. The time is then a lower bound,
+    which the event history may improve.
+    """
     if name not in poll.silent_since:
         return {}
     seconds = now - poll.silent_since[name]
     if name in poll.seen_lost:
         return {"silent_s": round(seconds)}
-    cluster = known.picture.cluster
-    of_member = (event for event in reversed(cluster.event_history.events) if event.member == name)
-    last = next((event for event in of_member if event.what in (EventKind.JOINED, EventKind.GONE)), None)
-    is_gone = last is not None and last.what == EventKind.GONE and cluster.member(name) is None
-    if last is not None and is_gone and (gone_at := json_values.timestamp(last.at)[0]):
-        seconds = max(seconds, (known.now - gone_at).total_seconds())
+    cluster = cluster_reading.picture.cluster
+    member_events = (event for event in reversed(cluster.event_history.events) if event.member == name)
+    last_event = next((event for event in member_events if event.what in (EventKind.JOINED, EventKind.GONE)), None)
+    is_gone = last_event is not None and last_event.what == EventKind.GONE and cluster.member(name) is None
+    if last_event is not None and is_gone and (gone_at := json_values.timestamp(last_event.at)[0]):
+        seconds = max(seconds, (cluster_reading.now - gone_at).total_seconds())
     return {"silent_s": round(seconds), "silent_at_least": True}
 
 
@@ -239,12 +266,14 @@ def _problems(
     awaiting_primary = [
         member.name for member in cluster.members if has_no_primary and _only_lacks_upstream(cluster, member)
     ]
-    others = [each for each in reported if each["member"] not in (*unreachable, *awaiting_primary)]
+    others = [problem for problem in reported if problem["member"] not in (*unreachable, *awaiting_primary)]
     subjects = {name: f"the agent of {name}" if name in poll.listening else name for name in unreachable}
     return [{"member": name, "problem": f"{subject} is unreachable"} for name, subject in subjects.items()] + others
 
 
 def _only_lacks_upstream(cluster: Cluster, member: Member) -> bool:
     """Returns whether the only problem of a standby is that it does not stream."""
-    is_sound = member.name != cluster.leader_name and member.state == State.RUNNING and not member.problems
-    return is_sound and expectations.of_member(cluster, member).is_to_stream and not membership.is_streaming(member)
+    is_healthy_standby = member.name != cluster.leader_name and member.state == State.RUNNING and not member.problems
+    return (
+        is_healthy_standby and expectations.of_member(cluster, member).is_to_stream and not membership.is_streaming(member)
+    )

@@ -1,7 +1,7 @@
 """`GET /ui`: the cluster as a web page, which gets its data from this agent's REST API.
 
-It is assembled at the first request, from the files that `ui` had at the agent's start. Its policy names its own script and
-style by their digests, so a browser runs and loads nothing else, whatever a member's name or a message holds.
+It is assembled at the first request, from the files that `ui` had at the agent's start. Its Content Security Policy names
+its own script and style by their digests, so a browser runs and loads nothing else, whatever a name or a message holds.
 """
 
 import base64

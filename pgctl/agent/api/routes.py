@@ -36,19 +36,22 @@ from pgctl.primitives.units import Instant, Wall, parse_bool
 from pgctl.rest import schema
 from pgctl.rest.operation import Level
 
-_ABSOLUTE = re.compile(r"\Ahttps?://[^/?]*", re.IGNORECASE)
-_LONGEST_TRIALS = 10.0
+_SCHEME_AND_HOST = re.compile(r"\Ahttps?://[^/?]*", re.IGNORECASE)
+"""It matches the start of a target in absolute form, such as `http://db1:8008` in `http://db1:8008/primary`."""
+_MAX_TRIALS_WAIT_S = 10.0
 UNSUPPORTED = Reply(501, "Server does not support this operation")
 
 
 @dataclass(frozen=True)
 class HttpRequest:
-    """A parsed request. `path` has one leading slash and keeps its further segments; `body` None: none was sent."""
+    """This is a parsed request. Its properties tell `handler` what the answer needs."""
 
     method: str
     path: str
+    """It has one leading slash, and keeps its further segments."""
     query: Mapping[str, str]
     body: bytes | None = None
+    """It is None if none was sent."""
     poll: MemberPoll = NO_ANSWERS
     """The other members' answers, if `asks_members`."""
     permission: str = ""
@@ -56,7 +59,7 @@ class HttpRequest:
     has_current_lsn: bool = False
     """Whether the published WAL positions were renewed for it."""
     has_access_file: bool = False
-    known: Handlers = field(default=(), repr=False, compare=False)
+    all_handlers: Handlers = field(default=(), repr=False, compare=False)
     """The handlers of all operations: those of the core, and of the agent's features."""
 
     @cached_property
@@ -67,12 +70,16 @@ class HttpRequest:
     @cached_property
     def handlers(self) -> Handlers:
         """The handlers for this method and path. The body chooses among them."""
-        return [each for each in self.known if (each.operation.method, each.operation.path) == (self.method, self.endpoint)]
+        return [
+            handler
+            for handler in self.all_handlers
+            if (handler.operation.method, handler.operation.path) == (self.method, self.endpoint)
+        ]
 
     @cached_property
     def level(self) -> Level:
         """The account that a command needs. It is checked before the body is read, so the highest of the path counts."""
-        return max(each.operation.level for each in self.handlers)
+        return max(handler.operation.level for handler in self.handlers)
 
     @cached_property
     def is_command(self) -> bool:
@@ -81,13 +88,13 @@ class HttpRequest:
 
     @cached_property
     def is_anonymous(self) -> bool:
-        """Whether it changes something, and yet needs no account."""
+        """Whether this is a command that needs no account."""
         return self.is_command and self.level is Level.NOTHING
 
     @cached_property
     def asked_about(self) -> "HttpRequest":
-        """The request about which `/permission/PATH` asks."""
-        return HttpRequest("POST", self.path.removeprefix(schema.PERMISSION), {}, known=self.known)
+        """For `/permission/PATH`, this is the command `POST /PATH`, whose permission the client asks about."""
+        return HttpRequest("POST", self.path.removeprefix(schema.PERMISSION), {}, all_handlers=self.all_handlers)
 
     @cached_property
     def is_ping(self) -> bool:
@@ -97,18 +104,18 @@ class HttpRequest:
     @cached_property
     def is_health_check(self) -> bool:
         """Whether only the status code of the answer matters."""
-        probes = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _KNOWN_READS
-        return probes and not (self.is_command or self.asks_members)
+        is_check_path = self.endpoint in (schema.LIVENESS, schema.READINESS) or self.endpoint not in _KNOWN_READS
+        return is_check_path and not (self.is_command or self.asks_members)
 
     @cached_property
     def asks_members(self) -> bool:
         """Whether the answer needs the present state of all members."""
-        return self.endpoint in _FOR_PEOPLE and self.method in schema.READS
+        return self.endpoint in _READERS_WITH_POLL and self.method in schema.READS
 
     @cached_property
     def for_member(self) -> str:
         """The member that is to carry out the command; empty for this one."""
-        return self.query.get("member", "") if self.is_command and self.endpoint in _FORWARDED else ""
+        return self.query.get("member", "") if self.is_command and self.endpoint in _FORWARDABLE_COMMANDS else ""
 
     @cached_property
     def detailed(self) -> bool:
@@ -117,9 +124,12 @@ class HttpRequest:
 
     @cached_property
     def trials_within(self) -> float:
-        """Seconds for which a detailed status waits for new trials; 0 if it wants none."""
+        """Seconds for which a detailed status waits for new trials, or 0 if it asks for none.
+
+        The *trials* test in each database what a change of primary needs.
+        """
         wait = json_values.seconds(json_values.load(self.query.get("trials", ""))) if self.detailed else None
-        return min(wait or 0.0, _LONGEST_TRIALS)
+        return min(wait or 0.0, _MAX_TRIALS_WAIT_S)
 
     @cached_property
     def is_routine(self) -> bool:
@@ -134,8 +144,8 @@ class HttpRequest:
     @cached_property
     def role_check(self) -> str:
         """The path and query of a health check that a drained member fails; empty for any other request."""
-        is_of_role = self.is_health_check and api_health.check_name(self.path) not in ("", "health")
-        return f"{self.path} {sorted(self.query.items())}" if is_of_role else ""
+        checks_role = self.is_health_check and api_health.check_name(self.path) not in ("", "health")
+        return f"{self.path} {sorted(self.query.items())}" if checks_role else ""
 
     @cached_property
     def asks_for_primary(self) -> bool:
@@ -143,13 +153,13 @@ class HttpRequest:
         return self.is_health_check and api_health.check_name(self.path) == "primary"
 
 
-def parse_request(method: str, target: str, known: Handlers = ()) -> HttpRequest:
+def parse_request(method: str, target: str, all_handlers: Handlers = ()) -> HttpRequest:
     """Parses a method and a target. Blank parameters are dropped; of repeated ones the first counts."""
-    path, _, query = _ABSOLUTE.sub("", target, count=1).partition("?")
-    first: dict[str, str] = {}
+    path, _, query = _SCHEME_AND_HOST.sub("", target, count=1).partition("?")
+    parameters: dict[str, str] = {}
     for name, value in parse_qsl(query):
-        first.setdefault(name, value)
-    return HttpRequest(method, "/" + path.lstrip("/"), first, known=known)
+        parameters.setdefault(name, value)
+    return HttpRequest(method, "/" + path.lstrip("/"), parameters, all_handlers=all_handlers)
 
 
 def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply | AcceptedCommand | Ping:
@@ -159,7 +169,7 @@ def answer(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wa
     if request.method not in schema.READS:
         return UNSUPPORTED
     if request.asks_members:
-        return _FOR_PEOPLE[request.endpoint](request, snapshot, now, wall)
+        return _READERS_WITH_POLL[request.endpoint](request, snapshot, now, wall)
     return _READERS.get(request.endpoint, _health)(request, snapshot, now)
 
 
@@ -170,7 +180,7 @@ def _json(status: int, value: object) -> Reply:
 
 def _health(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
     try:
-        is_healthy = api_health.healthy(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
+        is_healthy = api_health.passes_check(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
     except api_health.BadQuery as error:
         return Reply(400, str(error))
     return _json(200 if is_healthy else 503, api_status.status(snapshot, now))
@@ -181,11 +191,10 @@ def check_status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) ->
     if request.endpoint in _READERS:
         return _READERS[request.endpoint](request, snapshot, now).status
     try:
-        return (
-            200 if api_health.healthy(request.path, request.query, snapshot, api_status.summary(snapshot, now), now) else 503
-        )
+        is_healthy = api_health.passes_check(request.path, request.query, snapshot, api_status.summary(snapshot, now), now)
     except api_health.BadQuery:
         return 400
+    return 200 if is_healthy else 503
 
 
 def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
@@ -214,11 +223,11 @@ def _stored_document(request: HttpRequest, snapshot: AgentSnapshot, now: Instant
 
 @lru_cache(maxsize=1)
 def _shared_copy(text: str) -> str:
-    """Replies with the same large document share its text, however many of them wait to be sent."""
+    """Returns the previous text if it is equal, so that replies that wait to be sent share one copy of a large document."""
     return text
 
 
-def _failsafe(_: HttpRequest, snapshot: AgentSnapshot, _now: Instant) -> Reply:
+def _failsafe_topology(_: HttpRequest, snapshot: AgentSnapshot, _now: Instant) -> Reply:
     if not snapshot.view.settings.failsafe_mode:
         return Reply(502, "failsafe_mode is disabled")
     if snapshot.cluster is None or snapshot.cluster.failsafe is None:
@@ -233,21 +242,26 @@ def _overview(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall:
     )
 
 
-def _switchover(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
+def _switchover_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, wall: Wall) -> Reply:
     """What a switchover would do now, as `--dry-run` shows it."""
     cluster = snapshot.cluster
     statuses = overview.all_statuses(snapshot, request.poll, now)
     if cluster is None:
         return _dcs_not_read(snapshot)
-    wanted = FailoverRequest(cluster.leader_name, request.query.get("candidate"))
-    found = rejections(cluster, wanted, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True)
-    told = forecast.of_switchover(cluster, wanted, statuses)
-    steps = (*told.steps, *(f"{line[:1].upper()}{line[1:]}." for line in forecast.cautions(cluster, wanted)))
-    problems = tuple(f"{each.own_text or each.text}. {each.hint}".strip() for each in found)
-    return _json(200, forecast.document(cluster.scope, told._replace(steps=steps, problems=problems)))
+    switchover = FailoverRequest(cluster.leader_name, request.query.get("candidate"))
+    switchover_rejections = rejections(
+        cluster, switchover, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True
+    )
+    prediction = forecast.of_switchover(cluster, switchover, statuses)
+    cautions = (f"{line[:1].upper()}{line[1:]}." for line in forecast.cautions(cluster, switchover))
+    steps = (*prediction.steps, *cautions)
+    problems = tuple(
+        f"{rejection.own_text or rejection.text}. {rejection.hint}".strip() for rejection in switchover_rejections
+    )
+    return _json(200, forecast.document(cluster.scope, prediction._replace(steps=steps, problems=problems)))
 
 
-def _restart(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wall) -> Reply:
+def _restart_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wall) -> Reply:
     """The forecast of a restart of one member."""
     cluster = snapshot.cluster
     name = request.query.get("member") or snapshot.view.me
@@ -255,9 +269,14 @@ def _restart(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wal
         return _dcs_not_read(snapshot)
     member = cluster.member(name)
     status = overview.all_statuses(snapshot, request.poll, now).get(name)
-    why = "is no member" if member is None else "is unreachable" if status is None or not status.answered else ""
-    told = forecast.of_restart(cluster, (member,) if member else (), {name: why} if why else {})
-    return _json(200, forecast.document(cluster.scope, told))
+    if member is None:
+        obstacles = {name: "is no member"}
+    elif status is None or not status.answered:
+        obstacles = {name: "is unreachable"}
+    else:
+        obstacles = {}
+    prediction = forecast.of_restart(cluster, (member,) if member else (), obstacles)
+    return _json(200, forecast.document(cluster.scope, prediction))
 
 
 _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
@@ -269,24 +288,29 @@ _DOCUMENTS: Mapping[str, Callable[[Cluster], object]] = {
     ],
     schema.CONFIG: lambda cluster: None if cluster.config is None else secret_settings.for_accounts(cluster.config),
 }
+"""These functions make the documents that come from the last reading of the DCS alone."""
 _READERS: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant], Reply]] = {
     schema.STATUS: _status,
-    schema.LIVENESS: lambda _, found, now: Reply(200 if api_health.alive(found, now) else 503),
-    schema.READINESS: lambda request, found, now: Reply(200 if api_health.ready(request.query, found, now) else 503),
+    schema.LIVENESS: lambda _, snapshot, now: Reply(200 if api_health.is_alive(snapshot, now) else 503),
+    schema.READINESS: lambda request, snapshot, now: Reply(
+        200 if api_health.is_ready(request.query, snapshot, now) else 503
+    ),
     **dict.fromkeys(_DOCUMENTS, _stored_document),
-    schema.FAILSAFE: _failsafe,
-    schema.METRICS: lambda _, found, now: Reply(200, metrics.render(found, now), metrics.TYPE),
-    schema.EXPLAIN: lambda _, found, now: _json(200, explanation_document.write(explain(found, now))),
+    schema.FAILSAFE: _failsafe_topology,
+    schema.METRICS: lambda _, snapshot, now: Reply(200, metrics.render(snapshot, now), metrics.TYPE),
+    schema.EXPLAIN: lambda _, snapshot, now: _json(200, explanation_document.write(explain(snapshot, now))),
     schema.PERMISSION: lambda *_: _json(200, {"permitted": True}),  # else it was refused
     schema.PAGE: lambda *_: page.reply(),
     schema.LOGIN: lambda *_: Reply(303, "", headers={"Location": schema.PAGE[1:]}),  # the sender has logged in
 }
+"""These functions answer GET from the published state. Any other path is a health check."""
 _KNOWN_READS = frozenset({*_READERS, schema.DCS})
-"""`handler` answers `/dcs` itself."""
-_FORWARDED = (schema.RESTART, schema.RELOAD)
-_FOR_PEOPLE: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant, Wall], Reply]] = {
+"""This includes `/dcs`, which `handler` answers itself."""
+_FORWARDABLE_COMMANDS = (schema.RESTART, schema.RELOAD)
+"""With `?member=NAME`, these commands are forwarded to that member."""
+_READERS_WITH_POLL: Mapping[str, Callable[[HttpRequest, AgentSnapshot, Instant, Wall], Reply]] = {
     schema.OVERVIEW: _overview,
-    schema.SWITCHOVER: _switchover,
-    schema.RESTART: _restart,
+    schema.SWITCHOVER: _switchover_forecast,
+    schema.RESTART: _restart_forecast,
 }
 """The documents that need the current answers of all members."""

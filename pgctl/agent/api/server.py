@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 
 from pgctl.agent.api import access, listener
-from pgctl.agent.api.connection import LARGE_AT_ONCE, SLOWEST, Connection
+from pgctl.agent.api.connection import MAX_LARGE_BODIES, CLIENT_TIMEOUT_S, Connection
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
 from pgctl.agent.api.waits import Turns, Wait
 from pgctl.agent.api.wire import Wire
@@ -27,44 +27,49 @@ from pgctl.config.sections import RestSection
 
 log = logging.getLogger(__name__)
 
-_MOST = 400
-_SHARE_OF_ONE = 5 / 8
+_MAX_CONNECTIONS = 400
+_MAX_SHARE_PER_ADDRESS = 5 / 8
 """The part of all connections that one address may have, so that no client takes all there are."""
 _ACCEPTED_AT_ONCE = 8
-_NO_ROOM = 0.05
-"""Seconds before we try again to accept a connection."""
-_PATIENCE = 2.0
+_RETRY_PAUSE_S = 0.05
+"""The thread pauses this long when no descriptor is free, or after an unexpected error."""
+_THREAD_TIMEOUT_S = 2.0
 """Seconds that `reload` and `stop` wait for the server's thread."""
-_LONGEST_REST = 3600.0
+_MAX_POLL_WAIT_S = 3600.0
 
 
 class RestServer:
-    """Listens from `start` to `stop`. Other threads reach the server's own only through `_post`."""
+    """Serves the REST API from `start` to `stop`. Other threads pass work to the server's thread only through `_post`."""
 
     def __init__(
-        self, section: RestSection, services: SharedServices, slowest: float = SLOWEST, *, handlers: Handlers = ()
+        self,
+        section: RestSection,
+        services: SharedServices,
+        client_timeout: float = CLIENT_TIMEOUT_S,
+        *,
+        handlers: Handlers = (),
     ) -> None:
         self.handler = RequestHandler(ApiOptions.of(section), services, handlers)
         self.connections: dict[int, Connection] = {}
-        """By descriptor."""
+        """These are the open connections, by file descriptor."""
         self._clock = services.clock
-        self._slowest = slowest
-        self._large_bodies = Turns(LARGE_AT_ONCE)
+        self._client_timeout = client_timeout
+        self._large_bodies = Turns(MAX_LARGE_BODIES)
         self._sockets: list[socket.socket] = []
         self._listening: dict[int, socket.socket] = {}
         """`_sockets`, once the server's thread has taken them over."""
         self._context: ssl.SSLContext | None = None
         self._posted: deque[Callable[[], None]] = deque()
-        self._posting = threading.Lock()
+        self._post_lock = threading.Lock()
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="rest", daemon=True)
-        self._due = 0.0
-        """No wait ends before this."""
+        self._next_deadline = 0.0
+        """No connection's wait times out before this time."""
 
     @property
     def ports(self) -> tuple[int, ...]:
         """The ports in use, for a configuration with port 0."""
-        return tuple(each.getsockname()[1] for each in self._sockets)
+        return tuple(listening.getsockname()[1] for listening in self._sockets)
 
     def start(self) -> None:
         """Listens. Raises ConfigError when an address or a certificate cannot be used."""
@@ -83,18 +88,24 @@ class RestServer:
         """Closes everything; clients that wait for a command see their connection end. Harmless twice."""
         if self._thread.is_alive():
             self._post(self._stopped.set)
-            self._thread.join(_PATIENCE)
+            self._thread.join(_THREAD_TIMEOUT_S)
 
     def _listen(self, section: RestSection) -> None:
-        """Existing connections stay. Raises ConfigError; then nothing has changed."""
-        last = self.handler.options.section
+        """Listens as the section says, and starts the server's thread the first time. Existing connections stay open.
+
+        Raises ConfigError, and then nothing has changed.
+        """
+        previous = self.handler.options.section
         context = listener.context(section) if section.certfile else None
-        stays = self._sockets and (section.listen_host, section.listen_port) == (last.listen_host, last.listen_port)
-        sockets = self._sockets if stays else listener.open_sockets(section)
+        keeps_sockets = self._sockets and (section.listen_host, section.listen_port) == (
+            previous.listen_host,
+            previous.listen_port,
+        )
+        sockets = self._sockets if keeps_sockets else listener.open_sockets(section)
         self._context = context
-        if stays:
-            for each in sockets:
-                each.listen(listener.backlog(section))
+        if keeps_sockets:
+            for listening in sockets:
+                listening.listen(listener.backlog(section))
             return
         if not self._sockets:
             self._epoll = select.epoll()
@@ -106,11 +117,11 @@ class RestServer:
         done = threading.Event()
         self._post(partial(self._listen_on, sockets))
         self._post(done.set)
-        done.wait(_PATIENCE)
+        done.wait(_THREAD_TIMEOUT_S)
 
     def _post(self, work: Callable[[], None]) -> None:
         """Has the server's thread call `work`. Any thread may post, also after `stop`."""
-        with self._posting:
+        with self._post_lock:
             if not self._stopped.is_set():
                 self._posted.append(work)
                 self._wakeup.set()
@@ -121,44 +132,48 @@ class RestServer:
         self.handler.lanes.pool.reserve()
         while not self._stopped.is_set():
             try:
-                self._turn()
+                self._serve_events()
             except Exception:
                 log.exception("an unexpected error in the REST API")
-                self._stopped.wait(_NO_ROOM)
+                self._stopped.wait(_RETRY_PAUSE_S)
         self._listen_on([])
         for connection in tuple(self.connections.values()):
             self._close(connection)
         self.handler.lanes.pool.close()
         self._epoll.close()
-        with self._posting:
+        with self._post_lock:
             self._wakeup.close()
 
-    def _turn(self) -> None:
-        for file, events in self._epoll.poll(max(0.0, self._due - self._clock.now())):
-            if connection := self.connections.get(file):
+    def _serve_events(self) -> None:
+        """Waits for epoll once, and then serves the ready sockets, the posted work, and the connections that have timed out."""
+        for descriptor, events in self._epoll.poll(max(0.0, self._next_deadline - self._clock.now())):
+            if connection := self.connections.get(descriptor):
                 if connection.wait.events:
                     self._advance(connection)
                 elif events & (select.EPOLLHUP | select.EPOLLERR):
                     self._close(connection)
-            elif file in self._listening:
-                self._accept(self._listening[file])
-            elif file == self._wakeup.fileno():
+            elif descriptor in self._listening:
+                self._accept(self._listening[descriptor])
+            elif descriptor == self._wakeup.fileno():
                 self._wakeup.clear()
         for _ in range(len(self._posted)):
             self._posted.popleft()()
-        if (now := self._clock.now()) >= self._due:
-            for late in [each for each in self.connections.values() if each.wait.until <= now]:
-                self._advance(late, TimeoutError())
-            self._due = min((each.wait.until for each in self.connections.values()), default=now + _LONGEST_REST)
+        if (now := self._clock.now()) >= self._next_deadline:
+            overdue = [connection for connection in self.connections.values() if connection.wait.until <= now]
+            for connection in overdue:
+                self._advance(connection, TimeoutError())
+            self._next_deadline = min(
+                (connection.wait.until for connection in self.connections.values()), default=now + _MAX_POLL_WAIT_S
+            )
 
     def _listen_on(self, sockets: list[socket.socket]) -> None:
-        for file in self._listening:
-            self._epoll.unregister(file)
+        for descriptor in self._listening:
+            self._epoll.unregister(descriptor)
         listener.close(list(self._listening.values()))
-        self._listening = {each.fileno(): each for each in sockets}
-        for each in sockets:
-            each.setblocking(False)
-            self._epoll.register(each, select.EPOLLIN)
+        self._listening = {listening.fileno(): listening for listening in sockets}
+        for listening in sockets:
+            listening.setblocking(False)
+            self._epoll.register(listening, select.EPOLLIN)
 
     def _accept(self, listening: socket.socket) -> None:
         for _ in range(_ACCEPTED_AT_ONCE):
@@ -168,13 +183,13 @@ class RestServer:
                 return
             except OSError:  # no descriptor is free
                 if not self._close_idlest(list(self.connections.values())):
-                    self._stopped.wait(_NO_ROOM)
+                    self._stopped.wait(_RETRY_PAUSE_S)
                 return
             self._admit(accepted, str(peer[0]))
 
     def _admit(self, accepted: socket.socket, peer: str) -> None:
         try:
-            self._make_room(peer)
+            self._free_connection_slot(peer)
             listener.tune(accepted)
             local = access.on_one_host(peer, str(accepted.getsockname()[0]))
             wire = Wire(accepted, self._context, self._clock)
@@ -183,25 +198,34 @@ class RestServer:
         except OSError:  # the client is gone already, or there are no resources for it
             accepted.close()
             return
-        connection = Connection(wire, peer, self.handler, self._large_bodies, self._slowest, local=local)
+        connection = Connection(wire, peer, self.handler, self._large_bodies, self._client_timeout, local=local)
         self.connections[accepted.fileno()] = connection
         self._advance(connection)
 
-    def _make_room(self, peer: str) -> None:
+    def _free_connection_slot(self, peer: str) -> None:
         """Closes connections until one more of this address is within the limits. Raises OSError if none may be closed."""
-        most = min(_MOST, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2)  # read each time: prlimit can change it
-        while len(self.connections) >= most * _SHARE_OF_ONE:
-            everyone = list(self.connections.values())
-            same = [each for each in everyone if each.peer == peer]
-            crowd = same if len(same) >= most * _SHARE_OF_ONE else everyone if len(everyone) >= most else None
-            if crowd is None:
+        descriptor_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]  # read each time: prlimit can change it
+        max_connections = min(_MAX_CONNECTIONS, descriptor_limit // 2)
+        max_per_address = max_connections * _MAX_SHARE_PER_ADDRESS
+        while len(self.connections) >= max_per_address:
+            all_connections = list(self.connections.values())
+            connections_of_peer = [connection for connection in all_connections if connection.peer == peer]
+            if len(connections_of_peer) >= max_per_address:
+                over_limit = connections_of_peer
+            elif len(all_connections) >= max_connections:
+                over_limit = all_connections
+            else:
                 return
-            if not self._close_idlest(crowd):
+            if not self._close_idlest(over_limit):
                 raise ConnectionError("too many connections")
 
-    def _close_idlest(self, crowd: list[Connection]) -> bool:
-        """False if each of them waits for the outcome of a change."""
-        idlest = min((each for each in crowd if not each.changing), key=lambda each: each.since, default=None)
+    def _close_idlest(self, connections: list[Connection]) -> bool:
+        """Closes the connection that has been idle for longest. Returns False if each waits for the reply to a command."""
+        idlest = min(
+            (connection for connection in connections if not connection.awaits_command),
+            key=lambda connection: connection.idle_since,
+            default=None,
+        )
         if idlest is not None:
             self._close(idlest)
         return idlest is not None
@@ -213,7 +237,7 @@ class RestServer:
             if wait.events != connection.wait.events:
                 self._epoll.modify(connection.wire.socket, wait.events)
             connection.wait = wait
-            self._due = min(self._due, wait.until)
+            self._next_deadline = min(self._next_deadline, wait.until)
             if wait.begin is not None:
                 wait.begin(partial(self._post, partial(self._resume, connection, wait)))
         except StopIteration:

@@ -1,4 +1,4 @@
-"""What this member says of itself: the report that peers and health checks read. Pure."""
+"""Builds this member's report of itself, which other members read from `/patroni` and health checks rely on. Pure."""
 
 import pgctl
 from pgctl.agent.shared.published_state import AgentSnapshot
@@ -51,15 +51,16 @@ def answers_queries(server: ServerState) -> bool:
 
 
 def is_upgrade_subscriber(view: View) -> bool:
-    """Whether the server here only follows one of another major version, by what the DCS said last."""
+    """Returns whether this member's server is the logical subscriber of a major upgrade, by the last reading of the DCS."""
     cluster = view.last_read
     return cluster is not None and cluster.upgrade.is_upgrade_subscriber(view.me)
 
 
 def role(snapshot: AgentSnapshot, now: Instant) -> str:
-    """`primary` or `replica` by recovery, `standby_leader` for a standby cluster's leader; else the managed role.
+    """Returns the role that the report shows.
 
-    A server that follows another major version is neither, although it is out of recovery.
+    A server that answers is `primary`, `replica` or, as a standby cluster's leader, `standby_leader`. The subscriber of a
+    major upgrade is out of recovery, but is shown as `demoted`. Any other server has the role that the member key shows.
     """
     view = snapshot.view
     if view.server.phase is Phase.PRIMARY:
@@ -71,7 +72,10 @@ def role(snapshot: AgentSnapshot, now: Instant) -> str:
 
 
 def state(snapshot: AgentSnapshot, now: Instant) -> str:
-    """The state text; `unknown` when the server is believed to run and could not be asked, or not lately."""
+    """Returns the state that the report shows.
+
+    It is `unknown` if the server runs but does not answer, or was not probed lately.
+    """
     if snapshot.view.server.phase is Phase.HUNG or not is_observed_recently(snapshot, now):
         return UNKNOWN
     return member_key.state(snapshot.view)
@@ -108,10 +112,12 @@ def status(
     """
     view = snapshot.view
     server = snapshot.view.server
-    own = candidates.own_status(view)
-    senders = own.senders if own.primary else None
+    own_status = candidates.own_status(view)
+    senders = None
+    if own_status.primary and own_status.senders is not None:
+        senders = tuple(Sender(sender.application_name, sender.state, sender.flush_lsn) for sender in own_status.senders)
     report = summary(snapshot, now)._replace(
-        tags=dict(view.host.tags.published) | ({"nofailover": True} if own.withdrawn else {}),
+        tags=dict(view.host.tags.published) | ({"nofailover": True} if own_status.withdrawn else {}),
         site=view.host.site,
         database_system_identifier=server.system_identifier or None,
         pending_restart=bool(server.pending_restart),
@@ -124,27 +130,25 @@ def status(
         looked_age_s=round(max(0.0, now - view.now), 3),
         rule=snapshot.decision.rule if snapshot.decision else None,
         archive_failure=server.archive_failure,
-        disk=_disk(view),
+        disk=_disk_space(view),
         kept_data=tuple(irreversible.copies_left_to_operator(view)),
         unmanaged_slots=wanted_slots.unmanaged_names(view),
         wraparound=server.wraparound,
-        probe=_probe(view),
+        probe=_probe_trouble(view),
         wal_end=awaited.reported_wal_end(view),
-        senders=None
-        if senders is None
-        else tuple(Sender(each.application_name, each.state, each.flush_lsn) for each in senders),
+        senders=senders,
         holdups=holdups.delaying_clients(server),
-        final_lsn=own.final,
-        detached=own.detached if server.phase is Phase.STANDBY else None,
-        next_record_end=own.next_record_end or None,
+        final_lsn=own_status.final,
+        detached=own_status.detached if server.phase is Phase.STANDBY else None,
+        next_record_end=own_status.next_record_end or None,
         last_promotion=server.last_promotion if server.last_promotion.lines else None,
         unbound=failsafe.is_surely_unbound(view, snapshot.promise, now),
         failsafe_handover=_failsafe_handover(snapshot) if view.settings.failsafe_mode else None,
         replay_delayed=bool(server.apply_delay),
         checkpointer_busy=first_checkpoint.restartpoint_is_in_the_way(view),
-        replay_hangs=own.replay_hangs,
-        withdrawn=own.withdrawn,
-        unready_slots=own.unready_slots,
+        replay_hangs=own_status.replay_hangs,
+        withdrawn=own_status.withdrawn,
+        unready_slots=own_status.unready_slots,
         restored_to=_restored_to(view),
         may_lead_in_s=round(snapshot.promise.unknown_for(view.settings, now), 3) if snapshot.promise is not None else 0.0,
         current_lsn=detailed and has_current_lsn,
@@ -160,13 +164,20 @@ def _with_server(report: MemberReport, server: ServerState) -> MemberReport:
         wal = WalPositions(server.lsn or Lsn(0))
     else:
         received = server.receive_lsn or server.replay_lsn
-        wal = WalPositions(None, received, server.replay_lsn, server.replay_timestamp, server.replay_paused)
+        wal = WalPositions(
+            received_location=received,
+            replayed_location=server.replay_lsn,
+            replayed_timestamp=server.replay_timestamp,
+            paused=server.replay_paused,
+        )
     return report._replace(
         postmaster_start_time=server.postmaster.start_time if server.postmaster else None,
         server_version=server.version,
         wal=wal,
         timeline=server.timeline,
-        replication=tuple(Replication._make(getattr(each, name) for name in Replication._fields) for each in server.senders),
+        replication=tuple(
+            Replication._make(getattr(sender, name) for name in Replication._fields) for sender in server.senders
+        ),
         can_rewind=server.can_rewind,
     )
 
@@ -185,30 +196,32 @@ def _with_details(report: MemberReport, snapshot: AgentSnapshot, now: Instant) -
         alerts=snapshot.alerts,
         memory=view.host.memory or None,
         overrides=server.overrides if view.host.memory else None,
-        wal_kept=_wal_kept(server),
+        wal_kept=_wal_retained_by_slots(server),
         last_backup=None if backup is None or backup.fault else backup.ended,
     )
 
 
-def _wal_kept(server: ServerState) -> KeptWal | None:
-    held = [(slot.restart_lsn, slot.name) for slot in server.slots if slot.restart_lsn and not slot.temporary]
-    if not held or not server.lsn:
+def _wal_retained_by_slots(server: ServerState) -> KeptWal | None:
+    """Returns how much WAL the oldest permanent slot retains, with that slot's name."""
+    retaining_slots = [(slot.restart_lsn, slot.name) for slot in server.slots if slot.restart_lsn and not slot.temporary]
+    if not retaining_slots or not server.lsn:
         return None
-    oldest, name = min(held)
+    oldest, name = min(retaining_slots)
     return KeptWal(max(0, server.lsn - oldest), name)
 
 
 def _standbys_needed(server: ServerState) -> int | None:
-    if server.phase is not Phase.PRIMARY or server.problem or not _senders_know_names(server):
+    """Returns how many standbys must confirm a commit on this primary. None if it is no primary, or that is not certain."""
+    if server.phase is not Phase.PRIMARY or server.problem or not _walsenders_have_current_names(server):
         return None
     may_wait = server.commits_wait or server.synchronous_commit not in ("off", "local")
     return sync.standbys_needed(server.sync_names) if may_wait else 0
 
 
-def _senders_know_names(server: ServerState) -> bool:
+def _walsenders_have_current_names(server: ServerState) -> bool:
     """Returns False if a walsender has another synchronous_standby_names than the agent's session, as during a reload."""
     names = sync.parse_sync_names(server.sync_names).names
-    return all(each.sync_priority for each in server.senders if each.application_name in names and each.flush_lsn)
+    return all(sender.sync_priority for sender in server.senders if sender.application_name in names and sender.flush_lsn)
 
 
 def _restored_to(view: View) -> str:
@@ -216,10 +229,12 @@ def _restored_to(view: View) -> str:
     return (view.running.job.recovery_target if view.running else None) or view.server.restored_to
 
 
-def _disk(view: View) -> dict[str, DiskSpace] | None:
+def _disk_space(view: View) -> dict[str, DiskSpace] | None:
+    """Returns the space on the data directory's file system, and on that of pg_wal if its size shows it to be another."""
+
     def space(free: int, total: int, *, wal: bool) -> DiskSpace:
-        left = exhaustion.seconds_until_full(view, wal=wal)
-        return DiskSpace(free, total, None if left is None else round(left))
+        full_in_s = exhaustion.seconds_until_full(view, wal=wal)
+        return DiskSpace(free, total, None if full_in_s is None else round(full_in_s))
 
     disk = view.server.disk
     if not disk:
@@ -228,7 +243,7 @@ def _disk(view: View) -> dict[str, DiskSpace] | None:
     return data if disk.total == disk.wal_total else data | {"pg_wal": space(disk.wal_free, disk.wal_total, wal=True)}
 
 
-def _probe(view: View) -> ProbeTrouble | None:
+def _probe_trouble(view: View) -> ProbeTrouble | None:
     if failure := serving.reported_failure(view):
         return ProbeTrouble(failure.cause, str(failure), round(view.since(failure.since), 3))
     return ProbeTrouble(busy=view.server.probe.busy) if view.server.probe.busy else None
@@ -242,7 +257,10 @@ def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
 
 
 def _failsafe_handover(snapshot: AgentSnapshot) -> HandoverReport:
-    """A member ends its promise on the word `resigned`, so that is checked against the lease of this very moment."""
+    """Returns what this member reports about a handover in failsafe mode.
+
+    Other members end their promises when they read `resigned`. So that is withheld if this member holds the lease right now.
+    """
     report = snapshot.decision.memory.of(HandoverReport) if snapshot.decision else HandoverReport()
     return HandoverReport() if report.resigned and snapshot.lease.held else report
 

@@ -1,6 +1,6 @@
-"""How a request waits without a thread: its code is a generator that yields a `Wait`, and the server resumes it.
+"""Lets a request wait without a thread: its code is a generator that yields a `Wait`, and the server resumes it.
 
-Work that may block goes to one of a few `Lanes`. So the number of threads does not grow with that of the clients.
+Work that may block goes to a *lane*, a named queue that a helper thread serves. So more clients need no more threads.
 """
 
 import threading
@@ -19,29 +19,29 @@ Resume = Callable[[], None]
 
 
 class Wait(NamedTuple):
-    """Waits for `events` of epoll on the client's socket, or until some thread calls what `begin` was given.
-
-    At `until` TimeoutError is raised in the generator.
-    """
+    """A generator yields this to say when the server should resume it."""
 
     until: Instant
+    """At this time, TimeoutError is raised in the generator."""
     events: int = 0
+    """It is resumed when epoll reports one of these events on the client's socket."""
     begin: Callable[[Resume], None] | None = None
+    """The server calls this with a `Resume` function. The generator is resumed when any thread calls that function."""
 
 
 Steps = Generator[Wait, None, T]
-"""Code that waits, and returns a T. It is closed if its client goes."""
+"""This is a generator that may wait, and finally returns a T. It is closed if its client disconnects."""
 
 
-def delivery(begin: Callable[[Callable[[T], None]], None], until: Instant) -> Steps[T]:
-    """The first value that some thread passes to what `begin` was given. Raises TimeoutError."""
+def delivery(subscribe: Callable[[Callable[[T], None]], None], until: Instant) -> Steps[T]:
+    """Calls `subscribe` with a callback, and returns the first value that any thread passes to it. Raises TimeoutError."""
     values: list[T] = []
 
     def deliver(resume: Resume, value: T) -> None:
         values.append(value)
         resume()
 
-    yield Wait(until, begin=lambda resume: begin(partial(deliver, resume)))
+    yield Wait(until, begin=lambda resume: subscribe(partial(deliver, resume)))
     return values[0]
 
 
@@ -53,7 +53,7 @@ class Turns:
         self._waiting: dict[object, Resume] = {}
 
     def take(self, until: Instant, refusal: str) -> Steps[None]:
-        """Raises Refused if there is no turn by `until`."""
+        """Waits for a free turn and takes it. Raises Refused, with the text `refusal`, if there is none by `until`."""
         key = object()
         try:
             while not self._free:
@@ -71,9 +71,9 @@ class Turns:
 
 
 class Lanes:
-    """Each lane does one kind of work, in order, and has a thread only meanwhile. Work whose client has gone is not begun.
+    """Runs blocking work in helper threads. Each lane does one kind of work, in order, and has a thread only meanwhile.
 
-    `widths` names the lanes that do more than one piece of work at a time.
+    Work whose client has gone is not begun. A lane runs one piece of work at a time, unless `widths` allows it more.
     """
 
     def __init__(self, widths: Mapping[str, int]) -> None:
@@ -81,7 +81,7 @@ class Lanes:
         self._widths = widths
         self._waiting: dict[object, tuple[str, Callable[[], None]]] = {}
         self._running: Counter[str] = Counter()
-        self._threads = 0
+        self._thread_count = 0
         self._lock = threading.Lock()
 
     def run(self, lane: str, work: Callable[[], T], until: Instant) -> Steps[T]:
@@ -92,9 +92,9 @@ class Lanes:
             # If no thread can be started, that of another lane takes the work when it is done with its own.
             with self._lock, suppress(RuntimeError):
                 self._waiting[key] = lane, lambda: deliver(_outcome(work))
-                if self._threads < self._threads_needed():
+                if self._thread_count < self._threads_needed():
                     Call(self._serve, "rest lane", self.pool)
-                    self._threads += 1
+                    self._thread_count += 1
 
         try:
             outcome = yield from delivery(begin, until)
@@ -108,28 +108,29 @@ class Lanes:
         return outcome[0]
 
     def _threads_needed(self) -> int:
-        amounts = self._running + Counter(lane for lane, _ in self._waiting.values())
-        return sum(min(amount, self._widths.get(lane, 1)) for lane, amount in amounts.items())
+        work_by_lane = self._running + Counter(lane for lane, _ in self._waiting.values())
+        return sum(min(count, self._widths.get(lane, 1)) for lane, count in work_by_lane.items())
 
     def _serve(self) -> None:
-        while taken := self._take():
-            lane, work = taken
+        while next_work := self._take():
+            lane, work = next_work
             work()
             with self._lock:
                 self._running[lane] -= 1
 
     def _take(self) -> tuple[str, Callable[[], None]] | None:
-        """Returns the oldest work whose lane has room. If there is none, the calling thread no longer counts."""
+        """Takes the oldest work whose lane is not full. If there is none, it counts the calling thread as ended."""
         with self._lock:
             for key, (lane, _) in self._waiting.items():
                 if self._running[lane] < self._widths.get(lane, 1):
                     self._running[lane] += 1
                     return self._waiting.pop(key)
-            self._threads -= 1
+            self._thread_count -= 1
             return None
 
 
 def _outcome(work: Callable[[], T]) -> tuple[T] | Exception:
+    """Returns the exception that `work` raises, or else its result in a tuple, which tells the two apart."""
     try:
         return (work(),)
     except Exception as error:  # noqa: BLE001 - `Lanes.run` raises it

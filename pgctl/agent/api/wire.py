@@ -1,4 +1,4 @@
-"""A client's socket, with or without TLS. It never blocks: where it would, it yields a `Wait`."""
+"""Reads from and writes to a client's socket, with or without TLS. Where that would block, it yields a `Wait`."""
 
 import socket
 import ssl
@@ -14,14 +14,14 @@ from pgctl.primitives.units import Instant
 
 T = TypeVar("T")
 
-_AT_ONCE = 16 * 1024
-"""A whole TLS record, so that OpenSSL keeps nothing back of which epoll does not know."""
-_LINGER = 2.0
+_RECEIVE_BYTES = 16 * 1024
+"""One `recv` takes a whole TLS record. Otherwise OpenSSL would buffer a remainder, of which epoll knows nothing."""
+_LINGER_S = 2.0
 """Seconds for which we read on after the last reply. A close with unread data would destroy the reply (RFC 9112, 9.6)."""
 
 
 class Wire:
-    """Every wait for the client raises TimeoutError at the deadline that `allow` has set."""
+    """This is the socket of one client. Every wait raises TimeoutError at the deadline of the last `set_timeout`."""
 
     def __init__(self, accepted: socket.socket, context: ssl.SSLContext | None, clock: Clock) -> None:
         """Raises OSError if the client is gone."""
@@ -31,37 +31,37 @@ class Wire:
             accepted.getpeername()  # `wrap_socket` would fail for a connection that was reset too, but leave it open
             self.socket = context.wrap_socket(accepted, server_side=True, do_handshake_on_connect=False)
         self._clock = clock
-        self._until = Instant(0)
+        self._deadline = Instant(0)
         self._input = bytearray()
 
-    def allow(self, seconds: float) -> None:
-        self._until = Instant(self._clock.now() + seconds)
+    def set_timeout(self, seconds: float) -> None:
+        self._deadline = Instant(self._clock.now() + seconds)
 
     @property
     def has_input(self) -> bool:
         """Whether bytes have been received that nobody has read yet."""
         return bool(self._input)
 
-    def greet(self) -> Steps[bool]:
-        """Makes the TLS handshake, if there is TLS. Whether the client has shown a certificate."""
+    def handshake(self) -> Steps[bool]:
+        """Makes the TLS handshake, if there is TLS. Returns whether the client has shown a certificate."""
         if not isinstance(self.socket, ssl.SSLSocket):
             return False
         yield from self._when_ready(self.socket.do_handshake, EPOLLIN)
         return bool(self.socket.getpeercert())
 
     def peek(self) -> Steps[int]:
-        """The next byte, which stays to be read. Other clients go first, even if it has arrived."""
+        """Returns the next byte without consuming it. It always waits once, so that other clients get their turn."""
         if self._input:
-            yield Wait(self._until, EPOLLOUT)
+            yield Wait(self._deadline, EPOLLOUT)  # a socket is nearly always writable, so this only lets others go first
         else:
             yield from self._receive()
         return self._input[0]
 
-    def line(self, limit: int) -> Steps[bytes]:
-        """A line with its end, or its first `limit` bytes."""
-        while (end := self._input.find(b"\n", 0, limit)) < 0 and len(self._input) < limit:
+    def read_line(self, limit: int) -> Steps[bytes]:
+        """Returns a line with its line break, or the first `limit` bytes of a longer one."""
+        while (newline_at := self._input.find(b"\n", 0, limit)) < 0 and len(self._input) < limit:
             yield from self._receive()
-        return self._take(limit if end < 0 else end + 1)
+        return self._take(limit if newline_at < 0 else newline_at + 1)
 
     def read(self, size: int) -> Steps[bytes]:
         while len(self._input) < size:
@@ -69,14 +69,14 @@ class Wire:
         return self._take(size)
 
     def send(self, data: bytes) -> Steps[None]:
-        rest = memoryview(data)
-        while rest:
-            sent = yield from self._when_ready(partial(self.socket.send, rest), EPOLLOUT)
-            rest = rest[sent:]
+        unsent = memoryview(data)
+        while unsent:
+            sent = yield from self._when_ready(partial(self.socket.send, unsent), EPOLLOUT)
+            unsent = unsent[sent:]
 
-    def end(self) -> Steps[None]:
-        """Ends our half, and reads until the client has ended its own."""
-        self.allow(_LINGER)
+    def close_gracefully(self) -> Steps[None]:
+        """Shuts down our side of the connection, and discards input until the client has closed its side."""
+        self.set_timeout(_LINGER_S)
         if isinstance(self.socket, ssl.SSLSocket):
             with suppress(OSError, ValueError):  # there was no handshake, or the client has not said goodbye yet
                 self.socket.unwrap()
@@ -92,9 +92,12 @@ class Wire:
         return taken
 
     def _receive(self) -> Steps[None]:
-        """Raises ConnectionError at the end of the input, so that a part of a request is never taken for a whole one."""
-        yield Wait(self._until, EPOLLIN)  # always, so that a client that keeps sending takes turns with the others
-        piece = yield from self._when_ready(partial(self.socket.recv, _AT_ONCE), EPOLLIN)
+        """Adds what the client sends next to the input.
+
+        Raises ConnectionError at the end of the input, so that a part of a request is never taken for a whole one.
+        """
+        yield Wait(self._deadline, EPOLLIN)  # always, so that a client that keeps sending takes turns with the others
+        piece = yield from self._when_ready(partial(self.socket.recv, _RECEIVE_BYTES), EPOLLIN)
         if not piece:
             raise ConnectionError("the client has ended its half")
         self._input += piece
@@ -105,9 +108,9 @@ class Wire:
             try:
                 return call()
             except ssl.SSLWantReadError:
-                wanted = EPOLLIN
+                awaited_events = EPOLLIN
             except ssl.SSLWantWriteError:
-                wanted = EPOLLOUT
+                awaited_events = EPOLLOUT
             except BlockingIOError:
-                wanted = events
-            yield Wait(self._until, wanted)
+                awaited_events = events
+            yield Wait(self._deadline, awaited_events)

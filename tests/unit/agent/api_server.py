@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from pgctl.agent.api.connection import SLOWEST
+from pgctl.agent.api.connection import CLIENT_TIMEOUT_S
 from pgctl.agent.api.server import RestServer
 from pgctl.agent.shared.command_queue import Command
 from pgctl.config.sections import RestSection
@@ -90,7 +90,7 @@ def reply(wire: socket.socket) -> tuple[int, dict[str, str], bytes]:
 @pytest.fixture
 def timed() -> Iterator[Site]:
     """With the limits of a real agent, by a clock that stands still."""
-    made = Site(slowest=SLOWEST, clock=FakeClock(CLOCK.now()))
+    made = Site(slowest=CLIENT_TIMEOUT_S, clock=FakeClock(CLOCK.now()))
     yield made
     made.server.stop()
     made.wakeup.close()

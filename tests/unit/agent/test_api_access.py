@@ -208,7 +208,7 @@ def test_a_web_page_has_to_call_this_member_by_a_name_of_its_own(host: str, allo
     headers = {"Access-Control-Allow-Origin": allowed} if allowed else {}
     section = RestSection(connect_address="db-a.example:8008", http_extra_headers=headers)
     found = Access(replace(section, allowlist=("balancer.example", "10.0.0.0/8")))
-    refusal = found.refusal(Requester("10.0.0.1", browser_asks=host), frozenset)
+    refusal = found.refusal(Requester("10.0.0.1", host_asked_by_page=host), frozenset)
     assert (refusal.status if refusal else 200) == status
 
 

@@ -118,5 +118,7 @@ def test_each_operation_needs_its_login(api, route):
     assert request.handlers, "no operation has this route"
     # Each row is also tried alone, so that none relies on the login of another.
     for known in (HANDLERS, *([handler] for handler in request.handlers)):
-        permitted = {name for name, client in CLIENTS.items() if is_permitted(api, replace(request, known=known), *client)}
+        permitted = {
+            name for name, client in CLIENTS.items() if is_permitted(api, replace(request, all_handlers=known), *client)
+        }
         assert permitted == PERMITTED[route]

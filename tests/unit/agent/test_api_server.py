@@ -19,7 +19,7 @@ import pytest
 
 from pgctl.agent.api import handler, routes
 from pgctl.agent.api.access import Requester
-from pgctl.agent.api.connection import SLOWEST
+from pgctl.agent.api.connection import CLIENT_TIMEOUT_S
 from pgctl.agent.shared.command_queue import MAX_WAITING, Command, Reply
 from pgctl.config.sections import Credentials, CtlSection, RestSection
 from pgctl.ha.types.view import View
@@ -188,7 +188,7 @@ def test_a_body_too_large_in_chunks_is_413(site: Site) -> None:
 def test_a_client_that_sends_slowly_is_told_and_closed(timed: Site) -> None:
     with timed.connect() as wire:
         wire.sendall(b"GET / HT")
-        timed.pass_time(SLOWEST)
+        timed.pass_time(CLIENT_TIMEOUT_S)
         assert status(drain(wire)) == 408
 
 
@@ -207,7 +207,7 @@ def test_a_client_that_drips_is_not_given_more_time(timed: Site) -> None:
         for piece in (b"GET /primary HTTP/1.1\r\n", b"Host: x\r\n", b"Acc"):
             assert not select.select([wire], [], [], 0)[0]
             wire.sendall(piece)
-            timed.pass_time(0.4 * SLOWEST)
+            timed.pass_time(0.4 * CLIENT_TIMEOUT_S)
         assert status(drain(wire)) == 408
 
 
@@ -219,7 +219,7 @@ def test_an_order_with_half_a_body_is_not_carried_out(timed: Site) -> None:
             assert status(wire.recv(100)) == 100
         ended.shutdown(socket.SHUT_WR)
         assert drain(ended) == b""
-        timed.pass_time(SLOWEST)
+        timed.pass_time(CLIENT_TIMEOUT_S)
         assert status(drain(stalled)) == 408
     assert timed.command_queue.empty
 
@@ -228,7 +228,7 @@ def test_an_order_may_take_longer_than_a_request(timed: Site) -> None:
     with timed.connect() as wire:
         wire.sendall(post("/reload"))
         order = timed.order()
-        timed.pass_time(SLOWEST + 1)
+        timed.pass_time(CLIENT_TIMEOUT_S + 1)
         assert not select.select([wire], [], [], 0)[0]
         order.reply(Reply(202, "reload scheduled"))
         assert status(drain(wire)) == 202
@@ -239,7 +239,7 @@ def test_a_client_that_does_not_take_its_reply_is_closed(timed: Site) -> None:
     with timed.connect() as wire:
         wire.sendall(b"GET /config HTTP/1.1\r\n\r\n")
         assert select.select([wire], [], [], PATIENCE)[0]
-        timed.pass_time(SLOWEST)
+        timed.pass_time(CLIENT_TIMEOUT_S)
         received = drain(wire)
         assert status(received) == 200 and len(received) < 20_000_000
 
@@ -254,7 +254,7 @@ def test_an_order_with_half_a_head_is_not_carried_out(site: Site) -> None:
 
 def test_a_client_that_says_nothing_is_closed(timed: Site) -> None:
     with timed.connect() as wire:
-        timed.pass_time(SLOWEST)
+        timed.pass_time(CLIENT_TIMEOUT_S)
         assert wire.recv(1) == b""
 
 

@@ -35,7 +35,7 @@ def after(*readings: ServerState, every: float = 10.0) -> AgentSnapshot:
 
 def passed(state: AgentSnapshot) -> set[str]:
     paths = ("/leader", "/primary", "/replica", "/read-only", "/health")
-    return {path for path in paths if health.healthy(path, {}, state, status.summary(state, NOW), NOW)}
+    return {path for path in paths if health.passes_check(path, {}, state, status.summary(state, NOW), NOW)}
 
 
 def found(check, state: AgentSnapshot) -> list[Finding]:

@@ -57,5 +57,7 @@ def test_the_key_the_status_and_the_health_checks_say_it(hangs: bool) -> None:
     assert key.replay_hangs == answer(view).replay_hangs == ("its replay hangs at 0/50" in "".join(key.problems)) == hangs
     snapshot = AgentSnapshot("test", view)
     report = api_status.summary(snapshot, view.now)
-    checks = [api_health.healthy(path, {}, snapshot, report, view.now) for path in ("/replica", "/read-only", "/health")]
+    checks = [
+        api_health.passes_check(path, {}, snapshot, report, view.now) for path in ("/replica", "/read-only", "/health")
+    ]
     assert checks == [not hangs, not hangs, True]

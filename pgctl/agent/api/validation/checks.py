@@ -22,6 +22,7 @@ from pgctl.rest.operations import Prewarm, Reinitialize, Restart
 
 
 def restart(change: ChangeRequest[Restart]) -> TimeLimit | None:
+    """Checks a restart. Returns the time limit of an immediate one, and None for a valid schedule. Raises Refused."""
     request = change.body
     settings = change.snapshot.view.settings
     if request.schedule is None:
@@ -33,10 +34,10 @@ def restart(change: ChangeRequest[Restart]) -> TimeLimit | None:
         raise Refused(500, "Can't schedule restart in the paused state")
     if json_values.lacks_zone(request.schedule):
         raise Refused(400, "Timezone information is mandatory for the scheduled restart")
-    at, _ = json_values.timestamp(request.schedule)
-    if at is None:
+    scheduled_at, _ = json_values.timestamp(request.schedule)
+    if scheduled_at is None:
         raise Refused(422, "Unable to parse scheduled timestamp. It should be in an unambiguous format, e.g. ISO 8601")
-    if at.timestamp() <= change.wall:
+    if scheduled_at.timestamp() <= change.wall:
         raise Refused(422, restarts.IN_THE_PAST)
     return None
 
@@ -50,8 +51,9 @@ def reinitialize(change: ChangeRequest[Reinitialize]) -> None:
 
 
 def switchover(change: ChangeRequest[FailoverRequest]) -> TimeLimit | None:
+    """Checks a switchover or failover. Returns the time limit of an immediate one, and None for a scheduled one."""
     if change.snapshot.decision is not None:  # before its first cycle is over, a new agent knows no cluster yet
-        cluster_of(change)
+        cluster_of(change)  # raises Refused if the DCS cannot be read
     if change.body.scheduled_at or change.body.schedule_error:
         return None
     limit = 2 * max(10.0, change.snapshot.view.settings.loop_wait)
@@ -64,7 +66,10 @@ def prewarm(change: ChangeRequest[Prewarm]) -> TimeLimit:
 
 
 def stop(change: ChangeRequest[DryRun]) -> Reply | None:
-    """Outside maintenance mode the agent would start the server again, or another member would take over."""
+    """Allows a stop only in maintenance mode.
+
+    Otherwise the agent would start the server again, or another member take over.
+    """
     view = change.snapshot.view
     if change.body.dry_run:
         return Reply(200, "it can be stopped in maintenance mode")
@@ -76,20 +81,20 @@ def stop(change: ChangeRequest[DryRun]) -> Reply | None:
 
 
 def promise(change: ChangeRequest[Document]) -> Reply | Ping:
-    """A leader that cannot reach the DCS asks for a promise; it is refused if it is known not to be the leader.
+    """Checks the request for a promise from a leader that cannot reach the DCS. Returns its ping, or a refusal.
 
-    A member that was started without the DCS does not know whether the mode is on. A promise is safe either way.
+    A member that was started without the DCS does not know whether failsafe mode is on. A promise is safe either way.
     """
     snapshot = change.snapshot
-    known = snapshot.cluster is not None
-    if known and not snapshot.view.settings.failsafe_mode:
+    has_read_dcs = snapshot.cluster is not None
+    if has_read_dcs and not snapshot.view.settings.failsafe_mode:
         return Reply(502, "failsafe_mode is disabled")
     if not snapshot.view.dcs_problem and snapshot.view.cluster is None:
         return Reply(503, "this member has not probed its server yet")
     ping = failsafe.read(change.body)
     if ping is None:
         raise Refused(400, "name, conn_url and api_url are required")
-    if not known and not ping.ttl:
+    if not has_read_dcs and not ping.ttl:
         return Reply(502, "this member has not read the DCS yet, and does not know for how long to promise")
     if api_status.role(snapshot, change.now) in (Role.PRIMARY, Role.PROMOTED):
         return Reply(500, "Running as a leader")

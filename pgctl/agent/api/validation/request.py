@@ -31,17 +31,22 @@ def judge(handlers: Handlers, change: ChangeRequest[bytes | None]) -> Reply | Ac
         handler, body = read(handlers, change.body)
         outcome = handler.check(change._replace(body=body)) if handler.check else None
     except Refused as refused:
-        return Reply(411, "Length Required") if change.body is None and refused.reply.status == 400 else refused.reply
+        lacks_needed_body = change.body is None and refused.reply.status == 400
+        return Reply(411, "Length Required") if lacks_needed_body else refused.reply
     except RequestRefused as error:
         return Reply.of_error(403, error)
     if isinstance(outcome, Reply | Ping):
         return outcome
-    usual = TimeLimit(handler.operation.within or change.snapshot.view.settings.ttl)  # no cycle takes a whole TTL
-    return AcceptedCommand(handler.operation, body, outcome or usual)
+    default_limit = TimeLimit(handler.operation.within or change.snapshot.view.settings.ttl)  # no cycle takes a whole TTL
+    return AcceptedCommand(handler.operation, body, outcome or default_limit)
 
 
 def read(handlers: Handlers, content: bytes | None) -> tuple[Handler[Any, Any], Any]:
-    """Returns the first handler whose verb the body has, and the request. Raises Refused."""
+    """Chooses the handler for a body, and returns it with the parsed request. Raises Refused.
+
+    Operations that share a method and a path are told apart by their *verb*, some fields of the body. The first match
+    counts.
+    """
     if handlers[0].operation.request is NO_BODY and not handlers[0].operation.verb:
         return handlers[0], None
     body = json_values.mapping(json_values.load((content or b"").decode(errors="replace").strip() or "{}"))
@@ -52,8 +57,9 @@ def read(handlers: Handlers, content: bytes | None) -> tuple[Handler[Any, Any], 
             operation = handler.operation
             if operation.is_meant_by(body):
                 return handler, None if operation.request is NO_BODY else bodies.read(operation.request, body)
-        name = next(iter(handlers[0].operation.verb))
-        raise ValueError(f"{name} should be one of {', '.join(str(each.operation.verb[name]) for each in handlers)}")
+        verb_field = next(iter(handlers[0].operation.verb))
+        choices = ", ".join(str(handler.operation.verb[verb_field]) for handler in handlers)
+        raise ValueError(f"{verb_field} should be one of {choices}")
     except ValueError as error:
         raise Refused(400, str(error)) from error
 
@@ -63,6 +69,8 @@ def cluster_of(change: ChangeRequest[Any]) -> Cluster:
     cluster = api_status.known_cluster(change.snapshot, change.now)
     if cluster is None:
         read_at = change.snapshot.cluster_read_at
-        old = "no reading yet" if read_at is None else f"the last reading is {show_duration(change.now - read_at)} old"
-        raise Refused(503, "the DCS cannot be read: " + (change.snapshot.view.dcs_problem or old))
+        reading_age = (
+            "no reading yet" if read_at is None else f"the last reading is {show_duration(change.now - read_at)} old"
+        )
+        raise Refused(503, "the DCS cannot be read: " + (change.snapshot.view.dcs_problem or reading_age))
     return cluster
