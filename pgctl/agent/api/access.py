@@ -85,7 +85,7 @@ class Requester:
 
     @property
     def description(self) -> str:
-        """Describes the client for the event history, by its address and the name in its access file or the one it claims."""
+        """Describes the client for the event history, by its address and its access file's name or its claimed name."""
         name = "".join(char for char in self.claimed_name if char.isascii() and char.isprintable()).strip()[:64]
         address = parse_address(self.address) or self.address
         if self.grant is not None:

@@ -382,7 +382,7 @@ class RequestHandler:
         return member_addresses(api_status.known_cluster(self._published_state.read(), self.clock.now()))
 
     def _max_positions_age(self, request: HttpRequest) -> float | None:
-        """Returns how many seconds old the WAL positions in the answer may be, or None if those of the last cycle will do."""
+        """Returns how many seconds old the answer's WAL positions may be, or None if the last cycle's will do."""
         if request.detailed or request.asks_members:
             return _POSITIONS_AGE_FOR_METRICS
         is_handover_near = request.endpoint == schema.STATUS and failover_requests.is_handover_near(

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from functools import partial
 
 from pgctl.agent.api import access, listener
-from pgctl.agent.api.connection import MAX_LARGE_BODIES, CLIENT_TIMEOUT_S, Connection
+from pgctl.agent.api.connection import CLIENT_TIMEOUT_S, MAX_LARGE_BODIES, Connection
 from pgctl.agent.api.handler import ApiOptions, RequestHandler
 from pgctl.agent.api.waits import Turns, Wait
 from pgctl.agent.api.wire import Wire
@@ -97,10 +97,8 @@ class RestServer:
         """
         previous = self.handler.options.section
         context = listener.context(section) if section.certfile else None
-        keeps_sockets = self._sockets and (section.listen_host, section.listen_port) == (
-            previous.listen_host,
-            previous.listen_port,
-        )
+        is_same_address = (section.listen_host, section.listen_port) == (previous.listen_host, previous.listen_port)
+        keeps_sockets = bool(self._sockets) and is_same_address
         sockets = self._sockets if keeps_sockets else listener.open_sockets(section)
         self._context = context
         if keeps_sockets:
@@ -145,7 +143,7 @@ class RestServer:
             self._wakeup.close()
 
     def _serve_events(self) -> None:
-        """Waits for epoll once, and then serves the ready sockets, the posted work, and the connections that have timed out."""
+        """Waits for epoll once, and then serves ready sockets, posted work, and connections that have timed out."""
         for descriptor, events in self._epoll.poll(max(0.0, self._next_deadline - self._clock.now())):
             if connection := self.connections.get(descriptor):
                 if connection.wait.events:

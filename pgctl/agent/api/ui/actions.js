@@ -1,4 +1,4 @@
-// Actions: what one would do comes before the question. Who may not request it gets the command to type.
+// The buttons and their dialog, which shows what an action would do before it asks. It also shows the command to type.
 
 const ACTIONS = {
   switchover: {
@@ -56,7 +56,7 @@ function clusterAction() {
 
 const dialog = document.querySelector("dialog")
 
-/** The question, with what is known of the action by now. */
+/** Opens the dialog that confirms an action, fills in its forecast, and sends the request if the user agrees. */
 async function question(kind, name) {
   const action = ACTIONS[kind], {scope, may} = known.overview
   const draw = (told, answer, ready) => {
@@ -84,7 +84,7 @@ async function question(kind, name) {
   }, {once: true})
 }
 
-/** What the action would do, and whether anything stands against it. */
+/** Asks the agent what an action would do. Returns the elements that say so, and whether the action is possible. */
 async function foretold(path) {
   try {
     const {document: found} = await ask(path)
@@ -99,7 +99,7 @@ async function foretold(path) {
   }
 }
 
-/** What became of it, in the words of the member. */
+/** Sends the request for an action, and returns the member's answer as a sentence. */
 async function send(method, path, body) {
   try {
     const options = {method, headers: {"Content-Type": "application/json"}, body: JSON.stringify(body)}

@@ -1,4 +1,4 @@
-// Asks this agent every two seconds.
+// Polls this agent for its overview every two seconds, keeps the answers in `known`, and has the page drawn again.
 
 const EVERY = 2000  // ms between two questions
 const PATIENCE = 5000  // ms for an answer
@@ -7,7 +7,7 @@ const PATIENCE = 5000  // ms for an answer
 const known = {
   overview: null, events: [],
   answered: 0, failures: 0, problem: "",
-  ahead: 0,  // ms: this browser's clock of the agent's
+  ahead: 0,  // ms by which this browser's clock is ahead of the agent's
 }
 
 const agent = location.origin + location.pathname.replace(/ui\/?$/, "")
@@ -37,7 +37,7 @@ async function look(round) {
     known.problem = error instanceof Refusal ? error.message : ""  // a browser's words for "no connection" are of no help
   }
   setTimeout(look, known.failures === 1 ? EVERY / 2 : EVERY, round + 1)
-  if (known.failures !== 1 || !known.answered) show()  // once is no silence: it is asked again first
+  if (known.failures !== 1 || !known.answered) show()  // a single failure is not shown, but retried first
 }
 
 // With the keyboard as with one click: the command that has the focus is selected.

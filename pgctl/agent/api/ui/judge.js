@@ -1,4 +1,4 @@
-// What to say first, and what else is wrong. All of it comes from the agent's overview.
+// Turns the agent's overview (`known.overview`, see ask.js) into the page's headline and its list of findings.
 
 /** {level, text, facts, command, on}: the answer to whether writes work. `on`: the host to type the command at. */
 function verdict() {
@@ -33,7 +33,7 @@ function leading() {
   return since ? `${leader} has been the leader since ${clock(change.at)}, for ${span(ago(change.at))}.` : `${leader} is the leader.`
 }
 
-/** Who could, and why the others could not. */
+/** Says which standbys could take over from the leader, and why the others could not. */
 function takeover() {
   const {leads, writes, pause, store_read: read, takeover: found, own, name, verdict: {failover}} = known.overview
   if (!found) return ""
@@ -53,7 +53,7 @@ function takeover() {
 
 const worst = () => ({healthy: "good", degraded: "warn"})[known.overview.verdict.level] ?? "bad"
 
-/** Such as the backups. A switchover has its own place below these, and etcd has one below the members. */
+/** Returns the verdict's lines on subjects such as backups. A switchover and the DCS are shown elsewhere on the page. */
 const subjects = () => Object.entries(known.overview.verdict.lines)
   .filter(([label]) => !["etcd", "DCS", "Scheduled", "Under way"].includes(label)).map(([label, text]) => sentence(`${label}: ${text}`))
 
@@ -66,7 +66,7 @@ function switchover() {
   return {text: sentence(`${scheduled} is scheduled`), facts: ["To cancel it:"], command: command("flush", scope, "switchover")}
 }
 
-/** What else is wrong, the worst first. */
+/** Returns the findings to list below the headline, the worst first. */
 function findings() {
   if (known.failures) return []
   const {name, unit = "pgctl-agent", verdict, own} = known.overview

@@ -1,6 +1,6 @@
-// The page itself, made again after each answer.
+// Draws the page from `known` (see ask.js), again after each answer of the agent.
 
-const LEAST_TOP = 16 * 1024 * 1024  // bytes: a line that stays below one WAL segment stays low
+const LEAST_TOP = 16 * 1024 * 1024  // bytes: the lag chart's scale reaches at least one WAL segment, so a small lag looks small
 const SPAN = 600  // seconds
 const MOST_EVENTS = 12
 const MOST_IN_A_ROW = 4  // events of one kind whose sentences are shown
@@ -8,7 +8,7 @@ const MOST_IN_A_ROW = 4  // events of one kind whose sentences are shown
 const HEADINGS = {recorded: "first seen", lead: "leader lock", unfulfilled: "not carried out", gone: "left", pause: "paused", resume: "resumed"}
 const CHANGES = ["recorded", "bootstrap", "switchover", "failover", "promotion", "lead"]  // of the leader
 
-/** An element with its attributes and children. Text is only ever text. */
+/** Returns an element with its attributes and children. Text is never parsed as HTML, and falsy children are left out. */
 function make(name, attributes, ...children) {
   const drawn = name === "svg" || name === "path"
   const made = drawn ? document.createElementNS("http://www.w3.org/2000/svg", name) : document.createElement(name)
@@ -28,7 +28,7 @@ function renew(old, wanted) {
   children.forEach((child, place) => old.childNodes[place] ? renew(old.childNodes[place], child) : old.append(child))
 }
 
-/** Told apart by their shapes, too. */
+/** The icon of each level. They differ in shape, and not only in colour. */
 const SHAPES = {
   good: "M8 0a8 8 0 1 0 0 16A8 8 0 0 0 8 0ZM6.9 11.9 3.2 8.2l1.3-1.3 2.4 2.4 4.7-4.7 1.3 1.3Z",
   warn: "M8 .6 16 15H0ZM7.1 5.6v4.8h1.8V5.6ZM7.1 11.6v1.8h1.8v-1.8Z",
@@ -77,7 +77,7 @@ function details({facts = [], command, on, remedy = "", cause = ""}) {
   return [...quoted, ...facts.filter(Boolean).map(prose), fix, typed]
 }
 
-/** However long it is ago. */
+/** Returns a paragraph about the last change of leader, however long ago that was. */
 function lastChange() {
   const change = known.overview?.last_change
   if (!change) return null
@@ -87,7 +87,7 @@ function lastChange() {
 
 // --- members ---
 
-/** With its roles written out: a table that is laid out as a grid, as on a phone, would lose them. */
+/** Returns a table with explicit ARIA roles, which it would lose when it is laid out as a grid, as on a phone. */
 function table(name, title, headings, rows, action) {
   const heads = headings.map(([text, kind]) => make("th", {scope: "col", role: "columnheader", class: kind}, text))
   return make("section", {}, make("div", {class: "title"}, make("h2", {id: name}, title), action),
@@ -110,7 +110,7 @@ function memberTable() {
   return table("members", "Members", headings, members.map(each => memberRow(each, most)), clusterAction())
 }
 
-/** Where etcd runs on the cluster's own hosts: which may fail. */
+/** Returns a paragraph about etcd's members, if etcd runs on the cluster's own hosts. */
 function store() {
   const {text} = known.overview?.votes ?? {}
   return text ? make("p", {class: "quiet"}, text) : null
@@ -179,7 +179,7 @@ function chart(past, most) {
     make("path", {d: lines.map(path).join("")})), highest(1) > 0 && make("small", {}, label)]
 }
 
-/** Pieces between which nothing is known. */
+/** Splits the points of a chart into separate lines wherever the lag is unknown. */
 function unbroken(points) {
   const lines = [[]]
   for (const point of points) {
@@ -196,7 +196,7 @@ function eventTable() {
   return rows.length > 0 && table("events", "What happened", [["What"], ["When"], ["Details"]], rows)
 }
 
-/** What happened again and again, with no change of the leader between, is one line. */
+/** Groups consecutive events of one kind, so that they take one row. Changes of leader are never grouped. */
 function grouped(events) {
   const groups = []
   for (const event of events) {

@@ -1,5 +1,6 @@
 // Numbers, times and names as people read them. Times are UTC, as `pgctl history --events` has them.
 
+/** Formats a number with one decimal if it is below 10 and not whole, and else with none. */
 const short = number => number.toFixed(number < 10 && !Number.isInteger(+number.toFixed(1)) ? 1 : 0)
 
 function bytes(size) {
@@ -17,7 +18,7 @@ function span(seconds) {
 /** Seconds since then, by the agent's clock. */
 const ago = time => Math.max(0, Math.round((Date.now() - known.ahead - Date.parse(time)) / 1000))
 
-/** The time alone for what is not a day old. */
+/** Formats a time in UTC. The date is included only if the time is at least a day ago. */
 function clock(time) {
   const written = new Date(Date.parse(time)).toISOString()
   return `${ago(time) < 86400 ? written.slice(11, 19) : written.slice(0, 19).replace("T", " ")} UTC`
@@ -29,7 +30,7 @@ function list(names, last) {
 
 const sentence = text => text && `${text[0].toUpperCase()}${text.slice(1)}${/[.!?]$/.test(text) ? "" : "."}`
 
-/** As a shell takes it, whatever the names are. */
+/** Returns a pgctl command line, with each word quoted for a shell if it needs that. */
 function command(...words) {
   const quoted = words.map(word => /^[\w.,:@%+=/-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`)
   return ["pgctl", ...quoted].join(" ")
