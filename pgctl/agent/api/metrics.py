@@ -164,7 +164,8 @@ def _backup_samples(snapshot: AgentSnapshot) -> list[Sample]:
                float(first_repository.restorable[1])),
         Sample("pgctl_restore_test_timestamp_seconds", "End of the last restore test if it passed, epoch seconds",
                float(passed_test.ended if passed_test else 0)),
-        Sample("pgctl_restore_test_duration_seconds", "How long that test took", float(passed_test.duration if passed_test else 0)),
+        Sample("pgctl_restore_test_duration_seconds", "How long that test took",
+               float(passed_test.duration if passed_test else 0)),
     ]  # fmt: skip
 
 
