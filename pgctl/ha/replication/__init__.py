@@ -1,5 +1,8 @@
 """This package judges the data of this member, and chooses the server that a standby follows or is cloned from.
 
+A standby's *upstream* is the server that it streams from. Data have *diverged* if they have WAL that the upstream's
+timeline history lacks, so that only pg_rewind or a new clone lets them follow again.
+
 Nothing here does I/O. A module's `observe` returns what it remembers for the next cycle (`ha.update_memory`).
 
 - `upstreams` chooses the server to follow, to clone or to rewind from, and makes the server's configuration.

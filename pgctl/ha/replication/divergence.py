@@ -1,33 +1,29 @@
 """This module decides whether the local data have diverged: whether they have WAL that the upstream's history lacks.
 
-`model.wal.timelines` says how branches are compared.
+The *fork* is the LSN at which the upstream's history leaves the local timeline. Data can follow the upstream if their WAL
+ends at the fork or before. `model.wal.timelines` makes that comparison. Some divergence does not show in timelines and
+LSNs, as after pg_resetwal. The agent detects that when it reads the history, and notes it in `TimelineHistory.parted`.
 """
 
 from pgctl.ha.types.view import View
-from pgctl.model.server.server_state import UNKNOWN_END, ControlData, Phase
+from pgctl.model.server.server_state import UNKNOWN_END, ControlData, Phase, ServerState
 from pgctl.model.wal import timelines
 from pgctl.model.wal.lsns import Lsn
-from pgctl.model.wal.timelines import Parting
+from pgctl.model.wal.timelines import Parting, TimelineHistory
 
-_WAS_PRIMARY = ("shut down", "shutting down", "in production", "in crash recovery")
+_CONTROL_STATES_OF_PRIMARY = ("shut down", "shutting down", "in production", "in crash recovery")
 AFTER_RESET = "pg_resetwal was run on the primary's data, so this member may have commits that the primary has lost"
 
 
 def was_primary(control: ControlData | None) -> bool:
     """Returns whether pg_control shows that the server last ran as a primary."""
-    return control is not None and control.state in _WAS_PRIMARY
+    return control is not None and control.state in _CONTROL_STATES_OF_PRIMARY
 
 
 def has_diverged(view: View) -> bool | None:
     """Returns whether the local data cannot follow the upstream, or None until both sides' positions are known.
 
-    A crashed primary whose WAL ends before the fork can follow, and must not be rewound. pg_rewind would first run crash
-    recovery. That writes WAL which the leader lacks, and writes it before the fork, where pg_rewind does not look.
-
-    If the end of a crashed primary's WAL is unknown, and its timeline is not the leader's, it counts as diverged without
-    proof (`is_unproven`).
-
-    A stopped standby will replay all WAL that it has, so the end of its WAL counts as well as its minimum recovery point.
+    A running standby is judged by what it has replayed, and any other server by its files.
     """
     history = view.upstream_history
     server = view.server
@@ -39,9 +35,22 @@ def has_diverged(view: View) -> bool | None:
         if server.timeline is None or server.replay_lsn is None:
             return None
         return not timelines.can_follow(history, server.timeline, server.replay_lsn)
-    control = server.control
-    if control is None:
+    if server.control is None:
         return None
+    return _have_files_diverged(server, server.control, history)
+
+
+def _have_files_diverged(server: ServerState, control: ControlData, history: TimelineHistory) -> bool:
+    """Returns whether pg_control and the end of the local WAL show that the data cannot follow the upstream's `history`.
+
+    A crashed primary whose WAL ends before the fork can follow, and must not be rewound. pg_rewind would first run crash
+    recovery. That writes WAL which the leader lacks, and writes it before the fork, where pg_rewind does not look.
+
+    If the end of a crashed primary's WAL is unknown, and its timeline is not the leader's, it counts as diverged without
+    proof (`is_unproven`).
+
+    A stopped standby will replay all WAL that it has, so the end of its WAL counts as well as its minimum recovery point.
+    """
     if control.state == "shut down":
         # The checkpoint record starts at checkpoint_lsn and ends beyond it.
         after_checkpoint = Lsn(control.checkpoint_lsn + 1)
@@ -73,7 +82,7 @@ def is_unproven(view: View) -> bool:
 def is_undetectable_by_rewind(view: View) -> bool:
     """Returns whether pg_rewind would miss the divergence, so that only a reinitialization helps.
 
-    pg_rewind then takes both histories for the same one.
+    pg_rewind finds the fork from the timeline histories alone, and here they look alike although the data differ.
     """
     return view.upstream_history is not None and view.upstream_history.parted in (Parting.UNSEEN, Parting.HALF_REWOUND)
 
@@ -89,13 +98,17 @@ def upstream_was_reset(view: View) -> bool:
 
 
 def is_held_back(view: View) -> bool:
-    """Returns whether the data here must get no WAL. That lasts until an upstream answers that was not reset."""
+    """Returns whether this standby must receive no WAL, because pg_resetwal was run on its upstream.
+
+    While the upstream's history is unknown, the last answer stands. Only an upstream that was not reset ends the state.
+    """
     return view.server.held_back if view.upstream_history is None else upstream_was_reset(view)
 
 
 def may_have_diverged_wal(view: View) -> bool:
-    """Returns whether the data may have WAL that the leader's history lacks. This is asked before they are replaced.
+    """Returns whether the data may have WAL that the leader's history lacks, and so must not simply be deleted.
 
+    If the comparison is not possible yet, a present or former primary is assumed to have such WAL.
     Half rewound data do not count, because nothing can be recovered from them.
     """
     if is_half_rewound(view):

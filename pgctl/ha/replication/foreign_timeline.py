@@ -1,11 +1,16 @@
 """This module detects, from the DCS alone, that a standby is on a timeline which is not part of the cluster's history.
 
-A standby that was promoted by hand, or that once followed a history in the archive, has rows that the cluster never had.
-While there is a leader, its own history decides (`replication.divergence`). Without a leader, such a member counts as no
-part of the cluster: it does not take over, and no other member waits for it. A member that streamed its present timeline
-from the last leader has that leader's data, whatever `/history` says by then. A server that accepts writes already is
-another matter: if no other member is the leader, the person who promoted it meant it to be the primary, and then `/history`
-follows it.
+Such a timeline is called *foreign*. A standby gets onto one if it was promoted by hand, or once followed a history file in
+the archive. It then has rows that the cluster never had.
+
+While there is a leader, the leader's timeline history decides (`replication.divergence`). Without a leader, a member on a
+foreign timeline does not take over, and no other member waits for it. There are two exceptions:
+
+- A member that streamed its present timeline from the last leader has that leader's data, whatever `/history` says by then.
+- A server that accepts writes already is not judged here. If no other member is the leader, the person who promoted it
+  meant it to be the primary, and its timeline is added to `/history`.
+
+A *timeline claim* is the record in the DCS by which a member reserves the number of the next timeline before its promotion.
 
 There are two known limits:
 
@@ -23,6 +28,7 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model.members.member import Role
 from pgctl.model.server.server_state import Phase
 from pgctl.model.wal import lsns, timelines
+from pgctl.model.wal.timelines import TimelineHistory
 
 
 class ForeignTimeline(NamedTuple):
@@ -57,25 +63,31 @@ def evidence(view: View) -> str | None:
     server = view.server
     if not was_read(view) or view.cluster.leader is not None:
         return None
-    own_keys = (
-        each
-        for each in view.recall(Vacancy).known_members
-        if each.name == view.me and each.timeline in (None, server.timeline)
-    )
-    streamed_from_last_leader = any(each.replication_state == "streaming" for each in own_keys)
-    if streamed_from_last_leader or server.phase is not Phase.STANDBY or _timelines_come_from_remote(view):
+    if _streamed_from_last_leader(view) or server.phase is not Phase.STANDBY or _timelines_come_from_remote(view):
         return None
     if _no_leader_opened_timeline(view):
         return f"is on timeline {server.timeline}, which this cluster never had"
-    known = upstreams.known_timelines(view)
-    if known is None or server.history is None or timelines.agree(server.history, known.history):
+    cluster_timelines = upstreams.known_timelines(view)
+    if cluster_timelines is None or server.history is None or timelines.agree(server.history, cluster_timelines.history):
         return None
-    cluster_switch_points = {switch.timeline: switch.lsn for switch in known.history.switches}
-    differing = next(
-        switch for switch in server.history.switches if cluster_switch_points.get(switch.timeline, switch.lsn) != switch.lsn
+    return _describe_first_difference(server.history, cluster_timelines.history)
+
+
+def _streamed_from_last_leader(view: View) -> bool:
+    """Returns whether this member's key showed it streaming on its present timeline while there last was a leader."""
+    own_keys = (member for member in view.recall(Vacancy).known_members if member.name == view.me)
+    return any(key.timeline in (None, view.server.timeline) and key.replication_state == "streaming" for key in own_keys)
+
+
+def _describe_first_difference(local_history: TimelineHistory, cluster_history: TimelineHistory) -> str:
+    """Describes the first timeline that the two histories leave at different LSNs. There must be one."""
+    cluster_switch_lsns = {switch.timeline: switch.lsn for switch in cluster_history.switches}
+    local_switch = next(
+        switch for switch in local_history.switches if cluster_switch_lsns.get(switch.timeline, switch.lsn) != switch.lsn
     )
-    places = f"at {lsns.show(differing.lsn)}, and the cluster at {lsns.show(cluster_switch_points[differing.timeline])}"
-    return f"left timeline {differing.timeline} {places}"
+    cluster_lsn = cluster_switch_lsns[local_switch.timeline]
+    both_lsns = f"at {lsns.show(local_switch.lsn)}, and the cluster at {lsns.show(cluster_lsn)}"
+    return f"left timeline {local_switch.timeline} {both_lsns}"
 
 
 def _timelines_come_from_remote(view: View) -> bool:
@@ -91,13 +103,12 @@ def _timelines_come_from_remote(view: View) -> bool:
 def _no_leader_opened_timeline(view: ReadView) -> bool:
     """Returns whether it is certain that no leader of this cluster has opened the local timeline."""
     timeline = view.server.timeline or 0
-    known = upstreams.known_timelines(view)
-    newest = known.newest if known else upstreams.newest_timeline_by_claim(view)
+    cluster_timelines = upstreams.known_timelines(view)
+    newest = cluster_timelines.newest if cluster_timelines else upstreams.newest_timeline_by_claim(view)
     if newest is None or is_from_own_promotion(view, timeline):
         return False
-    was_skipped_by_claim = (
-        view.recall(ForeignTimeline).timeline == timeline and view.cluster.history.timeline < timeline < newest
-    )
+    was_foreign_before = view.recall(ForeignTimeline).timeline == timeline
+    was_skipped_by_claim = was_foreign_before and view.cluster.history.timeline < timeline < newest
     return timeline > newest or was_skipped_by_claim
 
 
@@ -109,4 +120,5 @@ def is_from_own_promotion(view: ReadView, timeline: int | None) -> bool:
     claim = view.cluster.timeline_claim
     history = view.server.history
     has_unrecorded_claim = claim.member == view.me and view.cluster.history.timeline < claim.timeline <= (timeline or 0)
-    return has_unrecorded_claim and (history is None or all(switch.timeline < claim.timeline for switch in history.switches))
+    had_no_later_promotion = history is None or all(switch.timeline < claim.timeline for switch in history.switches)
+    return has_unrecorded_claim and had_no_later_promotion

@@ -1,11 +1,11 @@
 """This module finds the newest copy of the cluster's settings after the DCS has lost them.
 
-Each member keeps a copy beside its data, and the first leader gives its own to an empty DCS. That may be a member that was
-down when the settings were changed last. So the leader says how old its copy is, and a member that comes back with a newer
-one writes that in its place.
+Each member keeps a copy of `/config` beside its data, and the first leader writes its copy into an empty DCS. That leader
+may have been down when the settings were last changed. So it publishes in its member key when its copy was written, and a
+member that comes back with a newer copy writes that to `/config`.
 
-The clocks of two hosts are compared, so there is a margin. The leader names the revision of its copy, and the comparison
-ends once the settings change.
+The two times come from different hosts, so a copy counts as newer only beyond MAX_CLOCK_SKEW. The leader also publishes the
+revision of `/config` that its copy equals. Once `/config` has another revision, no member's copy replaces it.
 """
 
 from collections.abc import Mapping
@@ -41,5 +41,5 @@ def newer_settings(view: ReadView) -> Mapping[str, object] | None:
     revision, leaders_copy_written_at = leader.settings_copy
     if revision != cluster.revision("config") or server.kept_settings_at <= leaders_copy_written_at + MAX_CLOCK_SKEW:
         return None
-    wanted = config_owners.permitted_document(cluster.config, server.kept_settings, Change.RECONCILIATION)
-    return None if wanted == cluster.config else wanted
+    new_config = config_owners.permitted_document(cluster.config, server.kept_settings, Change.RECONCILIATION)
+    return None if new_config == cluster.config else new_config

@@ -12,11 +12,11 @@ decides as if the DCS had it:
 - A leader key that names another member is from the snapshot, and its holder releases it.
 - The promoted member may still believe in its lease, so the others wait for that lease to end (`vacancy`).
 
-If a leader stays all the same, it was started on the old data while no member that knew better answered. The cluster then
-continues with it, and the later data is set aside, never rewound.
+Another member may remain the leader nevertheless, if its server was started on the old data while no member that knew of
+the promotion answered. The cluster then continues with that leader, and the later data is set aside, never rewound.
 
-Nothing is written back here. The next leader writes all of these keys as it always does, and its claim ends this state. A
-DCS without `/status` has lost all keys, which is another situation (`ha.emptied_dcs`).
+Nothing is written back here. The next leader writes all of these keys as it always does, and its timeline claim ends this
+state. A DCS without `/status` has lost all keys, which is another situation (`ha.emptied_dcs`).
 """
 
 from dataclasses import replace
@@ -53,16 +53,17 @@ def promotion_to_record(view: ReadView) -> History | None:
     if remote_primary.standby_cluster(view) is not None:
         return History() if view.server.last_promotion.known else None
     own_history = view.server.history if view.server.phase is Phase.PRIMARY else None
-    if (
-        own_history is not None
-        and history.timeline < own_history.timeline
-        and view.cluster.timeline_claim == (own_history.timeline, view.me)
-    ):
+    if own_history is not None and _is_claimed_and_unrecorded(view, own_history.timeline):
         # This member already accepts writes, and may never read its own promotion back from `/history`.
         history = updated_history(history, own_history, view.me, "")
     names_own_timeline = bool(history.lines and history.lines[-1].leader) and history.timeline == view.server.timeline
     is_reliable = not view.lost_promotion and view.cluster.upgrade.step != Step.UPGRADED
-    return History(history.lines[-1:], True) if names_own_timeline and is_reliable else None
+    return History(history.lines[-1:], known=True) if names_own_timeline and is_reliable else None
+
+
+def _is_claimed_and_unrecorded(view: ReadView, timeline: int) -> bool:
+    """Returns whether this member has claimed `timeline` for its promotion, and `/history` does not show it yet."""
+    return view.cluster.history.timeline < timeline and view.cluster.timeline_claim == (timeline, view.me)
 
 
 def with_lost_promotion(view: View) -> View:
@@ -74,20 +75,10 @@ def with_lost_promotion(view: View) -> View:
         return view
     cluster = view.cluster
     server = view.server
-    if (
-        not cluster.status.optime
-        or cluster.upgrade.step == Step.UPGRADED
-        or remote_primary.standby_cluster(view) is not None
-    ):
+    dcs_is_empty = not cluster.status.optime
+    if dcs_is_empty or cluster.upgrade.step == Step.UPGRADED or remote_primary.standby_cluster(view) is not None:
         return view
-    records = [
-        (server.system_identifier, server.last_promotion),
-        *((each.identifier, each.last_promotion) for each in view.peers or ()),
-    ]
-    records_of_this_cluster = (
-        history for identifier, history in records if not data_assessment.is_foreign(cluster, identifier)
-    )
-    latest = max(records_of_this_cluster, key=lambda history: history.timeline, default=History())
+    latest = _latest_recorded_promotion(view)
     holds_lock_and_runs = view.leads and view.lease.held and server.phase in (Phase.PRIMARY, Phase.STANDBY)
     timeline_in_dcs = max(cluster.history.timeline, cluster.timeline_claim.timeline, 1)
     if latest.timeline <= timeline_in_dcs or (holds_lock_and_runs and server.phase is Phase.PRIMARY):
@@ -98,12 +89,20 @@ def with_lost_promotion(view: View) -> View:
     return replace(view, cluster=cluster, lost_promotion=promoted_member)
 
 
+def _latest_recorded_promotion(view: ReadView) -> History:
+    """Returns the latest promotion of this cluster that this member, or one that has answered, keeps beside its data."""
+    records = [(view.server.system_identifier, view.server.last_promotion)]
+    records += [(peer.identifier, peer.last_promotion) for peer in view.peers or ()]
+    promotions = (promotion for identifier, promotion in records if not data_assessment.is_foreign(view.cluster, identifier))
+    return max(promotions, key=lambda promotion: promotion.timeline, default=History())
+
+
 def describe(view: View) -> str | None:
     """Returns a sentence that says which promotion the DCS has lost, or None if it has lost none."""
     if not view.lost_promotion or not was_read(view):
         return None
-    lost = f"the promotion of {view.lost_promotion} to timeline {view.cluster.history.timeline}"
-    return f"the DCS has lost {lost}, as after a restore from a snapshot"
+    promotion = f"the promotion of {view.lost_promotion} to timeline {view.cluster.history.timeline}"
+    return f"the DCS has lost {promotion}, as after a restore from a snapshot"
 
 
 def holds_outdated_lock(view: View) -> bool:

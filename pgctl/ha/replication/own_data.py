@@ -1,7 +1,9 @@
 """This module assesses this member's own data: whether it is current, stale, diverged, restored or of another cluster.
 
-It begins with what every member could work out (`model.failover.data_assessment`), and adds what only this one knows: its
-files, its upstream's timeline history, and whether it lacks WAL that it wrote as the primary.
+The assessment begins with what any member could conclude from the DCS and this member's status
+(`model.failover.data_assessment`). It adds what only this member knows: its files, its upstream's timeline history, and
+whether it lacks WAL that it wrote as the primary. A primary loses such WAL if its host is restored from a snapshot, or if
+its disk drops the last writes.
 """
 
 from pgctl.ha.derived import derived
@@ -39,14 +41,24 @@ def _assess(view: ReadView) -> Assessment:
         return assessed
     if view.server.to_recover:
         return assessed._replace(state=DataState.RESTORED, evidence=f"has a backup to recover to {view.server.to_recover}")
-    end = wal_end(view)
-    if end is not None and _was_promoted_last(view) and end < (known_end := _known_end_of_primary_wal(view, end)):
-        ends = f"its WAL ends at {lsns.show(end.lsn)} on timeline {end.timeline}"
-        before = f"and went to {lsns.show(known_end.lsn)} on timeline {known_end.timeline} before"
-        return assessed._replace(state=DataState.STALE, evidence=f"has stale data: {ends}, {before}")
+    if stale_evidence := _evidence_of_lost_wal(view):
+        return assessed._replace(state=DataState.STALE, evidence=stale_evidence)
     if may_have_lost_wal(view):
         return assessed._replace(state=DataState.UNKNOWN, evidence="was the last primary, and may have lost WAL since")
     return assessed
+
+
+def _evidence_of_lost_wal(view: ReadView) -> str | None:
+    """Returns the evidence that this member was the last primary and has less WAL than it wrote, or None."""
+    local_end = wal_end(view)
+    if local_end is None or not _was_promoted_last(view):
+        return None
+    known_end = _known_end_of_primary_wal(view, local_end)
+    if local_end >= known_end:
+        return None
+    ends = f"its WAL ends at {lsns.show(local_end.lsn)} on timeline {local_end.timeline}"
+    before = f"and went to {lsns.show(known_end.lsn)} on timeline {known_end.timeline} before"
+    return f"has stale data: {ends}, {before}"
 
 
 def status(view: View) -> PeerStatus:
@@ -54,9 +66,8 @@ def status(view: View) -> PeerStatus:
     server = view.server
     leaderless = view.cluster is not None and view.cluster.leader is None
     # A server that has just started shows only what it has replayed. It asks for a stream when it has replayed all.
-    has_replayed_all = (
-        server.phase is Phase.STANDBY and not server.problem and (server.awaits_wal or server.receive_lsn is not None)
-    )
+    has_asked_for_wal = server.awaits_wal or server.receive_lsn is not None
+    has_replayed_all = server.phase is Phase.STANDBY and not server.problem and has_asked_for_wal
     return PeerStatus(
         view.me,
         reachable=server.lsn is not None,
@@ -88,10 +99,10 @@ def has_lost_own_wal(view: View) -> bool:
 def may_have_lost_wal(view: ReadView) -> bool:
     """Returns whether this member was the last primary, and this agent has not yet seen its server work.
 
-    It works when it runs as a primary, or streams from a leader.
+    A server works if it runs as a primary, or streams from a leader.
 
-    The host may have been put back to a snapshot, or its disk may have lost the last writes. The position in the DCS does
-    not show that for certain, as it is up to a loop_wait old. Only the other members know more.
+    Until then the host may have been restored from a snapshot, or its disk may have lost the last writes. The position in
+    the DCS does not show that for certain, as it is up to a loop_wait old. Only the other members know more.
     """
     progress = view.recall(Progress)
     was_seen_working = progress.seen_primary or progress.streamed_at is not None
@@ -104,7 +115,7 @@ def needs_new_timeline(view: ReadView) -> bool:
     If this server continued its timeline, the two would have different WAL at the same positions. Neither PostgreSQL nor
     pg_rewind detects that.
     """
-    answered = {view.me, *(peer.name for peer in view.peers or () if peer.position and not peer.outdated)}
+    answered = {peer.name for peer in view.peers or () if peer.position and not peer.outdated} | {view.me}
     some_did_not_answer = any(
         member.name not in answered and member.role != Role.UNINITIALIZED for member in view.cluster.members
     )
@@ -117,10 +128,12 @@ def peer_may_be_ahead(view: ReadView) -> bool:
 
     The last record may have been written only in part, so a member with no more WAL than this one is no better.
     """
-    end = wal_end(view)
-    if view.server.phase is not Phase.DOWN or end is None or end.lsn >= _known_end_of_primary_wal(view, end).lsn:
+    local_end = wal_end(view)
+    if view.server.phase is not Phase.DOWN or local_end is None:
         return False
-    return view.peers is None or any(peer.reachable and peer.position > end.lsn for peer in view.peers)
+    if local_end.lsn >= _known_end_of_primary_wal(view, local_end).lsn:
+        return False
+    return view.peers is None or any(peer.reachable and peer.position > local_end.lsn for peer in view.peers)
 
 
 def wal_end(view: View) -> WalEnd | None:
@@ -128,17 +141,25 @@ def wal_end(view: View) -> WalEnd | None:
     server = view.server
     if server.phase is Phase.STANDBY and server.timeline is not None and server.lsn is not None:
         return WalEnd(server.timeline, server.lsn)
-    return None if server.phase is not Phase.DOWN or server.wal_end == UNKNOWN_END else server.wal_end
+    if server.phase is Phase.DOWN and server.wal_end != UNKNOWN_END:
+        return server.wal_end
+    return None
 
 
 def _was_promoted_last(view: ReadView) -> bool:
     """Returns whether this member is the cluster's most recent primary."""
+    return view.me == _last_recorded_primary(view) or bool(_unrecorded_timeline(view))
+
+
+def _last_recorded_primary(view: ReadView) -> str | None:
+    """Returns the member that `/history` shows as promoted last, or else the cluster's original primary, or None."""
     cluster = view.cluster
-    promotions = cluster.history.lines
+    if cluster.history.lines:
+        return cluster.history.lines[-1].leader
     # Until the first promotion, only one member has ever been a primary.
-    original_primary = view.me if divergence.was_primary(view.server.control) else None
-    last_primary = promotions[-1].leader if promotions else cluster.leader_name or cluster.sync.leader or original_primary
-    return view.me == last_primary or bool(_unrecorded_timeline(view))
+    if leader := cluster.leader_name or cluster.sync.leader:
+        return leader
+    return view.me if divergence.was_primary(view.server.control) else None
 
 
 def _unrecorded_timeline(view: ReadView) -> int:
@@ -147,24 +168,25 @@ def _unrecorded_timeline(view: ReadView) -> int:
     A new primary accepts writes before its agent writes `/history` and `/status`.
     """
     claim = view.cluster.timeline_claim
-    end = wal_end(view)
-    if end is not None and foreign_timeline.is_from_own_promotion(view, end.timeline):
-        return end.timeline
+    local_end = wal_end(view)
+    if local_end is not None and foreign_timeline.is_from_own_promotion(view, local_end.timeline):
+        return local_end.timeline
     # The local data may be from before the promotion. Then only a member's key shows that the timeline was opened.
     has_unrecorded_claim = claim.member == view.me and claim.timeline > view.cluster.history.timeline
-    was_opened = has_unrecorded_claim and any(each.timeline == claim.timeline for each in view.cluster.members)
+    was_opened = has_unrecorded_claim and any(member.timeline == claim.timeline for member in view.cluster.members)
     return claim.timeline if was_opened else 0
 
 
-def _known_end_of_primary_wal(view: ReadView, own_end: WalEnd) -> WalEnd:
+def _known_end_of_primary_wal(view: ReadView, local_end: WalEnd) -> WalEnd:
     """Returns how far the last primary's WAL is known to have gone, from the DCS and from the standbys on its timeline."""
     peers = (view.peers or ()) if may_have_lost_wal(view) else ()
     standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
     unrecorded_timeline = _unrecorded_timeline(view)
     # Until the new timeline is recorded, the position in `/status` is the former leader's.
     lsn_in_dcs = Lsn(0) if unrecorded_timeline else view.cluster.status.optime
-    timeline = unrecorded_timeline or own_end.timeline
-    lsn = max([lsn_in_dcs, *(peer.position for peer in standbys if peer.timeline == timeline)])
-    if own_end.lsn < lsn < (view.server.next_record_end or 0):
-        lsn = own_end.lsn  # the position lies inside the next record, so no complete record is missing
-    return WalEnd(max(own_end.timeline, view.cluster.history.timeline, unrecorded_timeline), lsn)
+    timeline = unrecorded_timeline or local_end.timeline
+    standby_lsns = [peer.position for peer in standbys if peer.timeline == timeline]
+    lsn = max([lsn_in_dcs, *standby_lsns])
+    if local_end.lsn < lsn < (view.server.next_record_end or 0):
+        lsn = local_end.lsn  # the position lies inside the next record, so no complete record is missing
+    return WalEnd(max(local_end.timeline, view.cluster.history.timeline, unrecorded_timeline), lsn)

@@ -12,6 +12,7 @@ class Progress(NamedTuple):
     """Remembers when the server was seen in each state. A field that ends in `since` is None outside its state."""
 
     lsn: int | None = None
+    """The server's WAL position at the last probe."""
     wal_grew_at: Instant | None = None
     """When a probe last found that the WAL position had advanced."""
     streamed_at: Instant | None = None
@@ -21,25 +22,25 @@ class Progress(NamedTuple):
     stalled_since: Instant | None = None
     """This standby does not stream, and its WAL position does not advance."""
     ending_since: Instant | None = None
-    """The server is stopping, or must not run on: it has lost its data directory, or hangs and may be a deposed primary."""
+    """The server is stopping, or must be stopped: it has lost its data directory, or hangs and may be a deposed primary."""
     remote_lost_since: Instant | None = None
     """This standby leader gets no stream from the remote primary."""
 
 
 def observe(view: View) -> Progress:
-    last = view.recall(Progress)
+    previous = view.recall(Progress)
     server = view.server
-    wal_grew = server.lsn is not None and last.lsn is not None and server.lsn > last.lsn
+    wal_grew = server.lsn is not None and previous.lsn is not None and server.lsn > previous.lsn
     streams = server.replication_state == "streaming"
     may_be_deposed = server.phase is Phase.HUNG and view.another_leads and not server.standby_signal
     is_ending = server.phase is Phase.STOPPING or server.lost_data or may_be_deposed
     is_stalled = server.phase is Phase.STANDBY and not (streams or wal_grew)
     return Progress(
         lsn=server.lsn,
-        wal_grew_at=view.now if wal_grew else last.wal_grew_at,
-        streamed_at=view.now if view.follows else last.streamed_at,
-        seen_primary=last.seen_primary or server.phase is Phase.PRIMARY,
-        stalled_since=view.began(last.stalled_since) if is_stalled else None,
-        ending_since=view.began(last.ending_since) if is_ending else None,
-        remote_lost_since=view.began(last.remote_lost_since) if remote_primary.is_stream_lost(view) else None,
+        wal_grew_at=view.now if wal_grew else previous.wal_grew_at,
+        streamed_at=view.now if view.follows else previous.streamed_at,
+        seen_primary=previous.seen_primary or server.phase is Phase.PRIMARY,
+        stalled_since=view.began(previous.stalled_since) if is_stalled else None,
+        ending_since=view.began(previous.ending_since) if is_ending else None,
+        remote_lost_since=view.began(previous.remote_lost_since) if remote_primary.is_stream_lost(view) else None,
     )

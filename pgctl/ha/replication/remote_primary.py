@@ -1,8 +1,10 @@
 """This module decides whether the cluster is a standby cluster, and describes the remote primary that it then follows.
 
-Invariant. A server that was a primary becomes a standby only of a remote that `/config` names. bootstrap.dcs counts only
-for a cluster that is yet to be created. Otherwise a promoted cluster whose DCS was wiped would become a standby cluster
-again.
+A standby cluster has no primary. Its leader, the *standby leader*, follows the *remote primary*: a server outside the
+cluster, which the `standby_cluster` section of the settings names.
+
+Invariant. A server that was a primary follows a remote primary only if `/config` says so. bootstrap.dcs counts only for a
+cluster that is yet to be created. Otherwise a promoted cluster whose DCS was wiped would become a standby cluster again.
 """
 
 from dataclasses import replace
@@ -23,6 +25,7 @@ def standby_cluster(view: View) -> StandbyCluster | None:
     section = view.settings.standby_cluster
     if section is None or not was_read(view) or view.cluster.config is not None:
         return section
+    # The DCS has no `/config`, so the section does not come from there.
     is_or_was_primary = view.server.phase is Phase.PRIMARY or divergence.was_primary(view.server.control)
     return None if is_or_was_primary else section
 
@@ -37,11 +40,11 @@ def upstream(view: View, *, slot: bool = False) -> Upstream | None:
         return None
     slot_name = section.primary_slot_name if slot else None
     return Upstream(
-        NAME,
-        section.host or "localhost",
-        section.port or _DEFAULT_PORT,
-        slot_name,
-        view.host.database,
+        name=NAME,
+        host=section.host or "localhost",
+        port=section.port or _DEFAULT_PORT,
+        slot=slot_name,
+        database=view.host.database,
         remote=True,
         foreign_configuration=section.own_configuration,
     )

@@ -1,7 +1,8 @@
 """This module detects that a standby's replay hangs: it has WAL to replay, does not advance, and PostgreSQL knows no reason.
 
-Such a standby receives and confirms WAL, and may be only a few bytes behind. But its rows grow old, and its promotion would
-not end. A pause, recovery_min_apply_delay and a recovery conflict are reasons: they are intended, and a promotion ends them.
+Such a standby receives and confirms WAL, and may be only a few bytes behind. But queries on it see stale data, and its
+promotion would never finish. Paused replay, recovery_min_apply_delay and a recovery conflict do not count as hanging: they
+are intended, and a promotion ends them.
 
 Replay also stops before a record of which only a part has arrived, and then reports that it waits for WAL. A startup process
 that was frozen during that wait reports the same. So the report is believed only until more WAL arrives and is not replayed.
@@ -30,6 +31,7 @@ class Standstill(NamedTuple):
     since: Instant | None = None
     """Since when replay is known to have a whole record to replay."""
     hangs: bool = False
+    """Replay has stood still for HANGS_AFTER since then."""
 
 
 def observe(view: View) -> Standstill:

@@ -30,12 +30,14 @@ class LastUpstream(NamedTuple):
 
 def observe(view: View) -> LastUpstream:
     """Returns the upstream that was configured last, which may be that of a job that has just ended."""
-    written = view.memory.conf
+    written_conf = view.memory.conf
     if view.ended is not None:
-        written = getattr(view.ended.job, "conf", written)
-    if written is None:
+        written_conf = getattr(view.ended.job, "conf", written_conf)  # not every kind of job writes a configuration
+    if written_conf is None:
         return view.recall(LastUpstream)
-    return LastUpstream((written.upstream or written.withheld) if written.standby else None)
+    if not written_conf.standby:
+        return LastUpstream(None)
+    return LastUpstream(written_conf.upstream or written_conf.withheld)
 
 
 def member_as_upstream(view: View, member: Member, *, slot: bool = True) -> Upstream | None:
@@ -47,7 +49,8 @@ def member_as_upstream(view: View, member: Member, *, slot: bool = True) -> Upst
     if address is None:
         return None
     own_slot = slot_name(view.me) if slot and wanted_slots.uses_slots(view) else None
-    return Upstream(member.name, address[0], address[1], own_slot, view.host.database)
+    host, port = address
+    return Upstream(name=member.name, host=host, port=port, slot=own_slot, database=view.host.database)
 
 
 def member_to_follow(view: ReadView) -> Member | None:
@@ -56,9 +59,9 @@ def member_to_follow(view: ReadView) -> Member | None:
     if view.host.tags.nostream:
         return None
     replicate_from = view.host.tags.replicatefrom
-    cascade = cluster.member(replicate_from) if replicate_from and replicate_from != view.me else None
-    if cascade is not None and cascade.relays_wal:
-        return cascade
+    relay = cluster.member(replicate_from) if replicate_from and replicate_from != view.me else None
+    if relay is not None and relay.relays_wal:
+        return relay
     leader = cluster.leader_member
     return leader if leader is not None and leader.name != view.me else None
 
@@ -76,18 +79,25 @@ def clone_source(view: ReadView) -> Upstream | None:
         return remote_primary.upstream(view, slot=True) if cluster.leader is None else None
     leader_was_requested = view.member_request is not None and getattr(view.member_request, "from_leader", False)
     must_use_leader = leader_was_requested or view.recall(Retries).clones > 0
-    tagged = [
-        member
-        for member in cluster.members
-        if member.tags.clonefrom
-        and member.name not in (view.me, leader.name)
-        and _streams_on_leaders_timeline(cluster, member, leader)
-    ]
-    tagged.sort(key=lambda member: (-(member.xlog_location or 0), member.name))
-    sources = [leader] if must_use_leader else [*tagged, leader]
+    sources = [leader] if must_use_leader else [*_clonefrom_members(view, leader), leader]
     if view.host.site is not None:
         sources.sort(key=lambda member: member.site != view.host.site)
-    return next(filter(None, (member_as_upstream(view, member, slot=False) for member in sources)), None)
+    for member in sources:
+        if (upstream := member_as_upstream(view, member, slot=False)) is not None:
+            return upstream
+    return None
+
+
+def _clonefrom_members(view: ReadView, leader: Member) -> list[Member]:
+    """Returns the other standbys that have the tag `clonefrom` and follow the leader, those with the most WAL first."""
+    members = [
+        member
+        for member in view.cluster.members
+        if member.tags.clonefrom
+        and member.name not in (view.me, leader.name)
+        and _streams_on_leaders_timeline(view.cluster, member, leader)
+    ]
+    return sorted(members, key=lambda member: (-(member.xlog_location or 0), member.name))
 
 
 def _streams_on_leaders_timeline(cluster: Cluster, member: Member, leader: Member) -> bool:
@@ -95,10 +105,10 @@ def _streams_on_leaders_timeline(cluster: Cluster, member: Member, leader: Membe
     for _ in cluster.members:  # the loop is bounded, because the `replicatefrom` tags may form a circle
         if not membership.is_streaming(member) or member.timeline != leader.timeline:
             return False
-        cascade = cluster.member(member.tags.replicatefrom or "")
-        if cascade is None or not cascade.relays_wal or cascade.name in (leader.name, member.name):
+        relay = cluster.member(member.tags.replicatefrom or "")
+        if relay is None or not relay.relays_wal or relay.name in (leader.name, member.name):
             return True
-        member = cascade
+        member = relay
     return False
 
 
@@ -123,13 +133,12 @@ def standby_conf(view: View) -> ServerConfig:
 
 
 def conf_for_clone(view: View) -> ServerConfig:
-    """Returns the configuration of a standby whose data is yet to be cloned."""
+    """Returns a standby's configuration regardless of its present data, as is right for data that are yet to be cloned."""
     upstream = None if view.host.tags.nostream else _choose_upstream(view)
-    known = known_timelines(view)
+    cluster_timelines = known_timelines(view)
     conf = _base_conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))
-    conf = replace(
-        conf, timelines=known, archive_timeline=known.history.timeline if known and view.host.tags.nostream else 0
-    )
+    archive_timeline = cluster_timelines.history.timeline if cluster_timelines and view.host.tags.nostream else 0
+    conf = replace(conf, timelines=cluster_timelines, archive_timeline=archive_timeline)
     # The leader in an old reading of the DCS may have been deposed, so no slot is copied from it.
     leader = leader_upstream(view) if was_read(view) else None
     return _with_slot_settings(view, remote_primary.with_archive_settings(view, conf), leader)
@@ -146,7 +155,8 @@ def known_timelines(view: View) -> KnownTimelines | None:
     if cluster is None or cluster.upgrade.step == Step.UPGRADED:
         return None
     newest_in_use = _newest_timeline_in_use(view, cluster)
-    if not cluster.history.known and (newest_in_use or cluster.event_history.reported.timeline) != 1:
+    reported_timeline = newest_in_use or cluster.event_history.reported.timeline
+    if not cluster.history.known and reported_timeline != 1:
         return None
     history = cluster.history.timeline_history if cluster.history.known else TimelineHistory(1)
     return KnownTimelines(history, max(history.timeline, cluster.timeline_claim.timeline, newest_in_use))
@@ -167,12 +177,12 @@ def newest_timeline_by_claim(view: ReadView) -> int | None:
 def _newest_timeline_in_use(view: View, cluster: Cluster) -> int:
     """Returns the highest timeline in the member key of a primary or a streaming standby, or 0 if there is none."""
     members_under_last_leader = view.recall(Vacancy).known_members
-    primaries = (
-        each for each in (*cluster.members, *members_under_last_leader) if each.role in (Role.PRIMARY, Role.PROMOTED)
-    )
+    all_members = (*cluster.members, *members_under_last_leader)
+    primaries = [member for member in all_members if member.role in (Role.PRIMARY, Role.PROMOTED)]
     # Without a leader a standby streams from another standby, whose timeline proves nothing.
-    streaming = (each for each in members_under_last_leader or cluster.members if each.replication_state == "streaming")
-    return max((each.timeline or 0 for each in (*primaries, *streaming)), default=0)
+    members_under_a_leader = members_under_last_leader or cluster.members
+    streaming_standbys = [member for member in members_under_a_leader if member.replication_state == "streaming"]
+    return max((member.timeline or 0 for member in primaries + streaming_standbys), default=0)
 
 
 def _choose_upstream(view: View) -> Upstream | None:
@@ -189,8 +199,11 @@ def _choose_upstream(view: View) -> Upstream | None:
     if leader == view.me and remote_primary.standby_cluster(view) is not None:
         return remote_primary.upstream(view, slot=True)
     upstream = member_as_upstream(view, member) if member is not None else None
-    upstream = upstream or observe(view).upstream
-    return remote_primary.upstream(view) if upstream is None and leader is None else upstream
+    if upstream is None:
+        upstream = observe(view).upstream
+    if upstream is None and leader is None:
+        return remote_primary.upstream(view)
+    return upstream
 
 
 def primary_conf(view: View) -> ServerConfig:
