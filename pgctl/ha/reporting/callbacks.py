@@ -1,7 +1,7 @@
 """This module decides which callback script to call after a change of the server. It does no I/O.
 
-The state that the callbacks were last given is compared with the present one, so no rule has to call them, and none is
-called twice.
+The server's present role and postmaster are compared with those of the last callback. So no rule has to ask for a
+callback, and none is called twice.
 
 A callback is the first effect of its cycle, as addresses, poolers and clients wait for it. So it also runs before the leader
 lock is released, and `ReleaseLease` gives the script a moment to end: two members never hold one address.
@@ -43,29 +43,36 @@ def on_agent_start(view: View, role: str) -> Callbacks:
 def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) -> tuple[Callbacks, Memory]:
     """Returns the callback to call before `effects`, if one is due, and the memory updated with it."""
     notified = memory.of(Notified)
-    if start_callback := next(
-        (effect for effect in effects if isinstance(effect, RunCallback)), None
-    ):  # see `on_agent_start`
+    start_callback = next((effect for effect in effects if isinstance(effect, RunCallback)), None)
+    if start_callback is not None:  # it comes from `on_agent_start`
         # For a standby leader the next cycle calls on_role_change too.
-        return (), memory.put(
-            Notified(start_callback.role, _server_run(view), change_due=start_callback.role == STANDBY_LEADER)
-        )
+        change_due = start_callback.role == STANDBY_LEADER
+        return (), memory.put(Notified(start_callback.role, _server_run(view), change_due=change_due))
     releases_lock = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, releases_lock=releases_lock)
     if not notified.role and (view.cluster is not None or role != REPLICA):
         return (), memory  # `on_agent_start` makes the first call, and needs the DCS for that
-    if role:
-        current = Notified(role, _server_run(view))
-        return (
-            ((), memory)
-            if current == notified
-            else ((RunCallback(_callback_name(view, notified, role), role),), memory.put(current))
-        )
+    if not role:
+        return _changes_after_stop(view, memory, releases_lock=releases_lock)
+    current = Notified(role, _server_run(view))
+    if current == notified:
+        return (), memory
+    return (RunCallback(_callback_name(view, notified, role), role),), memory.put(current)
+
+
+def _changes_after_stop(view: View, memory: Memory, *, releases_lock: bool) -> tuple[Callbacks, Memory]:
+    """Returns the callback for a server that has stopped since the last one, if one is due, and the updated memory.
+
+    That is on_stop after a job that stops the server or replaces its data. A leader that is down for another reason gets
+    on_role_change when it is about to lose the leader lock.
+    """
+    notified = memory.of(Notified)
     is_stopped = not view.server.running or (releases_lock and server_facts.nearly_stopped(view))
     if not is_stopped or notified.server_run is None:
         return (), memory
     job = view.job.job if view.job is not None else None
-    if isinstance(job, Stop) or (view.job is not None and view.job.owns is Owns.DATA):
+    job_owns_data = view.job is not None and view.job.owns is Owns.DATA
+    if isinstance(job, Stop) or job_owns_data:
         role = DEMOTED if isinstance(job, Stop) and job.handover else notified.role
         return (RunCallback("on_stop", role),), memory.put(Notified(role))
     if notified.role in (PRIMARY, STANDBY_LEADER) and (releases_lock or server_facts.lease_nearly_out(view)):
@@ -75,8 +82,8 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
 
 def at_exit(memory: Memory) -> Callbacks:
     """Returns the callback to call when the agent has stopped the server in order to exit."""
-    last = memory.of(Notified)
-    return (RunCallback("on_stop", last.role),) if last.server_run is not None else ()
+    notified = memory.of(Notified)
+    return (RunCallback("on_stop", notified.role),) if notified.server_run is not None else ()
 
 
 def _role(view: View, *, releases_lock: bool) -> str:
@@ -96,10 +103,10 @@ def _role(view: View, *, releases_lock: bool) -> str:
     return STANDBY_LEADER if remote_primary.standby_cluster(view) is not None else ""
 
 
-def _callback_name(view: View, last: Notified, role: str) -> str:
+def _callback_name(view: View, notified: Notified, role: str) -> str:
     """Returns the callback for a server that is up. A new role is on_role_change, whatever has caused it."""
-    if role != last.role or last.change_due:
-        return "on_role_change" if last.role else "on_start"
+    if role != notified.role or notified.change_due:
+        return "on_role_change" if notified.role else "on_start"
     return "on_restart" if view.job is not None and isinstance(view.job.job, Restart | CopySlots) else "on_start"
 
 

@@ -26,6 +26,7 @@ MAX_UNCERTAINTY = 600.0
 QUIET_AFTER = 1.0
 """After this many seconds without a commit, the primary may have stalled."""
 _BETWEEN_PROBES = 0.5
+"""Two probes count as in quick succession if at most this many seconds lie between them."""
 
 
 class Outage(NamedTuple):
@@ -38,13 +39,14 @@ class Outage(NamedTuple):
     served: bool = False
     """The server here was a healthy primary when it last ran."""
     failed_probe: bool = False
-    """It ran and did not serve, so WAL that it wrote meanwhile does not show that a new client could commit."""
+    """The primary here ran, but failed its probes. WAL that it wrote meanwhile does not show that a client could commit."""
 
 
 class Commits(NamedTuple):
     """Remembers the commits that this standby has replayed. The times are those of the primary's wall clock."""
 
     last: float | None = None
+    """The time of the last commit that was replayed."""
     quiet: bool = False
     """No other commit has followed the last one for QUIET_AFTER seconds."""
     acknowledged: float | None = None
@@ -55,17 +57,22 @@ class Commits(NamedTuple):
 
 
 def observe_commits(view: View) -> Commits:
-    before = view.recall(Commits)
-    (replayed, _) = json_values.timestamp(view.server.replay_timestamp)
+    previous = view.recall(Commits)
+    replayed, _ = json_values.timestamp(view.server.replay_timestamp)
     if replayed is None:
         return Commits()
-    last = replayed.timestamp()
-    quiet = view.wall - last > QUIET_AFTER
-    if before.last is None and quiet:
-        return Commits(last, quiet, last - MAX_UNNOTICED_STALL)
-    if last == before.last:
-        return Commits(last, quiet, before.acknowledged)
-    return Commits(last, quiet, before.last if before.quiet else last)
+    last_commit = replayed.timestamp()
+    quiet = view.wall - last_commit > QUIET_AFTER
+    acknowledged: float | None
+    if previous.last is None and quiet:  # the commit is from before this agent watched, and may have ended a stall
+        acknowledged = last_commit - MAX_UNNOTICED_STALL
+    elif last_commit == previous.last:
+        acknowledged = previous.acknowledged
+    elif previous.quiet:  # the commit ends a silence
+        acknowledged = previous.last
+    else:
+        acknowledged = last_commit
+    return Commits(last=last_commit, quiet=quiet, acknowledged=acknowledged)
 
 
 def observe(view: View) -> Outage:
@@ -74,20 +81,23 @@ def observe(view: View) -> Outage:
     server = view.server
     if view.busy and outage.refused_since is not None:
         return outage
-    # An observer sees the last cycle's memory, by which a busy server would seem to have flushed no WAL since.
-    failure = serving.reported_failure(replace(view, memory=view.memory.put(serving.observe(view))))
+    # The view has the last cycle's memory, by which a busy server would seem to have flushed no WAL since. So update it.
+    updated_view = replace(view, memory=view.memory.put(serving.observe(view)))
+    failure = serving.reported_failure(updated_view)
     if server.phase in (Phase.PRIMARY, Phase.HUNG) and not server.standby_signal and failure is not None:
         last_good_probe_at = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
-        return Outage(min(last_good_probe_at, outage.accepted_at or last_good_probe_at), failed_probe=True)
+        return Outage(accepted_at=min(last_good_probe_at, outage.accepted_at or last_good_probe_at), failed_probe=True)
     if server.phase is Phase.PRIMARY and not server.problem:
-        return Outage(view.now, served=True)
+        return Outage(accepted_at=view.now, served=True)
     may_accept_writes = server.phase in (Phase.PRIMARY, Phase.HUNG) or _others_may_accept_writes(view)
-    return Outage(outage.accepted_at) if may_accept_writes else outage
+    return Outage(accepted_at=outage.accepted_at) if may_accept_writes else outage
 
 
 def ended_at(view: View, end: Instant) -> WriteDowntime | None:
     """Returns the write downtime that a job has ended at `end`, or None if there was none."""
-    accepted_at, refused_since, *_ = _outage_so_far(view)
+    outage = _outage_so_far(view)
+    accepted_at = outage.accepted_at
+    refused_since = outage.refused_since
     if refused_since is None:
         return None
     min_s = round(max(0.0, end - refused_since), 3)
@@ -97,7 +107,7 @@ def ended_at(view: View, end: Instant) -> WriteDowntime | None:
 
 
 def server_seen_at(view: View) -> Instant:
-    """Returns the time by which the server was in the state that the view has."""
+    """Returns when the view's probe of the server ended. After a slow probe that is later than `view.now`."""
     return Instant(max(view.now, view.server.read_at or view.now))
 
 
@@ -136,17 +146,22 @@ def _outage_so_far(view: View) -> Outage:
     job = view.job
     server = view.server
     was_primary = remembered.served or remembered.failed_probe  # the stop of a standby refuses no writes
-    cut_off = job.cut_off if job is not None and was_primary else None
+    stopped_at = job.cut_off if job is not None and was_primary else None
+    outage_began_during_job = job is not None and view.began(remembered.refused_since) >= job.started
     # If this agent's job has stopped a primary that was serving, the beginning is known exactly.
-    if job is not None and cut_off is not None and remembered.served and view.began(remembered.refused_since) >= job.started:
-        return Outage(cut_off, cut_off)
-    known_down = server.phase not in (Phase.PRIMARY, Phase.HUNG) and (view.cluster is not None or remembered.served)
+    if stopped_at is not None and remembered.served and outage_began_during_job:
+        return Outage(accepted_at=stopped_at, refused_since=stopped_at)
+    is_no_primary = server.phase not in (Phase.PRIMARY, Phase.HUNG)
+    is_known_down = is_no_primary and (view.cluster is not None or remembered.served)
+    seen_down_at = server_seen_at(view) if is_known_down else None
     promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
-    since = remembered.refused_since or cut_off or promotion_began_at or (server_seen_at(view) if known_down else None)
-    if since is None or view.another_leads:
+    refused_since = remembered.refused_since or stopped_at or promotion_began_at or seen_down_at
+    if refused_since is None or view.another_leads:
         return remembered
-    accepted_at = remembered.accepted_at if remembered.failed_probe else _last_write_accepted_at(view, remembered, since)
-    return remembered._replace(accepted_at=accepted_at, refused_since=max(since, accepted_at or since))
+    accepted_at = remembered.accepted_at
+    if not remembered.failed_probe:
+        accepted_at = _last_write_accepted_at(view, remembered, refused_since)
+    return remembered._replace(accepted_at=accepted_at, refused_since=max(refused_since, accepted_at or refused_since))
 
 
 def _last_write_accepted_at(view: View, outage: Outage, refused_since: Instant) -> Instant | None:
@@ -185,6 +200,6 @@ def _others_may_accept_writes(view: View) -> bool:
         or failsafe.is_any_member_bound(view)
         or view.now < (view.recall(Vacancy).former_lease_until or 0)
     )
-    return (
-        view.another_leads or view.settings.standby_cluster is not None or (primary_may_run_without_lock and not view.leads)
-    )
+    if view.another_leads or view.settings.standby_cluster is not None:
+        return True
+    return primary_may_run_without_lock and not view.leads

@@ -1,6 +1,6 @@
 """This module works out which events the event history lacks. The leader writes them.
 
-Others add only an agent's refusal to start, and their own changes of the settings.
+There are two exceptions: an agent records its own refusal to start, and whoever changes the settings records that change.
 
 `model.event_history.events` says what the event history guarantees. The leader writes it last, after everything that a
 client or member waits for. Members report in their own keys what the leader cannot see, such as a reinitialization
@@ -39,12 +39,14 @@ _MAX_STOP_AGE = 60.0
 """A stop counts as the cause of a leader's loss if it came at most so many seconds before, and no other cause is known."""
 
 digest = derived(settings_events.digest)
+"""Returns the digest of a settings document, which is all that the event history stores of it."""
 
 
 class RecordedConfig(NamedTuple):
     """Remembers the settings that the event history last recorded, to name those that change."""
 
     document: Mapping[str, object] | None = None
+    """The settings whose digest the event history has, if this agent has seen them."""
     latest: Mapping[str, object] | None = None
     """The settings of the last cycle. They are the recorded ones if that cycle's write was applied."""
 
@@ -56,35 +58,43 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Me
         return (), memory
     settings_digest = digest(cluster.config)
     memory = memory.put(RecordedConfig(_recorded_settings(view, cluster), cluster.config))
-    wanted = with_missing_events(view, cluster, settings_digest)
-    if wanted == cluster.event_history:
+    new_history = with_missing_events(view, cluster, settings_digest)
+    if new_history == cluster.event_history:
         return (), memory
-    return (WriteJournal(wanted, cluster.revision("events")),), memory
+    return (WriteJournal(new_history, cluster.revision("events")),), memory
 
 
-def with_missing_events(view: View, cluster: Cluster, settings: str) -> EventHistory:
-    """Returns the event history with all events that it lacks. `settings` is the digest of the present settings."""
-    before = cluster.event_history
+def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> EventHistory:
+    """Returns the event history with all events that it lacks. `settings_digest` is that of the present settings."""
+    stored = cluster.event_history
     new_events = _leadership_events(view, cluster)
-    # If the event history begins later than the cluster, it is unknown since when the rest has been so.
+    # If the event history begins only now, it is unknown when the cluster was paused, configured or joined.
     if not any(event.what == EventKind.RECORDED for event in new_events):
         new_events += [
             *_pause_events(view, cluster),
-            *_settings_events(view, cluster, settings),
+            *_settings_events(view, cluster, settings_digest),
             *_membership_events(view, cluster),
         ]
     new_events += _member_events(view, cluster)
     # Sorted by time: a member that was partitioned reports its earlier promotion only when it is back.
-    all_events = tuple(sorted((*_with_final_standby_waits(view, before.events), *new_events), key=lambda event: event.at))
-    if all_events != before.events:
+    all_events = tuple(sorted((*_with_final_standby_waits(view, stored.events), *new_events), key=lambda event: event.at))
+    if all_events != stored.events:
         all_events = _with_former_primary_reports(all_events)
-    last_reported_at = before.reported.members
-    members = {
-        name: recent[-1].at if recent else last_reported_at.get(name, "")
-        for name, recent in _all_member_events(view, cluster)
+    last_event_times = {
+        name: recent_events[-1].at if recent_events else stored.reported.members.get(name, "")
+        for name, recent_events in _all_member_events(view, cluster)
     }
-    reported = Reported(view.me, view.server.timeline or 0, view.settings.pause, settings, members, view.host.unit)
-    return EventHistory(all_events if all_events == before.events else events.trimmed(all_events), reported, True)
+    reported = Reported(
+        leader=view.me,
+        timeline=view.server.timeline or 0,
+        pause=view.settings.pause,
+        config=settings_digest,
+        members=last_event_times,
+        unit=view.host.unit,
+    )
+    if all_events != stored.events:
+        all_events = events.trimmed(all_events)
+    return EventHistory(all_events, reported, known=True)
 
 
 def _all_member_events(view: View, cluster: Cluster) -> Iterator[tuple[str, tuple[Event, ...]]]:
@@ -148,7 +158,7 @@ def _first_event(view: View, promotions: list[Event]) -> Event:
         return promotions[0]
     timeline = view.server.timeline or 0
     why = "the event history begins here"
-    return Event(own_events.stamp(view), EventKind.RECORDED, view.me, "", view.me, timeline, why=why)
+    return Event(own_events.stamp(view), EventKind.RECORDED, view.me, target=view.me, timeline=timeline, why=why)
 
 
 def _missed_leader_changes(cluster: Cluster, last_timeline: int) -> list[Event]:
@@ -161,7 +171,9 @@ def _missed_leader_changes(cluster: Cluster, last_timeline: int) -> list[Event]:
         new_timeline = line.timeline + 1
         is_in_gap = cluster.event_history.reported.timeline < new_timeline <= last_timeline
         if line.timestamp and line.leader and is_in_gap and new_timeline not in recorded_timelines:
-            missed.append(Event(line.timestamp, EventKind.LEAD, line.leader, "", line.leader, new_timeline, why=why))
+            missed.append(
+                Event(line.timestamp, EventKind.LEAD, line.leader, target=line.leader, timeline=new_timeline, why=why)
+            )
     return missed
 
 
@@ -189,8 +201,16 @@ def _noticed_leader_change(view: View, cluster: Cluster) -> Event:
         kind = EventKind.PROMOTION
     else:
         kind = EventKind.FAILOVER
-    event = Event(own_events.stamp(view, downtime.server_seen_at(view)), kind, view.me, reported.leader, view.me, timeline)
-    return event._replace(noticed=True, standby_cluster=is_standby_leader)
+    return Event(
+        at=own_events.stamp(view, downtime.server_seen_at(view)),
+        what=kind,
+        member=view.me,
+        source=reported.leader,
+        target=view.me,
+        timeline=timeline,
+        noticed=True,
+        standby_cluster=is_standby_leader,
+    )
 
 
 def _extend_upgrade_downtime(view: View, event: Event) -> Event:
@@ -204,12 +224,12 @@ def _extend_upgrade_downtime(view: View, event: Event) -> Event:
 
 def _recorded_settings(view: View, cluster: Cluster) -> Mapping[str, object] | None:
     """Returns the settings that the event history knows, if this agent has seen them."""
-    seen = (cluster.config, *view.recall(RecordedConfig))
-    return next((document for document in seen if digest(document) == cluster.event_history.reported.config), None)
+    documents = (cluster.config, *view.recall(RecordedConfig))
+    return next((document for document in documents if digest(document) == cluster.event_history.reported.config), None)
 
 
 def _settings_author(view: View, cluster: Cluster) -> str:
-    """Returns this agent if one of its rules wrote the present settings. Other authors name themselves."""
+    """Names this agent if one of its rules wrote the present settings. Other authors record their own events."""
     written = view.recall(OwnEvents).written_settings
     return f"the agent of {view.me}" if written is not None and written == cluster.config else ""
 
@@ -222,9 +242,9 @@ def _pause_events(view: View, cluster: Cluster) -> list[Event]:
     return [Event(own_events.stamp(view), what)]
 
 
-def _settings_events(view: View, cluster: Cluster, settings: str) -> list[Event]:
+def _settings_events(view: View, cluster: Cluster, settings_digest: str) -> list[Event]:
     """Returns an event if the settings have changed. It names them if this agent has seen the former settings."""
-    if not cluster.event_history.known or settings == cluster.event_history.reported.config:
+    if not cluster.event_history.known or settings_digest == cluster.event_history.reported.config:
         return []
     former_settings = _recorded_settings(view, cluster)
     names = "" if former_settings is None else settings_events.changed_names(former_settings, cluster.config or {})
@@ -241,87 +261,115 @@ def _membership_events(view: View, cluster: Cluster) -> list[Event]:
 
 def _member_events(view: View, cluster: Cluster) -> list[Event]:
     """Returns the members' own events that the history lacks, except those that `_leadership_events` covers."""
-    before = cluster.event_history
+    stored = cluster.event_history
     recorded = _recorded_keys(cluster)
     covered = _own_promotions(view, recorded) if _leader_or_timeline_changed(view, cluster) else []
     missing: list[Event] = []
     for name, recent in _all_member_events(view, cluster):
         times = [event.at for event in recent]
-        last_reported_at = before.reported.members.get(name)
+        last_reported_at = stored.reported.members.get(name)
         unreported = recent[times.index(last_reported_at) + 1 :] if last_reported_at in times else recent
         missing += [event for event in unreported if (name, event.at, event.what) not in recorded and event not in covered]
     return missing
 
 
-def _with_final_standby_waits(view: View, known: tuple[Event, ...]) -> Iterator[Event]:
-    """Completes an own event that was recorded while its commits still waited for standbys."""
-    own = {(each.member, each.at, each.what): each for each in view.recall(OwnEvents).recent_events}
-    for event in known:
-        latest = own.get((event.member, event.at, event.what), event) if event.waited else event
-        yield event if latest.waited == event.waited else latest
+def _with_final_standby_waits(view: View, stored_events: tuple[Event, ...]) -> Iterator[Event]:
+    """Yields the stored events, with this member's latest measurement of how long commits waited for standbys.
+
+    An event may have been stored while commits were still waiting, and then has only a lower bound in `waited`.
+    """
+    own_by_key = {(event.member, event.at, event.what): event for event in view.recall(OwnEvents).recent_events}
+    for event in stored_events:
+        own_version = own_by_key.get((event.member, event.at, event.what), event)
+        has_new_measurement = event.waited is not None and own_version.waited != event.waited
+        yield own_version if has_new_measurement else event
 
 
-def _with_former_primary_reports(known: tuple[Event, ...]) -> tuple[Event, ...]:
-    """Adds to each promotion or start what the former primary has said: when it stopped, and what was lost."""
-    return tuple(
-        event._replace(refused=_downtime_since_stop(event, known[:place]), lost=_counted_lost_wal(event, known[place + 1 :]))
-        if (event.what in LEADER_CHANGES or event.refused is not None) and not event.failed
-        else event
-        for place, event in enumerate(known)
-    )
+def _with_former_primary_reports(all_events: tuple[Event, ...]) -> tuple[Event, ...]:
+    """Adds to each promotion or start what the former primary has reported: when it stopped, and which WAL was lost."""
+    completed = []
+    for index, event in enumerate(all_events):
+        may_end_downtime = event.what in LEADER_CHANGES or event.refused is not None
+        if may_end_downtime and not event.failed:
+            refused = _narrowed_downtime(event, all_events[:index])
+            lost = _counted_lost_wal(event, all_events[index + 1 :])
+            completed.append(event._replace(refused=refused, lost=lost))
+        else:
+            completed.append(event)
+    return tuple(completed)
 
 
 def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
-    """Returns what a change of primary has lost, once the former leader has counted that.
+    """Returns the WAL that a change of primary has lost, with its commits if one of the `later` events has counted them.
 
-    Only the data that it had as the primary count. They are gone once it has replaced them, or has reached the new timeline.
+    The former primary counts them when it replaces its data. Only its first replacement is about the data that it had as
+    the primary, and none is once it has reached the new timeline.
     """
     may_have_lost = event.what == EventKind.FAILOVER or event.lost is not None
-    if not may_have_lost or (event.lost is not None and event.lost.commits is not None):
+    if not may_have_lost or _has_counted_commits(event):
         return event.lost
-    for each in later:
-        if each.member != event.source:
+    for later_event in later:
+        if later_event.member != event.source:
             continue
-        if each.lost is not None and each.lost.commits is not None and each.what in _DATA_REPLACING_KINDS:
-            return each.lost
-        has_followed = (each.timeline or 0) >= (event.timeline or 1)
-        if has_followed or (each.what in _DATA_REPLACING_KINDS and not each.failed):
+        replaces_data = later_event.what in _DATA_REPLACING_KINDS
+        if replaces_data and _has_counted_commits(later_event):
+            return later_event.lost
+        is_on_new_timeline = (later_event.timeline or 0) >= (event.timeline or 1)
+        if is_on_new_timeline or (replaces_data and not later_event.failed):
             break
     return event.lost
 
 
-def _downtime_since_stop(event: Event, earlier: tuple[Event, ...]) -> WriteDowntime | None:
-    """Returns the event's write downtime, narrowed by the former leader's event of its stop, if there is one.
+def _has_counted_commits(event: Event) -> bool:
+    return event.lost is not None and event.lost.commits is not None
 
-    It is exact if the former leader handed over. Otherwise its server may have stalled long before it was stopped.
+
+def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntime | None:
+    """Returns the event's write downtime, narrowed by the former primary's event of its stop, if there is one.
+
+    If the former primary handed over, the downtime is exactly the time since the stop. Otherwise its server may have
+    stalled long before it was stopped, so the time since the stop only raises the lower bound.
     """
     refused = event.refused
     if refused is None or refused.min_s == refused.max_s or event.crashed:
         return refused
-    relevant = (
-        each for each in reversed(earlier) if each.member == (event.source or event.member) or each.refused is not None
-    )
-    stop = next((each for each in relevant if (each.what in STOPS and not each.failed) or each.refused is not None), None)
-    seconds_since_stop = _seconds_between(stop.at, event.at) if stop is not None and stop.what in STOPS else None
+    stop = _preceding_stop(event, earlier)
+    seconds_since_stop = None if stop is None else _seconds_between(stop.at, event.at)
     if stop is None or seconds_since_stop is None:
         return refused
-    if event.what not in LEADER_CHANGES and not event.by and stop.rule != events.AT_AGENT_EXIT:
+    is_automatic_start = event.what not in LEADER_CHANGES and not event.by
+    if is_automatic_start and stop.rule != events.AT_AGENT_EXIT:
         return refused  # the agent may have started the server since, and been killed before it could record that
-    since_stop = downtime.plus_standby_wait(
-        WriteDowntime(seconds_since_stop, seconds_since_stop), event.waited or WriteDowntime(0.0, 0.0)
-    )
+    standby_wait = event.waited or WriteDowntime(0.0, 0.0)
+    since_stop = downtime.plus_standby_wait(WriteDowntime(seconds_since_stop, seconds_since_stop), standby_wait)
     max_s = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
-    if not refused.min_s - MAX_CLOCK_DRIFT_S <= since_stop.min_s <= max_s + MAX_CLOCK_DRIFT_S:
+    stop_fits_bounds = refused.min_s - MAX_CLOCK_DRIFT_S <= since_stop.min_s <= max_s + MAX_CLOCK_DRIFT_S
+    if not stop_fits_bounds:
         return refused
-    handed_over = stop.what == EventKind.DEMOTION and not stop.noticed and (event.what == EventKind.SWITCHOVER or stop.by)
-    if event.what == EventKind.UPGRADE or handed_over:
+    was_demoted_by_agent = stop.what == EventKind.DEMOTION and not stop.noticed
+    was_requested = event.what == EventKind.SWITCHOVER or bool(stop.by)
+    if event.what == EventKind.UPGRADE or (was_demoted_by_agent and was_requested):
         return since_stop
     if stop.timeline and event.timeline and event.timeline > stop.timeline + 1:
         return refused  # a promotion may lie between, whose event was lost with its host
-    return refused._replace(min_s=max(refused.min_s, min(since_stop.min_s, max_s)))
+    min_s_by_stop = min(since_stop.min_s, max_s)
+    return refused._replace(min_s=max(refused.min_s, min_s_by_stop))
+
+
+def _preceding_stop(event: Event, earlier: tuple[Event, ...]) -> Event | None:
+    """Returns the former primary's last stop before `event`, or None if there is none, or if writes have resumed since."""
+    former_primary = event.source or event.member
+    for earlier_event in reversed(earlier):
+        is_stop = earlier_event.what in STOPS
+        if earlier_event.refused is not None:  # this event has ended an earlier downtime
+            return earlier_event if is_stop else None
+        if is_stop and earlier_event.member == former_primary and not earlier_event.failed:
+            return earlier_event
+    return None
 
 
 def _seconds_between(first: str, second: str) -> float | None:
-    (start, _) = timestamp(first)
-    (end, _) = timestamp(second)
+    """Returns the seconds between two timestamps of events, or None if one of them cannot be parsed."""
+    start, _ = timestamp(first)
+    end, _ = timestamp(second)
     return None if start is None or end is None else round((end - start).total_seconds(), 3)

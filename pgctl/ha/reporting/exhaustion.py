@@ -30,19 +30,23 @@ class FreeSpace(NamedTuple):
 
 
 def observe(view: View) -> FreeSpace:
-    last = view.recall(FreeSpace)
+    previous = view.recall(FreeSpace)
     disk = view.server.disk
     if disk is None:
         return FreeSpace()
-    if last.samples and view.since(last.samples[-1][0]) < SAMPLE_INTERVAL:
-        return last
-    first_lsn = last.lsn or view.server.lsn
-    expected_wal_growth = min(max(0, (view.server.lsn or 0) - (first_lsn or 0)), _max_wal_size(view))
+    if previous.samples:
+        last_sampled_at, _ = previous.samples[-1]
+        if view.since(last_sampled_at) < SAMPLE_INTERVAL:
+            return previous
+    first_lsn = previous.lsn or view.server.lsn
+    wal_written = max(0, (view.server.lsn or 0) - (first_lsn or 0))
+    expected_wal_growth = min(wal_written, _max_wal_size(view))
     wal_shares_disk = disk.total == disk.wal_total
     sample = disk._replace(
         free=disk.free + (expected_wal_growth if wal_shares_disk else 0), wal_free=disk.wal_free + expected_wal_growth
     )
-    return FreeSpace((*last.samples, (view.now, sample))[-MAX_SAMPLES:], first_lsn)
+    samples = (*previous.samples, (view.now, sample))
+    return FreeSpace(samples[-MAX_SAMPLES:], first_lsn)
 
 
 def _max_wal_size(view: View) -> int:
@@ -57,7 +61,8 @@ def _max_wal_size(view: View) -> int:
 def seconds_until_full(view: View, *, wal: bool) -> float | None:
     """Returns when the file system of the data, or with `wal` that of pg_wal, will be full; None if it is not filling.
 
-    The slower half of the samples gives the rate, so that one large file is no trend, nor WAL between two checkpoints.
+    The rate is measured over the older and over the newer half of the samples, and the lower one counts. So neither one
+    large file nor the WAL between two checkpoints is taken for a trend.
     """
     samples = view.recall(FreeSpace).samples
     disk = view.server.disk
@@ -67,10 +72,13 @@ def seconds_until_full(view: View, *, wal: bool) -> float | None:
     def free(space: DiskSpace) -> int:
         return space.wal_free if wal else space.free
 
-    first = samples[0]
+    def bytes_per_second(earlier: tuple[Instant, DiskSpace], later: tuple[Instant, DiskSpace]) -> float:
+        earlier_at, earlier_space = earlier
+        later_at, later_space = later
+        return (free(earlier_space) - free(later_space)) / (later_at - earlier_at)
+
     middle = samples[len(samples) // 2]
-    last = samples[-1]
-    rate = min((free(old) - free(new)) / (end - begin) for (begin, old), (end, new) in ((first, middle), (middle, last)))
+    rate = min(bytes_per_second(samples[0], middle), bytes_per_second(middle, samples[-1]))
     return free(disk) / rate if rate > 0 else None
 
 
@@ -89,6 +97,9 @@ def wraparound_problem(view: View) -> str | None:
 def disk_problem(view: View) -> str | None:
     """Returns a problem if the file system of the data or of pg_wal is nearly full."""
     disk = view.server.disk
-    places = (("its data", disk.free, disk.total), ("pg_wal", disk.wal_free, disk.wal_total)) if disk else ()
-    full = next((name for name, free, total in places if free < min(LOW_FREE_BYTES, LOW_FREE_SHARE * total)), None)
-    return full and f"the disk for {full} is nearly full; `pgctl doctor` shows what to do"
+    if not disk:
+        return None
+    for contents, free, total in (("its data", disk.free, disk.total), ("pg_wal", disk.wal_free, disk.wal_total)):
+        if free < min(LOW_FREE_BYTES, LOW_FREE_SHARE * total):
+            return f"the disk for {contents} is nearly full; `pgctl doctor` shows what to do"
+    return None

@@ -1,8 +1,9 @@
 """This module remembers what a standby saw of the loss of its leader, for the event of its own promotion.
 
-It is collected beforehand, because a member rewrites `/sync` before it is promoted.
+The evidence is collected beforehand, because a member rewrites `/sync` before it is promoted.
 
-Proof of `synchronous`. The former leader's last `/sync` lists this member, and no setting lets commits skip the wait. With
+Proof that the failover loses no commit (`LeaderLoss.synchronous`).
+The former leader's last `/sync` lists this member, and no setting lets commits skip the wait. With
 a quorum of 0 every listed member has every acknowledged commit; with a higher one, the winner of an election has.
 
 Then no commit was acknowledged after the last one that arrived here. That alone is no downtime, as the clients may have been
@@ -40,9 +41,11 @@ class LeaderLoss(NamedTuple):
 
     leader: str = ""
     cause: str = ""
+    """What this member saw happen to the leader, in words for the event."""
     synchronous: bool = False
     """This member has every commit that the leader acknowledged."""
     requested: bool = False
+    """The DCS had a request for a switchover or failover while the leader lock was free."""
     switchover: FailoverRequest | None = None
     """The switchover that was due when the leader lock became free. It may be withdrawn before the promotion."""
     failed: bool = False
@@ -50,9 +53,11 @@ class LeaderLoss(NamedTuple):
     noticed_at: Instant | None = None
     """When the leader lock was first seen free."""
     stream_ended_at: Instant | None = None
+    """When this standby was first seen not to stream. It is None while it streams."""
     commit: float | None = None
+    """The time of the last commit that was replayed, by the primary's wall clock."""
     arrived_at: Instant | None = None
-    """When `commit`, the last one replayed, was first seen."""
+    """When that commit was first seen here."""
     silent_since: Instant | None = None
     """From when the leader is known to have accepted no write."""
 
@@ -71,8 +76,12 @@ def observe(view: View) -> LeaderLoss:
         streams = view.server.replication_state == "streaming"
         loss = loss._replace(stream_ended_at=None if streams else view.began(loss.stream_ended_at))
     if view.another_leads:
-        watching = LeaderLoss(cluster.leader_name or "", stream_ended_at=loss.stream_ended_at)
-        return watching._replace(commit=loss.commit, arrived_at=loss.arrived_at)
+        return LeaderLoss(
+            leader=cluster.leader_name or "",
+            stream_ended_at=loss.stream_ended_at,
+            commit=loss.commit,
+            arrived_at=loss.arrived_at,
+        )
     if cluster.leader is None:
         loss = _observe_free_lock(view, cluster, loss)
     return loss._replace(silent_since=_no_writes_since(view, loss, commits))
@@ -93,12 +102,12 @@ def _observe_free_lock(view: View, cluster: Cluster, loss: LeaderLoss) -> Leader
         request = cluster.failover_request if was_read(view) and failover_requests.is_due(view) else None
         loss = loss._replace(noticed_at=view.now, switchover=request if request and request.switchover else None)
         loss = loss._replace(cause=_cause(view, cluster, loss), failed=_has_failed(view, cluster, loss))
-    if failsafe.was_just_released(view):  # it has outlived its keys, and handed over
+    if failsafe.was_just_released(view):  # a leader in failsafe mode has handed over, after its keys expired
         loss = loss._replace(cause="", failed=False)
     sync = cluster.sync
     requested = cluster.failover_request is not None
     is_listed_in_sync = cluster.synchronous and sync.leads(loss.leader) and sync.is_standby(view.me)
-    # Patroni reports neither events nor who lowers synchronous_commit.
+    # Only a leader that writes the event history reports whether synchronous_commit is lowered. Patroni does neither.
     commits_waited = cluster.event_history.reported.leader == loss.leader and not cluster.local_commits
     may_bypass_election = requested and sync.quorum > 0
     return loss._replace(requested=requested, synchronous=is_listed_in_sync and commits_waited and not may_bypass_election)
@@ -114,9 +123,9 @@ def _cause(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
         return ""
     if loss.leader in host_loss.suspected(view):
         return f"{loss.leader}'s host stopped answering"
-    if (former := cluster.member(loss.leader)) is not None:
-        in_past_tense = f" {state_phrase(former.state)}".replace(" is ", " was ").replace(" has ", " had ")
-        return "" if former.state == State.RUNNING else f"{former.name}'s server{in_past_tense}"
+    if (former_leader := cluster.member(loss.leader)) is not None:
+        in_past_tense = f" {state_phrase(former_leader.state)}".replace(" is ", " was ").replace(" has ", " had ")
+        return "" if former_leader.state == State.RUNNING else f"{former_leader.name}'s server{in_past_tense}"
     own_key = cluster.member(view.me)
     is_connected = own_key is not None and not own_key.tags.replicatefrom and loss.stream_ended_at is None
     return leader_change.lost_host_cause(loss.leader) if is_connected else f"{loss.leader}'s agent stopped reporting"
@@ -124,10 +133,13 @@ def _cause(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
 
 def _has_failed(view: View, cluster: Cluster, loss: LeaderLoss) -> bool:
     """Returns whether the former leader did not hand over. One that does keeps its member key, unless its agent ends."""
-    former = cluster.member(loss.leader)
-    if loss.switchover is not None and loss.switchover.by == BY_AGENT_EXIT and loss.stream_ended_at is not None:
+    former_leader = cluster.member(loss.leader)
+    agent_exited = loss.switchover is not None and loss.switchover.by == BY_AGENT_EXIT
+    if agent_exited and loss.stream_ended_at is not None:
         return False
-    return former is None or former.state in (State.CRASHED, State.START_FAILED) or former.name in host_loss.suspected(view)
+    if former_leader is None:
+        return True
+    return former_leader.state in (State.CRASHED, State.START_FAILED) or former_leader.name in host_loss.suspected(view)
 
 
 def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) -> Instant | None:
@@ -146,5 +158,6 @@ def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) ->
         arrived_promptly = view.began(loss.arrived_at) - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER
         if arrived_promptly and last_commit_at >= loss.noticed_at - _LAST_RENEWAL_TTLS * ttl:
             return Instant(last_commit_at + downtime.QUIET_AFTER)
-    signs = (loss.noticed_at - _RENEWAL_MISSED_TTLS * ttl, loss.stream_ended_at, loss.arrived_at)
-    return Instant(max(each for each in signs if each is not None))
+    renewal_missed_at = loss.noticed_at - _RENEWAL_MISSED_TTLS * ttl
+    times = (renewal_missed_at, loss.stream_ended_at, loss.arrived_at)
+    return Instant(max(time for time in times if time is not None))

@@ -14,7 +14,7 @@ from pgctl.ha.sync import release as sync_release
 from pgctl.ha.sync import slow
 from pgctl.ha.sync.release import ReleaseRequest
 from pgctl.ha.types.jobs import Job, Owns, Promote
-from pgctl.ha.types.view import ReadView, View
+from pgctl.ha.types.view import JobState, ReadView, View
 from pgctl.model.failover import holdups, sync_eligibility
 from pgctl.model.members.member import BackendCrashes, Member, ProblemKind, Role, State
 from pgctl.model.server.server_state import Phase
@@ -51,11 +51,11 @@ def problems(view: View) -> tuple[str, ...]:
 
 
 def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
-    retries = view.recall(Retries)
-    # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
-    last_failure_is_over = view.server.running and (not retries.not_begun or view.server.replication_state == "streaming")
-    failure = server_problem(view) if last_failure_is_over else retries.last_failure or server_problem(view)
-    rejected = (f"the server cannot take {each}; {each.consequence}" for each in view.server.rejected_parameters)
+    """Returns the text of each problem of this member, with its kind, in the order in which they are shown."""
+    failure = _failure(view)
+    rejected = (
+        f"the server cannot take {parameter}; {parameter.consequence}" for parameter in view.server.rejected_parameters
+    )
     name_error = sync_eligibility.name_error(view.host) if view.settings.synchronous else None
     hint = "to rename it, stop its agent, change `name`, and start it again"
     name_problem = None if name_error is None else f"its name {name_error}; {hint}"
@@ -75,11 +75,22 @@ def _problems_with_kinds(view: View) -> dict[str, ProblemKind]:
         (_blocked_replay_problem(view), ProblemKind.HELD_REPLAY),
         (slow.problem(view), ProblemKind.SLOW_STANDBY),
         (outdated_dcs.describe(view), ProblemKind.OUTDATED_DCS),
-        *((each, ProblemKind.LOST_SLOT) for each in lost_slots.problems(view)),
-        *((each, ProblemKind.UNREADY_SLOT) for each in logical_slots.problems(view)),
-        *((each, ProblemKind.REJECTED_PARAMETER) for each in rejected),
+        *((text, ProblemKind.LOST_SLOT) for text in lost_slots.problems(view)),
+        *((text, ProblemKind.UNREADY_SLOT) for text in logical_slots.problems(view)),
+        *((text, ProblemKind.REJECTED_PARAMETER) for text in rejected),
     )
     return {text: kind for text, kind in candidates if text}
+
+
+def _failure(view: View) -> str:
+    """Returns why the last job has failed, while that still matters, and otherwise what is wrong with the server."""
+    retries = view.recall(Retries)
+    # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
+    still_needs_source = retries.not_begun and view.server.replication_state != "streaming"
+    last_failure_matters = not view.server.running or still_needs_source
+    if last_failure_matters and retries.last_failure:
+        return retries.last_failure
+    return server_problem(view)
 
 
 def _replay_backlog_problem(view: View) -> str | None:
@@ -132,13 +143,8 @@ def state(view: View) -> State:
 
     In a pause a killed server is not started again, so it counts as stopped.
     """
-    job = running_job(view)
-    if job is not None and view.job is not None and view.job.state is not None:
-        return view.job.state
-    serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and view.job is not None and view.job.cut_off is None
-    still_serves = serves and job is not None and job.serves_at_first
-    if job is not None and job.state is not None and not still_serves:
-        return job.state
+    if view.running is not None and (job_state := _state_during_job(view, view.running)) is not None:
+        return job_state
     if view.server.restored_to and view.server.phase is Phase.STANDBY:
         return State.RESTORED
     if view.server.phase in _STATE_OF_PHASE:
@@ -148,6 +154,14 @@ def state(view: View) -> State:
     control = view.server.control
     killed = control is not None and control.state in ("in production", "in archive recovery")
     return State.CRASHED if killed and not view.settings.pause else State.STOPPED
+
+
+def _state_during_job(view: View, running: JobState) -> State | None:
+    """Returns the state that the running job shows in the member key, or None if the server's own state applies."""
+    if running.state is not None:
+        return running.state
+    server_serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and running.cut_off is None
+    return None if server_serves and running.job.serves_at_first else running.job.state
 
 
 def role(view: View) -> Role:
@@ -164,12 +178,13 @@ def role(view: View) -> Role:
     if phase is Phase.EMPTY or (phase is Phase.DOWN and view.server.to_recover and not view.leads):
         return Role.UNINITIALIZED
     control = view.server.control
-    if view.leads and remote_primary.standby_cluster(view) is not None and not divergence.was_primary(control):
+    was_primary = divergence.was_primary(control)
+    if view.leads and remote_primary.standby_cluster(view) is not None and not was_primary:
         return Role.STANDBY_LEADER
     role_is_unknown = control is None and not view.server.standby_signal
-    if phase is not Phase.STANDBY and view.leads and (role_is_unknown or divergence.was_primary(control)):
+    if phase is not Phase.STANDBY and view.leads and (role_is_unknown or was_primary):
         return Role.PRIMARY
-    return Role.DEMOTED if divergence.was_primary(control) else Role.REPLICA
+    return Role.DEMOTED if was_primary else Role.REPLICA
 
 
 def member(view: ReadView) -> Member:
@@ -233,30 +248,32 @@ def _is_checkpoint_pending(view: ReadView) -> bool:
     server = view.server
     if server.phase is Phase.HUNG:
         published = view.memory.published or view.cluster.member(view.me)
-        never_published = published is None or published.role is not Role.PRIMARY
-        return role(view) is Role.PRIMARY and (never_published or (published is not None and published.checkpoint_pending))
-    known = server.phase is Phase.PRIMARY and server.checkpoint_timeline is not None
-    return known and server.checkpoint_timeline != server.timeline
+        if role(view) is not Role.PRIMARY:
+            return False
+        if published is None or published.role is not Role.PRIMARY:
+            return True
+        return published.checkpoint_pending
+    return server.phase is Phase.PRIMARY and server.checkpoint_timeline not in (None, server.timeline)
 
 
 def status(view: ReadView) -> Status:
     """Returns `/status` as the leader should write it."""
-    before = view.cluster.status
+    stored = view.cluster.status
     return Status(
-        optime=view.server.lsn or before.optime,
+        optime=view.server.lsn or stored.optime,
         slots=wanted_slots.positions(view),
         retain_slots=wanted_slots.retained(view).names,
         lost_slots=lost_slots.names(view),
-        local_commits=view.server.local_commits if view.server.lsn and not view.server.problem else before.local_commits,
+        local_commits=view.server.local_commits if view.server.lsn and not view.server.problem else stored.local_commits,
         current_site=view.host.site,
     )
 
 
 def final_status(view: ReadView) -> Status:
     """Returns `/status` after a clean stop. Its position is the shutdown checkpoint, which a candidate must have."""
-    before = view.cluster.status
+    stored = view.cluster.status
     control = view.server.control
-    return before._replace(optime=control.checkpoint_lsn) if control else before
+    return stored._replace(optime=control.checkpoint_lsn) if control else stored
 
 
 # --- the archive ---------------------------------------------------------------------------------------------------------
@@ -274,11 +291,14 @@ def archive_problems(view: View) -> tuple[str, ...]:
 
 def _archiver_problem(view: View) -> str | None:
     server = view.server
-    since = view.server.archive_failing_since
-    if since is None or view.wall - since <= ARCHIVE_FAILING_FOR:
+    failing_since = view.server.archive_failing_since
+    if failing_since is None or view.wall - failing_since <= ARCHIVE_FAILING_FOR:
         return None
-    last = f" since {_show_time(server.archived_at)}" if server.archived_at is not None else ""
-    return f"no WAL has been archived{last}: archive_command fails on {server.archive_failure}; the server's log says why"
+    since_last_success = f" since {_show_time(server.archived_at)}" if server.archived_at is not None else ""
+    return (
+        f"no WAL has been archived{since_last_success}: archive_command fails on {server.archive_failure}; "
+        "the server's log says why"
+    )
 
 
 def _archive_hole_problem(view: View) -> str | None:
@@ -298,12 +318,9 @@ def _backup_problem(view: View) -> str | None:
         return f"the last base backup is not known: {backup.fault}"
     if backup.ended is None:
         return "there is no base backup"
-    is_too_old = view.wall - backup.ended > max_age
-    return (
-        f"the last base backup is of {_show_time(backup.ended)}, which is longer ago than maximum_backup_age"
-        if is_too_old
-        else None
-    )
+    if view.wall - backup.ended > max_age:
+        return f"the last base backup is of {_show_time(backup.ended)}, which is longer ago than maximum_backup_age"
+    return None
 
 
 def _show_time(seconds: float) -> str:

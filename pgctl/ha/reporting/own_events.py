@@ -1,8 +1,10 @@
 """This module records what this member does as events, and keeps them in its key until the leader has stored them.
 
 A job is recorded when it ends, with the rule that started it and the person who asked for it. One that keeps failing is
-recorded once. A server that has stopped without a job is recorded as noticed. A new agent continues with the events in its
-own key.
+recorded once. If the server has stopped without a job, the event is marked `noticed`. A new agent continues with the events
+in its member key.
+
+An event is *open* while its job runs. It is *held* if the job has ended, but commits still wait for synchronous standbys.
 """
 
 from collections.abc import Mapping
@@ -70,16 +72,20 @@ class OwnEvents(NamedTuple):
     recent_events: tuple[Event, ...] = ()
     """What this member did last, for its member key, oldest first."""
     held: HeldEvent | None = None
+    """The event whose write downtime is still being measured."""
     runs_as: Phase | None = None
     """What the server was when it last accepted connections. It is None once an event or a job accounts for its end."""
     acquiring: bool = False
-    """The last event is that of the leader lock, which its cycle acquired only after it had waited for other members."""
+    """The last event records that the leader lock was acquired, and the next cycle corrects its time.
+
+    The event was stamped when its cycle began, which may then have waited for other members before it acquired the lock.
+    """
     written_settings: Mapping[str, object] | None = None
     """The settings that a rule of this agent last stored."""
 
     @property
     def is_measuring_commit_wait(self) -> bool:
-        """Whether frequent probes would make a downtime exact."""
+        """Whether commits have just begun to wait for standbys, so that frequent probes make the downtime exact."""
         return self.held is not None and not self.held.is_overdue
 
 
@@ -102,10 +108,11 @@ def observe(view: View) -> OwnEvents:
 
 
 def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> OwnEvents:
-    """Returns the events of an agent that ends, and whose server has stopped, by `last_stop` if it still ran.
+    """Returns the events as they are when the agent exits, after its server has stopped.
 
-    No cycle has seen the end of the view's job. If the exit has `interrupted` that, it has not failed, but one that was
-    requested still ends in an event.
+    `last_stop` is the job by which the exit stopped the server, or None if the server was down already. No cycle has seen
+    the end of the view's job, so it is recorded here. A job that the exit has `interrupted` has not failed, and is left
+    out, unless an operator requested it.
     """
     events = view.recall(OwnEvents)
     if events.held is not None:
@@ -138,9 +145,8 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
     was_primary = events.runs_as is Phase.PRIMARY
     lease_ran_out = was_primary and not view.settings.pause and view.lease.left(seen_at) <= view.margin
     if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
-        event = Event(
-            stamp(view, seen_at), EventKind.DEMOTION if was_primary else EventKind.STOP, view.me, timeline=server.timeline
-        )
+        what = EventKind.DEMOTION if was_primary else EventKind.STOP
+        event = Event(stamp(view, seen_at), what, view.me, timeline=server.timeline)
         events = _with_event(events, event._replace(rule=AFTER_LEASE if lease_ran_out else "", noticed=True))
     return events._replace(runs_as=None)
 
@@ -156,23 +162,14 @@ def record_effects(view: View, rule: str, effects: tuple[Request[Answer], ...], 
     A job opens an event, which is recorded when the job ends. An effect that acts at once is recorded now.
     """
     events = view.recall(OwnEvents)
-    vacancy = view.recall(Vacancy)
-    job = next((each.job for each in effects if isinstance(each, StartJob) and each.job.event), None)
+    job = next((effect.job for effect in effects if isinstance(effect, StartJob) and effect.job.event), None)
     if write := next((effect for effect in effects if isinstance(effect, WriteConfig)), None):
         events = events._replace(written_settings=write.document)
     closed = next((effect for effect in effects if isinstance(effect, CloseFailoverRequest)), None)
-    if closed is not None and was_read(view) and (reason := _why_unfulfilled(view, closed)):
-        request = closed.request
-        unfulfilled = Event(
-            stamp(view), EventKind.UNFULFILLED, view.me, target=request.candidate or "", rule=rule, by=request.by
-        )
-        events = _with_event(events, unfulfilled._replace(why=reason))
+    if closed is not None and was_read(view):
+        events = _record_unfulfilled_request(view, events, closed, rule)
     if any(isinstance(effect, KillServer) for effect in effects):
-        what = EventKind.DEMOTION if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else EventKind.STOP
-        killed = Event(
-            stamp(view, downtime.server_seen_at(view)), what, view.me, timeline=view.server.timeline, rule=rule, why=why
-        )
-        return _with_event(events._replace(runs_as=None), killed)
+        return _record_kill(view, events, rule, why)
     if isinstance(job, StartPrimary) and events.open_event is not None and events.open_event.event.what == EventKind.UPGRADE:
         return events  # the upgrade's event stays open until the new version serves
     if job is not None and job.event is not None:
@@ -180,13 +177,45 @@ def record_effects(view: View, rule: str, effects: tuple[Request[Answer], ...], 
         event = _event_at_job_start(view, job, job.event)._replace(rule=rule, why=reason)
         return events._replace(open_event=OpenEvent(event, view.now))
     if was_read(view) and any(isinstance(effect, HoldLease) for effect in effects):
-        former_leader = vacancy.former_leader or ""
-        lock_event = Event(stamp(view), EventKind.LEAD, view.me, former_leader, view.me, view.server.timeline, rule, why=why)
-        if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
-            lock_event = _with_request(view, lock_event._replace(standby_cluster=True))
-        lock_event = _as_upgrade_event(view, lock_event)
-        return _with_event(events, lock_event)._replace(acquiring=lock_event.what == EventKind.LEAD)
+        return _record_acquired_lock(view, events, rule, why)
     return events
+
+
+def _record_unfulfilled_request(view: ReadView, events: OwnEvents, closed: CloseFailoverRequest, rule: str) -> OwnEvents:
+    """Records a switchover or failover request that is being closed, if it was not carried out."""
+    reason = _why_unfulfilled(view, closed)
+    if not reason:
+        return events
+    request = closed.request
+    target = request.candidate or ""
+    event = Event(stamp(view), EventKind.UNFULFILLED, view.me, target=target, rule=rule, by=request.by, why=reason)
+    return _with_event(events, event)
+
+
+def _record_kill(view: View, events: OwnEvents, rule: str, why: str) -> OwnEvents:
+    """Records that the server is being killed. That is a demotion if it is the leader's primary, and otherwise a stop."""
+    what = EventKind.DEMOTION if view.leads and view.server.phase in (Phase.PRIMARY, Phase.HUNG) else EventKind.STOP
+    at = stamp(view, downtime.server_seen_at(view))
+    event = Event(at, what, view.me, timeline=view.server.timeline, rule=rule, why=why)
+    return _with_event(events._replace(runs_as=None), event)
+
+
+def _record_acquired_lock(view: ReadView, events: OwnEvents, rule: str, why: str) -> OwnEvents:
+    """Records that this member acquires the leader lock without a job."""
+    event = Event(
+        at=stamp(view),
+        what=EventKind.LEAD,
+        member=view.me,
+        source=view.recall(Vacancy).former_leader or "",
+        target=view.me,
+        timeline=view.server.timeline,
+        rule=rule,
+        why=why,
+    )
+    if view.settings.standby_cluster is not None and view.server.phase is Phase.STANDBY:
+        event = _with_request(view, event._replace(standby_cluster=True))
+    event = _as_upgrade_event(view, event)
+    return _with_event(events, event)._replace(acquiring=event.what == EventKind.LEAD)
 
 
 def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None:
@@ -197,10 +226,10 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
     due_at = closed.request.scheduled_at
     if due_at is None or event_history.reported.leader != view.me:
         return None
-    changed_since = any(
-        each.what in LEADER_CHANGES and leader_change.time_of(each) >= due_at for each in event_history.events
+    leader_changed_since_due = any(
+        event.what in LEADER_CHANGES and leader_change.time_of(event) >= due_at for event in event_history.events
     )
-    return None if changed_since else f"{view.me} had become the leader before it was due"
+    return None if leader_changed_since_due else f"{view.me} had become the leader before it was due"
 
 
 def _as_upgrade_event(view: ReadView, lock_event: Event) -> Event:
@@ -231,27 +260,15 @@ def _with_request(view: View, event: Event) -> Event:
 
 def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
     """Returns a job's event, with what is known when the job begins."""
-    member_request = (
-        view.member_request
-        if view.member_request is not None and isinstance(job, view.member_request.fulfilled_by)
-        else None
-    )
-    event = Event("", what, view.me, by=member_request.by if member_request else job.by)
+    requested_by = job.by
+    if view.member_request is not None and isinstance(job, view.member_request.fulfilled_by):
+        requested_by = view.member_request.by
+    event = Event(at="", what=what, member=view.me, by=requested_by)  # the time is set when the job ends
     request = view.cluster.failover_request if was_read(view) else None
     request_is_due = was_read(view) and failover_requests.is_due(view)
     match job:
         case Promote():
-            loss = view.recall(LeaderLoss)
-            former_leader = view.recall(Vacancy).former_leader or ""
-            if former_leader == view.me:  # in strict and quorum mode it has held the leader lock for a cycle or two by now
-                former_leader = loss.leader or former_leader
-            event = _with_request(view, event._replace(source=former_leader, target=view.me, by=""))
-            kind = event.request or (EventKind.FAILOVER if former_leader not in ("", view.me) else EventKind.PROMOTION)
-            if kind == EventKind.FAILOVER and loss.leader == former_leader:
-                # An operator may have replaced the data that `/sync` vouched for (`reinit --accept-data-loss`).
-                synchronous = loss.synchronous and not irreversible.lacks_replaced_wal(view)
-                event = event._replace(cause=loss.cause, synchronous=synchronous)
-            return event._replace(what=EventKind(kind))
+            return _as_promotion_event(view, event)
         case Stop():
             was_primary = view.server.phase is Phase.PRIMARY
             by = request.by if request and request_is_due and job.handover else ""
@@ -262,6 +279,22 @@ def _event_at_job_start(view: View, job: Job, what: EventKind) -> Event:
         case Clone(source=source) | Rebuild(source=source) | Rewind(source=source):
             return event._replace(source=source.name if source else "", restored_to=view.server.restored_to)
     return event
+
+
+def _as_promotion_event(view: View, event: Event) -> Event:
+    """Returns the event of a promotion job as a switchover, a failover, or the promotion of a member that was the leader."""
+    loss = view.recall(LeaderLoss)
+    former_leader = view.recall(Vacancy).former_leader or ""
+    if former_leader == view.me:  # in strict and quorum mode it has held the leader lock for a cycle or two by now
+        former_leader = loss.leader or former_leader
+    event = _with_request(view, event._replace(source=former_leader, target=view.me, by=""))
+    kind_without_request = EventKind.PROMOTION if former_leader in ("", view.me) else EventKind.FAILOVER
+    kind = event.request or kind_without_request
+    if kind == EventKind.FAILOVER and loss.leader == former_leader:
+        # An operator may have replaced the data that `/sync` vouched for (`reinit --accept-data-loss`).
+        synchronous = loss.synchronous and not irreversible.lacks_replaced_wal(view)
+        event = event._replace(cause=loss.cause, synchronous=synchronous)
+    return event._replace(what=EventKind(kind))
 
 
 def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEvents:
@@ -336,7 +369,10 @@ def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, jo
 
 
 def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEvents:
-    """Records the held event once commits work, with the time that they have waited."""
+    """Records the held event, with the time for which commits have waited, once the wait ends or becomes overdue.
+
+    A change of leader, and an event that was overdue, are recorded already. They are replaced in the recent events.
+    """
     seen_at = downtime.server_seen_at(view)
     commits_wait = downtime.lacks_standbys(view)
     was_overdue = held.is_overdue
@@ -346,11 +382,12 @@ def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEve
     if events.held is not None and held.is_overdue == was_overdue:
         return events
     commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
-    longest = round(seen_at - held.started_at, 3) if commits_work else None
-    event = _with_standby_wait(held.event, WriteDowntime(round(held.waited_until - held.started_at, 3), longest))
+    min_s = round(held.waited_until - held.started_at, 3)
+    max_s = round(seen_at - held.started_at, 3) if commits_work else None
+    event = _with_standby_wait(held.event, WriteDowntime(min_s, max_s))
     if event.what not in LEADER_CHANGES and not was_overdue:
         return _with_event(events, event)
-    completed = (event if (each.at, each.what) == (event.at, event.what) else each for each in events.recent_events)
+    completed = (event if (recent.at, recent.what) == (event.at, event.what) else recent for recent in events.recent_events)
     return events._replace(recent_events=tuple(completed))
 
 
@@ -364,6 +401,7 @@ def _with_event(events: OwnEvents, event: Event) -> OwnEvents:
     last = events.recent_events[-1] if events.recent_events else None
     is_repeated = last is not None and (last.what, last.failed, last.why) == (event.what, event.failed, event.why)
     ends_request = bool(event.by) and event.what in (EventKind.RESTART, EventKind.UNFULFILLED)
-    if is_repeated and not ends_request and (event.failed or event.what == EventKind.UNFULFILLED):
+    is_failure = bool(event.failed) or event.what == EventKind.UNFULFILLED
+    if is_failure and is_repeated and not ends_request:
         return events
     return events._replace(recent_events=(*events.recent_events, event)[-MAX_RECENT_EVENTS:])
