@@ -53,10 +53,10 @@ def meant_to_lead(view: ReadView) -> bool:
     """
     request = view.cluster.failover_request
     requested = request is not None and request.candidate == view.me
-    alone = (
+    is_only_member = (
         not _members_that_go_first(view) and others_unready_at(view) is None and view.cluster.known_identifier is not None
     )
-    return _has_target(view) or requested or alone or _takeover_overdue_by(view) > 0
+    return _has_target(view) or requested or is_only_member or _takeover_overdue_by(view) > 0
 
 
 @fact(
@@ -65,8 +65,8 @@ def meant_to_lead(view: ReadView) -> bool:
 )
 def outlived(view: ReadView) -> bool:
     """The other member has two ttl to take over, once `/sync` names it."""
-    is_its_turn = 0 < _takeover_overdue_by(view) <= 2 * view.settings.ttl
-    if not is_its_turn or _has_target(view) or not view.cluster.synchronous:
+    is_other_members_turn = 0 < _takeover_overdue_by(view) <= 2 * view.settings.ttl
+    if not is_other_members_turn or _has_target(view) or not view.cluster.synchronous:
         return False
     return bool(takeover.substitutes_for_backup(view))
 

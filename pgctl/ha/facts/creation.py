@@ -20,6 +20,8 @@ BOOTSTRAP_STATES = (
 
 
 class Creation(NamedTuple):
+    """Remembers what this agent has seen of the key `initialize`, which serves as the lock for the bootstrap."""
+
     initialized_at: Instant | None = None
     """This is when the DCS last knew the cluster's system identifier."""
     bootstrapping: bool = False
@@ -35,7 +37,7 @@ def observe(view: View) -> Creation:
     if cluster is None:
         return creation
     if cluster.known_identifier is not None:
-        return Creation(view.now, creation.bootstrapping and cluster.leader is None)
+        return Creation(initialized_at=view.now, bootstrapping=creation.bootstrapping and cluster.leader is None)
     if cluster.initialize != "":
         return creation._replace(bootstrap_lock_seen=None)
     revision = cluster.revision("initialize")
@@ -62,16 +64,17 @@ def why_no_bootstrap(view: ReadView) -> str | None:
         return "it is tagged nofailover"
     if data_elsewhere(view):
         return _show_members_with_data(view)
-    left = _record_expected(view)
-    return (
-        f"the DCS has lost this cluster, and a member may still record it: for {show_duration(left)} more" if left else None
-    )
+    if remaining_s := _seconds_to_await_record(view):
+        return f"the DCS has lost this cluster, and a member may still record it: for {show_duration(remaining_s)} more"
+    return None
 
 
-def _record_expected(view: View) -> float:
+def _seconds_to_await_record(view: View) -> float:
     """Returns the seconds left in which a member whose host is down may return and record a cluster that the DCS lost."""
-    known = view.recall(Creation).initialized_at
-    return 0.0 if known is None else max(0.0, known + view.settings.primary_start_timeout + 2 * view.settings.ttl - view.now)
+    initialized_at = view.recall(Creation).initialized_at
+    if initialized_at is None:
+        return 0.0
+    return max(0.0, initialized_at + view.settings.primary_start_timeout + 2 * view.settings.ttl - view.now)
 
 
 def _members_with_data(view: ReadView) -> list[str]:
@@ -89,8 +92,9 @@ def _show_bootstrapping_members(view: ReadView) -> str:
         return _show_initialize(view)
     members = _bootstrapping_members(view)
     if members or seen is None:
-        return ", ".join(f"{each.name} {state_phrase(each.state)}" for each in members)
-    waited = show_duration(view.now - seen[1])
+        return ", ".join(f"{member.name} {state_phrase(member.state)}" for member in members)
+    _, first_seen_at = seen
+    waited = show_duration(view.now - first_seen_at)
     patience = show_duration(2 * view.settings.ttl)
     return f"no member has worked on it for {waited}, of {patience} to wait"
 
@@ -140,8 +144,11 @@ def bootstrap_failed(view: ReadView) -> bool:
 )
 def bootstrap_abandoned(view: ReadView) -> bool:
     """`initialize` has no lease. It counts as abandoned when no member has worked on it for two ttl."""
-    since = view.recall(Creation).bootstrap_lock_seen
-    waited = since is not None and view.now - since[1] > 2 * view.settings.ttl
+    lock_seen = view.recall(Creation).bootstrap_lock_seen
+    if lock_seen is None:
+        return False
+    _, first_seen_at = lock_seen
+    waited = view.now - first_seen_at > 2 * view.settings.ttl
     return bootstrap_under_way(view) and waited and not _bootstrapping_members(view)
 
 

@@ -37,12 +37,12 @@ def _show_request(view: ReadView) -> str:
         return "no switchover or failover is requested"
     if request.schedule_error:
         return f"the time of the request cannot be read: {request.schedule_error}"
-    left = failover_requests.seconds_until_due(view)
-    if left > 0:
-        return f"the switchover that is requested is due in {show_duration(left)}"
-    what = f"the request is from {request.leader or 'the leader'} to {request.destination or 'any eligible member'}"
+    due_in_s = failover_requests.seconds_until_due(view)
+    if due_in_s > 0:
+        return f"the switchover that is requested is due in {show_duration(due_in_s)}"
+    description = f"the request is from {request.leader or 'the leader'} to {request.destination or 'any eligible member'}"
     grace_is_over = vacancy.duration(view) > failover_requests.GRACE
-    return f"{what}, which has had its {show_duration(failover_requests.GRACE)}" if grace_is_over else what
+    return f"{description}, which has had its {show_duration(failover_requests.GRACE)}" if grace_is_over else description
 
 
 def _show_timelines(view: ReadView) -> str:
@@ -61,11 +61,11 @@ def _show_positions(view: View) -> str:
     if view.peers is None:
         return "no other member was asked"
     others = (f"{peer.name} at {lsns.show(peer.lsn)}" if peer.lsn else f"{peer.name} is unreachable" for peer in view.peers)
-    own = lsns.show(view.server.lsn) if view.server.lsn is not None else "unknown"
-    return f"{', '.join(others) or 'there is no other member'}; here {own}"
+    own_lsn = lsns.show(view.server.lsn) if view.server.lsn is not None else "unknown"
+    return f"{', '.join(others) or 'there is no other member'}; here {own_lsn}"
 
 
-def _shown(find_blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
+def _show_blocker_from(find_blocker: Callable[[ReadView], Blocker | None]) -> Details[ReadView]:
     """Turns a function that finds a blocker into one that describes it."""
     return lambda view: f"it {blocker.text}" if (blocker := find_blocker(view)) else ""
 
@@ -99,8 +99,8 @@ def preferred_leader_due(view: ReadView) -> bool:
 @fact("this member is asked to hand over", "this member is not asked to hand over", _show_request)
 def asked_to_hand_over(view: ReadView) -> bool:
     request = view.cluster.failover_request
-    to_leave = request is not None and request.leader in (None, "", view.me) and request.candidate != view.me
-    return to_leave and failover_requests.is_due(view)
+    asks_for_another_leader = request is not None and request.leader in (None, "", view.me) and request.candidate != view.me
+    return asks_for_another_leader and failover_requests.is_due(view)
 
 
 @fact(
@@ -175,7 +175,11 @@ def another_asked_to_lead(view: ReadView) -> bool:
     return request.leader == view.me
 
 
-@fact("this member is eligible on request", "this member is not eligible", _shown(candidates.own_blocker_on_request))
+@fact(
+    "this member is eligible on request",
+    "this member is not eligible",
+    _show_blocker_from(candidates.own_blocker_on_request),
+)
 def eligible_on_request(view: ReadView) -> bool:
     return candidates.own_blocker_on_request(view) is None
 
@@ -183,7 +187,7 @@ def eligible_on_request(view: ReadView) -> bool:
 # --- who may take over -------------------------------------------------------------------------------------------------
 
 
-@fact("this member is eligible", "this member is not eligible", _shown(candidates.own_blocker))
+@fact("this member is eligible", "this member is not eligible", _show_blocker_from(candidates.own_blocker))
 def eligible(view: ReadView) -> bool:
     return candidates.own_blocker(view) is None
 
@@ -201,7 +205,7 @@ def eligible_without_leader(view: ReadView) -> bool:
 @fact(
     "this member may be the leader with any data",
     "this member must not be the leader",
-    _shown(candidates.own_blocker_for_any_data),
+    _show_blocker_from(candidates.own_blocker_for_any_data),
 )
 def free_to_lead(view: ReadView) -> bool:
     return candidates.own_blocker_for_any_data(view) is None

@@ -32,9 +32,12 @@ MAX_REWINDS = 3
 REWIND_ATTEMPTS = 3
 """A rewind must fail so many times in a row before a clone takes its place, which costs far more."""
 _MUST_END_FOR = 5.0
-"""Seconds for which a server must have been one that may not run on, because one reading can be wrong."""
+"""A server is ended only after it has seemed unfit to run for this many seconds, because one probe can be wrong."""
 _AFTER_USELESS_CLONES = Backoff(10.0, 6 * 3600.0)
-"""The second clone is a base backup of the leader. Any later one would be the same, and helps only if the cause passes."""
+"""The waits between clones that have not helped.
+
+The second clone is a base backup of the leader. Any later one would be the same, and helps only if the cause passes.
+"""
 
 # --- details that explain why a fact does not hold --------------------------------------------------------------------
 
@@ -58,7 +61,9 @@ def show_leader(view: View) -> str:
     if view.cluster is None:
         return "the DCS cannot be read"
     name = view.cluster.leader_name
-    return "there is no leader" if name is None else f"{'this member' if name == view.me else name} is the leader"
+    if name is None:
+        return "there is no leader"
+    return f"{'this member' if name == view.me else name} is the leader"
 
 
 def show_lease(view: View) -> str:
@@ -331,13 +336,15 @@ def replay_blocked(view: View) -> bool:
 def commits_need_replay(view: ReadView) -> bool:
     """Returns whether commits wait in strict mode until this standby streams, which it does only after all its replay."""
     strict = view.settings.synchronous and view.settings.synchronous_mode_strict
-    able = [
-        each
-        for each in view.cluster.members
-        if membership.is_streaming(each) and sync_eligibility.may_confirm(view.cluster, each)
+    confirming_members = [
+        member
+        for member in view.cluster.members
+        if membership.is_streaming(member) and sync_eligibility.may_confirm(view.cluster, member)
     ]
     streams = view.server.replication_state == "streaming"
-    is_needed = sync_eligibility.may_confirm(view.cluster, view.host) and all(each.name == view.me for each in able)
+    is_needed = sync_eligibility.may_confirm(view.cluster, view.host) and all(
+        member.name == view.me for member in confirming_members
+    )
     return strict and not streams and is_needed
 
 

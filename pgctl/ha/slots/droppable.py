@@ -7,6 +7,7 @@ from pgctl.ha.types.view import ReadView, View
 from pgctl.model.server.server_state import Phase, Slot
 
 _TABLE_SYNC_SLOT = r"pg_\d+_sync_\d+_\d+"
+"""A subscriber copies one table through a slot such as pg_16394_sync_16385_7301234567890123456."""
 _OTHER_SLOTS_OF_POSTGRESQL = r"pg_createsubscriber_\d+_[0-9a-f]+|pg_conflict_detection"
 """Source: PostgreSQL 15, 31.2 Subscription; 17, pg_createsubscriber; 19, retain_dead_tuples."""
 
@@ -19,12 +20,12 @@ def reason_to_keep(view: ReadView, slot: Slot) -> str | None:
         return f"replication slot {slot.name} is in use"
     if wanted_slots.is_ignored(view, slot):
         return f"ignore_slots matches replication slot {slot.name}"
-    if slot.name.startswith("pg_") and _serves_work_of_postgresql(view, slot):
+    if slot.name.startswith("pg_") and _is_needed_by_postgresql(view, slot):
         return f"PostgreSQL has made replication slot {slot.name} for work that is under way"
     return None
 
 
-def _serves_work_of_postgresql(view: View, slot: Slot) -> bool:
+def _is_needed_by_postgresql(view: View, slot: Slot) -> bool:
     """Returns whether PostgreSQL has made the slot for itself, such as for a subscriber that copies a table.
 
     Such a slot is inactive for as long as the copy takes. On a former primary it would stay for ever, so on a standby it
@@ -32,5 +33,5 @@ def _serves_work_of_postgresql(view: View, slot: Slot) -> bool:
     """
     if not re.fullmatch(_TABLE_SYNC_SLOT, slot.name):
         return re.fullmatch(_OTHER_SLOTS_OF_POSTGRESQL, slot.name) is not None
-    subscribed = any(each.active and each.database == slot.database for each in view.server.slots)
-    return view.server.phase is Phase.PRIMARY or subscribed
+    has_subscriber = any(other.active and other.database == slot.database for other in view.server.slots)
+    return view.server.phase is Phase.PRIMARY or has_subscriber

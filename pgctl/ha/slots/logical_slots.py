@@ -3,14 +3,20 @@
 Invariant. A standby's logical slot is never moved past what the standby has replayed, nor past what its consumer has
 confirmed to the leader: beyond that, a consumer could ask for changes that the slot no longer gives.
 
-PostgreSQL 17 and later have failover slots: a standby synchronizes them itself, and the agent only sets the parameters
-(`with_slot_settings`). That is not possible on a cascading standby, when it is switched off, or when the leader's slot is no
-failover slot, as a subscription or Patroni may make it. Then, and on 16, the standby creates a slot of its own. It begins at
-the standby's position, and is ready once the consumer has reached that. Up to 15 the agent copies the slot's file while the
-standby is down: at every start, and by a restart if a slot is missing. A standby that has a slot of its own keeps and
-advances it until a synchronized one can take its place at once (`postgresql.slots.synced`).
+A standby gets a slot by one of three methods (`LogicalSlotMethod`):
 
-When is a copied slot good? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
+- *Synchronized.* PostgreSQL 17 and later have failover slots. A standby synchronizes them itself, and the agent only sets
+  the parameters (`with_slot_settings`). That is not possible on a cascading standby, when `sync_replication_slots` is off,
+  or when the leader's slot is no failover slot, as one that a subscription or Patroni has made may be.
+- *Created.* In those cases, and on 16, the standby creates a slot of its own. It begins at the standby's position, and is
+  ready once the consumer has reached that. The standby keeps and advances it until a synchronized one can take its place
+  at once (`postgresql.slots.synced`).
+- *Copied.* Up to 15 the agent copies the slot's file from the leader while the standby is down: at every start, and by a
+  restart if a slot is missing.
+
+A slot is *ready* if its consumer would miss nothing after a promotion of this standby.
+
+When is a copied slot ready? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
 leader's own slot, P that of the leader's physical slot through which this standby streams with feedback, S that of the
 copy. Rows from L on are there while the slot is; rows from P on while the standby is. Once L ≤ S and P ≤ S were seen,
 nothing from S on has been removed, and nothing will be. The copy also needs the snapshot at its restart_lsn: L is reported
@@ -28,7 +34,6 @@ from pgctl.ha.vacancy import Vacancy
 from pgctl.model.members.member import Member, State, slot_name
 from pgctl.model.server.server_config import (
     LogicalPlan,
-    LogicalResult,
     LogicalSlotMethod,
     ServerConfig,
     Upstream,
@@ -62,8 +67,8 @@ def copy_method(view: ReadView) -> LogicalSlotMethod:
 def _slot_sync_is_off(view: View) -> bool:
     """Returns whether the operator has switched `sync_replication_slots` off."""
     parameters = view.settings.postgresql.get("parameters")
-    given = parameters.get("sync_replication_slots") if isinstance(parameters, Mapping) else None
-    return str(given).lower() in ("off", "false", "no", "0")
+    value = parameters.get("sync_replication_slots") if isinstance(parameters, Mapping) else None
+    return str(value).lower() in ("off", "false", "no", "0")
 
 
 def cascading_upstream(view: ReadView) -> Member | None:
@@ -84,30 +89,24 @@ def wanted_here(view: ReadView) -> dict[str, WantedSlot]:
 
 def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
     """Returns the work to do on logical slots. The plan is empty while there is no leader."""
-    positions = view.cluster.status.slots
     if view.cluster.config is None or view.cluster.leader is None:
         return LogicalPlan()
     if view.server.phase is Phase.PRIMARY:
         return _plan_on_primary(view)
     if view.server.phase is not Phase.STANDBY or leader is None:
         return LogicalPlan()
+    return _plan_on_standby(view, leader)
+
+
+def _plan_on_standby(view: ReadView, leader: Upstream) -> LogicalPlan:
+    """Plans which slots this standby creates and advances, and what it must ask the leader's server about them."""
     method = copy_method(view)
     existing = {slot.name: slot for slot in view.server.slots}
     defined = wanted_here(view)
-    last_result = view.logical or LogicalResult()
-    creates_own_slots = method is LogicalSlotMethod.CREATED
-    create = tuple(
-        replace(slot, failover=False)
-        for name, slot in defined.items()
-        if (creates_own_slots or (method is LogicalSlotMethod.SYNCHRONIZED and name in last_result.not_failover))
-        and name not in existing
-        and name in positions
-    )
-    advance = tuple(
-        (defined[name], target)
-        for name, slot in existing.items()
-        if name in defined and (target := _advance_target(view, slot)) is not None
-    )
+    missing = [slot for name, slot in defined.items() if name not in existing and name in view.cluster.status.slots]
+    create = tuple(replace(slot, failover=False) for slot in missing if _must_create_own_slot(view, method, slot.name))
+    targets = {name: _advance_target(view, slot) for name, slot in existing.items() if name in defined}
+    advance = tuple((defined[name], target) for name, target in targets.items() if target is not None)
     unproven_copies = tuple(
         name
         for name in defined
@@ -126,6 +125,13 @@ def plan(view: ReadView, leader: Upstream | None) -> LogicalPlan:
         leader=leader if needs_leader else None,
         make_synced=make_synced,
     )
+
+
+def _must_create_own_slot(view: ReadView, method: LogicalSlotMethod, name: str) -> bool:
+    """Returns whether this standby has to create the slot itself, because it is neither synchronized nor copied."""
+    if method is LogicalSlotMethod.SYNCHRONIZED:
+        return view.logical is not None and name in view.logical.not_failover
+    return method is LogicalSlotMethod.CREATED
 
 
 def blocks_slot_sync(view: ReadView, slot: Slot) -> bool:
@@ -148,11 +154,11 @@ def _may_replace_with_synced(view: ReadView, slot: Slot) -> bool:
     return blocks_slot_sync(view, slot) and sound and not untouchable and view.server.replication_state == "streaming"
 
 
-def _not_yet_synced(view: ReadView, want: Mapping[str, WantedSlot]) -> tuple[str, ...]:
+def _not_yet_synced(view: ReadView, defined: Mapping[str, WantedSlot]) -> tuple[str, ...]:
     """Returns the slots that PostgreSQL does not synchronize here, perhaps because the leader's are no failover slots."""
     synced = {slot.name for slot in view.server.slots if slot.synced or slot.temporary}
     positions = view.cluster.status.slots
-    return tuple(name for name in want if name in positions and name not in synced)
+    return tuple(name for name in defined if name in positions and name not in synced)
 
 
 def _plan_on_primary(view: ReadView) -> LogicalPlan:
@@ -206,7 +212,7 @@ def is_ready(view: ReadView, slot: Slot) -> bool:
     """Returns whether the consumer of this slot would miss nothing if this standby were promoted now."""
     if slot.wal_status == "lost" or slot.temporary or slot.confirmed_flush_lsn is None:
         return False
-    if slot.synced or slot.failover:  # the latter is from this server's time as the primary
+    if slot.synced or slot.failover:  # an unsynchronized failover slot is from this server's time as the primary
         return True
     return slot.name in view.recall(CopiedSlots).ready_slots or _consumer_has_reached(view, slot)
 
@@ -218,14 +224,18 @@ def _version_copies_slots(view: View) -> bool:
 
 def _consumer_has_reached(view: ReadView, slot: Slot) -> bool:
     """Returns whether the consumer has reached the position at which a slot that this standby created begins."""
-    begins = slot.confirmed_flush_lsn
-    return not _version_copies_slots(view) and begins is not None and begins <= view.cluster.status.slots.get(slot.name, 0)
+    start_lsn = slot.confirmed_flush_lsn
+    return (
+        not _version_copies_slots(view)
+        and start_lsn is not None
+        and start_lsn <= view.cluster.status.slots.get(slot.name, 0)
+    )
 
 
 def unready_names(view: View) -> tuple[str, ...]:
     """Returns the logical slots that a promotion here would break, because they are missing or not ready on this standby.
 
-    Of an operator's own failover slots only those are known that PostgreSQL has begun to synchronize.
+    A failover slot that is not in the `slots` setting is included only once PostgreSQL has begun to synchronize it.
     """
     last_read_view = as_last_read(view)
     if last_read_view is None or view.server.phase is not Phase.STANDBY or view.host.never_leads:
@@ -260,10 +270,12 @@ def promotion_warnings(view: View) -> tuple[str, ...]:
 
 def problems(view: View) -> tuple[str, ...]:
     """Returns a problem for each slot that this standby should keep, and that a failover to it would lose."""
-    known = as_last_read(view)
+    last_read_view = as_last_read(view)
+    if last_read_view is None or not wanted_slots.keeps_logical(last_read_view):
+        return ()
     return tuple(
         f"logical slot {name} is not ready here, and a failover could lose it; it is once its consumer has caught up"
-        for name in (unready_names(known) if known is not None and wanted_slots.keeps_logical(known) else ())
+        for name in unready_names(last_read_view)
     )
 
 
@@ -300,9 +312,9 @@ def _catalog_rows_are_kept(view: ReadView, copy: Slot) -> bool:
     return all(_xid_precedes_or_equals(xmins.get(name), copy.catalog_xmin) for name in (copy.name, feedback_slot(view)))
 
 
-def _xid_precedes_or_equals(one: int | None, other: int | None) -> bool:
+def _xid_precedes_or_equals(first: int | None, second: int | None) -> bool:
     """Compares two transaction IDs modulo 2³², because they wrap around. Returns False if either is unknown."""
-    return one is not None and other is not None and (other - one) % 2**32 < 2**31
+    return first is not None and second is not None and (second - first) % 2**32 < 2**31
 
 
 # --- what the server needs ------------------------------------------------------------------------------------------
@@ -320,8 +332,8 @@ def _missing_copies(view: ReadView) -> tuple[str, ...]:
         return ()
     if view.now < view.recall(CopiedSlots).copy_slots_at or view.server.replication_state != "streaming":
         return ()
-    have = {slot.name for slot in view.server.slots}
-    return tuple(name for name in wanted_here(view) if name not in have and name in view.cluster.status.slots)
+    existing = {slot.name for slot in view.server.slots}
+    return tuple(name for name in wanted_here(view) if name not in existing and name in view.cluster.status.slots)
 
 
 def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | None) -> ServerConfig:

@@ -22,27 +22,29 @@ class KnownSlots(NamedTuple):
 
     of_cluster: frozenset[str] = frozenset()
     """The slots that some leader has had. They are remembered, because the DCS may lose its keys."""
-    here: frozenset[str] = frozenset()
+    of_this_primary: frozenset[str] = frozenset()
     """The slots that this server has had since it became the primary. If one of them is gone, it was dropped on purpose."""
 
 
 def observe(view: View) -> KnownSlots:
     if not was_read(view):
         return view.recall(KnownSlots)
-    last = view.recall(KnownSlots)
+    previous = view.recall(KnownSlots)
     status = view.cluster.status
     server = view.server
-    last = last._replace(of_cluster=last.of_cluster.union(emptied_dcs.lost_names(view).slots))
+    of_cluster = previous.of_cluster.union(emptied_dcs.lost_names(view).slots)
     if view.cluster.config is None:
-        return last
-    here = frozenset[str]() if view.another_leads or server.phase is Phase.STANDBY else last.here
+        return previous._replace(of_cluster=of_cluster)
+    is_deposed_or_standby = view.another_leads or server.phase is Phase.STANDBY
+    of_this_primary = frozenset[str]() if is_deposed_or_standby else previous.of_this_primary
     if server.phase is Phase.PRIMARY:
         fully_created = (slot for slot in server.slots if slot.type == wanted_slots.PHYSICAL or slot.confirmed_flush_lsn)
-        here |= {slot.name for slot in fully_created if not slot.temporary}
+        of_this_primary |= {slot.name for slot in fully_created if not slot.temporary}
     defined = wanted_slots.permanent_logical_of_primary(view).keys()
     if view.settings.pair is not None and view.settings.standby_cluster is not None:
-        return KnownSlots(frozenset(defined), here)
-    return KnownSlots(last.of_cluster.union(status.slots, status.lost_slots, here).intersection(defined), here)
+        return KnownSlots(frozenset(defined), of_this_primary)
+    of_cluster = of_cluster.union(status.slots, status.lost_slots, of_this_primary)
+    return KnownSlots(of_cluster.intersection(defined), of_this_primary)
 
 
 def names(view: ReadView) -> tuple[str, ...]:
@@ -58,7 +60,7 @@ def names(view: ReadView) -> tuple[str, ...]:
     if server.phase is not Phase.PRIMARY or server.problem:
         return tuple(name for name in status.lost_slots if name in defined and name not in status.slots)
     known = view.recall(KnownSlots)
-    missing = known.of_cluster - known.here - {slot.name for slot in server.slots}
+    missing = known.of_cluster - known.of_this_primary - {slot.name for slot in server.slots}
     invalidated = {slot.name for slot in server.slots if slot.wal_status == "lost"}
     return tuple(sorted((missing | invalidated) & defined.keys()))
 

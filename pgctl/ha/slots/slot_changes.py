@@ -7,14 +7,16 @@ A physical slot retains WAL. PostgreSQL advances it only on the server from whic
 retain WAL until the disk is full, so the agent advances it to the member's known position. That comes from `/status`, or
 from the key of a cascading member. There the replayed position counts, because a crash may lose WAL that is only written.
 
-The leader's slot follows only as far as this standby's last restartpoint. After a failover the former leader is rewound to
-the last checkpoint that both share, and must replay all WAL from there. That checkpoint is no older than the restartpoint.
+A standby advances the slot that it keeps for the leader only as far as its own last restartpoint. After a failover the
+former leader is rewound to the last checkpoint that both share, and must replay all WAL from there. That checkpoint is no
+older than the restartpoint.
 
 An unused slot that still holds an xmin, from the time when it was used, would hold back vacuum for ever. If its member
 gets its WAL elsewhere, it is created again without one. Otherwise the WAL is still needed, and only the xmin is
 cleared.
 
-A member that lacks more WAL than the disk has free space loses it: a new clone costs less than a cluster without writes.
+A member that lacks more WAL than the disk has free space loses that WAL: its slot is *given up*, by advancing it to this
+server's position. A new clone costs less than a cluster without writes.
 """
 
 from collections.abc import Iterator
@@ -30,7 +32,6 @@ from pgctl.model.settings import pair_setting
 from pgctl.model.stored import membership
 from pgctl.model.wal.lsns import Lsn
 
-UP = (Phase.PRIMARY, Phase.STANDBY)
 _GIVEN_UP = (
     "replication slot {} retains more WAL than the disk has free space: it is given up, and its member may need a new clone"
 )
@@ -48,7 +49,7 @@ class Step(StrEnum):
 
 def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     """Returns the changes to make to the slots. The plan is empty if the wanted slots are unknown."""
-    if view.server.phase not in UP or view.cluster.config is None:
+    if view.server.phase not in (Phase.PRIMARY, Phase.STANDBY) or view.cluster.config is None:
         return SlotPlan()
     wanted = wanted_slots.wanted(view, leading=leading)
     existing = {slot.name: slot for slot in view.server.slots}
@@ -59,7 +60,7 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     drop = tuple(name for name, chosen in steps.items() if chosen in (Step.DROP, Step.RENEW))
     # Creating a logical slot can take long, so `logical_slots` plans that separately.
     physical = (slot for slot in wanted.values() if slot.type == wanted_slots.PHYSICAL)
-    create = tuple(slot for slot in physical if steps.get(slot.name, Step.RENEW) is Step.RENEW)
+    create = tuple(slot for slot in physical if slot.name not in existing or steps[slot.name] is Step.RENEW)
     clear_xmin = tuple(name for name in existing if steps[name] is Step.CLEAR_XMIN)
     give_up = tuple(name for name in existing if steps[name] is Step.GIVE_UP)
     targets = {
@@ -70,7 +71,7 @@ def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
     targets |= dict.fromkeys(give_up, local_position(view))
     advance = tuple((name, target) for name, target in targets.items() if target is not None)
     notes = (*_notes(view, wanted, drop), *(_GIVEN_UP.format(name) for name in give_up))
-    return SlotPlan(drop, create, advance, notes, clear_xmin, give_up)
+    return SlotPlan(drop=drop, create=create, advance=advance, notes=notes, clear_xmin=clear_xmin, give_up=give_up)
 
 
 def plan_before_promotion(view: ReadView) -> SlotPlan:
@@ -83,30 +84,27 @@ def plan_before_promotion(view: ReadView) -> SlotPlan:
     return SlotPlan(drop, notes=tuple(f"logical slot {name} is dropped: its consumer would miss changes" for name in drop))
 
 
-def choose_step(view: ReadView, slot: Slot, want: WantedSlot | None, *, leading: bool) -> Step:
-    """Returns what to do with an existing slot. `want` is its definition, or None if it is not wanted."""
+def choose_step(view: ReadView, slot: Slot, definition: WantedSlot | None, *, leading: bool) -> Step:
+    """Returns what to do with an existing slot. `definition` is None if the slot is not wanted."""
     if droppable.reason_to_keep(view, slot) or _is_managed_by_postgresql(view, slot):
         return Step.KEEP
-    if want is None:
-        may_be_meant_by_settings = wanted_slots.has_malformed_settings(
-            view
-        ) or slot.name in wanted_slots.invalid_definitions(view)
-        return Step.KEEP if may_be_meant_by_settings else Step.DROP
-    if differs_from_definition(slot, want) or _may_recreate_unusable(view, slot):
+    if definition is None:
+        if wanted_slots.has_malformed_settings(view) or slot.name in wanted_slots.invalid_definitions(view):
+            return Step.KEEP  # the operator may have meant to keep it
+        return Step.DROP
+    if differs_from_definition(slot, definition) or _may_recreate_unusable(view, slot):
         return Step.RENEW
     if slot.type == wanted_slots.PHYSICAL:
         return _step_for_physical(view, slot, leading=leading)
     # Nothing would ever advance a standby's copy of a lost slot.
-    is_copy_of_lost_slot = another_holds_lock(view) and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
+    is_copy_of_lost_slot = view.another_leads and slot.wal_status != "lost" and slot.name in lost_slots.names(view)
     return Step.DROP if is_copy_of_lost_slot else Step.KEEP
 
 
 def _step_for_physical(view: ReadView, slot: Slot, *, leading: bool) -> Step:
     """Returns what to do with a wanted physical slot that is not in use."""
     nobody_should_use_it = not _owner_should_stream_from_here(view, slot.name, leading=leading)
-    holds_back_vacuum = (
-        nobody_should_use_it and slot.has_xmin and (another_holds_lock(view) or view.server.phase is Phase.PRIMARY)
-    )
+    holds_back_vacuum = nobody_should_use_it and slot.has_xmin and (view.another_leads or view.server.phase is Phase.PRIMARY)
     owner = wanted_slots.owners(view).get(slot.name)
     retains_no_wal = nobody_should_use_it and slot.restart_lsn is None
     owner_has_wal_from_elsewhere = membership.is_streaming(owner) or membership.is_leading(owner)
@@ -134,25 +132,21 @@ def _fills_disk(view: ReadView, slot: Slot) -> bool:
     return slot.name in wanted_slots.member_slot_names(view) and slot.name not in map(slot_name, sync.standbys)
 
 
-def differs_from_definition(slot: Slot, want: WantedSlot) -> bool:
+def differs_from_definition(slot: Slot, definition: WantedSlot) -> bool:
     """Returns whether an existing slot has the right name, but another type, plugin or database."""
-    return (slot.type, slot.database, slot.plugin) != (want.type, want.database, want.plugin)
+    return (slot.type, slot.database, slot.plugin) != (definition.type, definition.database, definition.plugin)
 
 
 def _may_recreate_unusable(view: ReadView, slot: Slot) -> bool:
     """Returns whether the slot is unusable, and may be created again.
 
-    A logical slot may only on a standby, from the leader's sound one. Otherwise the new slot would give its consumer a gap
-    instead of an error.
+    A logical slot is created again only on a standby, and only if the leader's is sound. Otherwise the new slot would
+    give its consumer a gap instead of an error.
     """
     if slot.wal_status != "lost" and not logical_slots.is_broken(view, slot):
         return False
-    follows_a_leader = view.server.phase is Phase.STANDBY and another_holds_lock(view)
+    follows_a_leader = view.server.phase is Phase.STANDBY and view.another_leads
     return slot.type == wanted_slots.PHYSICAL or (follows_a_leader and slot.name in view.cluster.status.slots)
-
-
-def another_holds_lock(view: ReadView) -> bool:
-    return view.cluster.leader_name not in (None, view.me)
 
 
 def _is_managed_by_postgresql(view: ReadView, slot: Slot) -> bool:
@@ -222,11 +216,8 @@ def _notes(view: ReadView, wanted: dict[str, WantedSlot], dropped: tuple[str, ..
             yield f"permanent slot {name} has the name of a member's slot: it is not kept, give it another name"
     for name in wanted_slots.invalid_definitions(view):
         yield f"permanent slot {name} is not kept: its type must be physical, or logical with database and plugin"
-    explained = {
-        *wanted,
-        *members_by_slot,
-        *wanted_slots.permanent(view),
-    }  # a member that may not be promoted keeps only some of them
+    # Dropping one of these needs no note. A member that may not be promoted keeps only some of them.
+    explained = {*wanted, *members_by_slot, *wanted_slots.permanent(view)}
     explained.add(pair_setting.SLOT)  # a cluster drops it whenever it hands over to its partner
     for slot in view.server.slots:
         if slot.name in dropped and slot.name not in explained:

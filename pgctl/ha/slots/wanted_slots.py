@@ -1,9 +1,13 @@
 """This module decides which replication slots should exist on this member, and what `/status` says about them.
 
-Every member keeps a physical slot for every other one, so that the next leader still has the WAL that the others lack; one
-tagged nofailover keeps those of its own followers alone. Members gone less than member_slots_ttl ago keep theirs: the leader
-names them, and itself, in `/status`. Permanent slots of the operator are kept by the leader and the possible candidates;
-what `ignore_slots` matches is never touched. `slot_changes` plans the steps that lead to these slots.
+- Every member keeps a physical slot for every other one, so that the next leader still has the WAL that the others lack.
+  A member with the tag nofailover keeps slots only for the standbys that stream from it.
+- The slot of a member that has gone is *retained* for member_slots_ttl. The leader lists the retained slots, and those of
+  all present members, in `/status`.
+- The leader and the members that may be promoted keep the permanent slots, which the operator defines in `slots`.
+- A slot that `ignore_slots` matches is never touched.
+
+`slot_changes` plans the steps that lead to these slots. The argument `leading` says that this member acts as the leader.
 """
 
 from collections.abc import Mapping
@@ -84,12 +88,13 @@ def should_stream_from_here(view: ReadView, member: Member, *, leading: bool) ->
     It streams from the member that its tag `replicatefrom` names. Without that tag, or while that member relays no WAL, it
     streams from the leader.
     """
-    upstream = member.tags.replicatefrom
+    replicate_from = member.tags.replicatefrom
     if not leading:
-        leader = view.cluster.leader_name
-        return upstream == view.me and member.name != leader
-    cascading_upstream = view.cluster.member(upstream) if upstream and upstream not in (None, view.me, member.name) else None
-    return cascading_upstream is None or not cascading_upstream.relays_wal
+        return replicate_from == view.me and member.name != view.cluster.leader_name
+    if not replicate_from or replicate_from in (view.me, member.name):
+        return True
+    relay = view.cluster.member(replicate_from)
+    return relay is None or not relay.relays_wal
 
 
 def uses_slots(view: View) -> bool:
@@ -115,8 +120,8 @@ def _wanted_member_slots(view: ReadView, *, leading: bool) -> set[str]:
     followers = {name for name, member in owners(view).items() if should_stream_from_here(view, member, leading=leading)}
     if not view.settings.member_slots_ttl or (view.host.never_leads and not leading):
         return followers
-    kept = retained(view).names if leading else view.cluster.status.retain_slots
-    return {*owners(view), *kept}
+    retained_names = retained(view).names if leading else view.cluster.status.retain_slots
+    return {*owners(view), *retained_names}
 
 
 def keeps_logical(view: ReadView, *, leading: bool = False) -> bool:
@@ -150,8 +155,8 @@ def _is_behind_nostream(view: ReadView) -> bool:
 
 def permanent(view: View) -> dict[str, WantedSlot]:
     """Returns the slots of the `slots` setting for this kind of cluster, except one with the name of this member's slot."""
-    own = slot_name(view.me)
-    return {name: slot for name, slot in _defined_slots(view.settings).items() if name != own}
+    own_slot_name = slot_name(view.me)
+    return {name: slot for name, slot in _defined_slots(view.settings).items() if name != own_slot_name}
 
 
 def permanent_logical(view: ReadView) -> dict[str, WantedSlot]:
@@ -163,8 +168,8 @@ def permanent_logical_of_primary(view: ReadView) -> dict[str, WantedSlot]:
     """Returns the permanent logical slots that the primary keeps, or that a standby cluster would keep once promoted."""
     if not uses_slots(view) or not view.settings.slots:
         return {}
-    taken = {*owners(view), slot_name(view.me)}
-    return {slot.name: slot for slot in _defined_logical_slots(view.settings) if slot.name not in taken}
+    member_slots = {*owners(view), slot_name(view.me)}
+    return {slot.name: slot for slot in _defined_logical_slots(view.settings) if slot.name not in member_slots}
 
 
 @derived
@@ -175,9 +180,9 @@ def _defined_logical_slots(settings: Settings) -> tuple[WantedSlot, ...]:
 
 def member_slot_names(view: ReadView) -> tuple[str, ...]:
     """Returns the slots that exist only for members, whether present or not, and for the partner cluster of a pair."""
-    of_partner = () if view.settings.pair is None else (pair_setting.SLOT,)
-    names = {*owners(view), *view.cluster.status.retain_slots, *of_partner} - view.settings.slots.keys()
-    return tuple(name for name in sorted(names) if not is_ignored(view, Slot(name, PHYSICAL, False)))
+    partner_slots = () if view.settings.pair is None else (pair_setting.SLOT,)
+    names = {*owners(view), *view.cluster.status.retain_slots, *partner_slots} - view.settings.slots.keys()
+    return tuple(name for name in sorted(names) if not is_ignored(view, Slot(name, PHYSICAL, active=False)))
 
 
 @derived
@@ -220,11 +225,12 @@ def _invalid_definitions(settings: Settings) -> tuple[str, ...]:
 
 def has_malformed_settings(view: ReadView) -> bool:
     """Returns whether `slots` or `ignore_slots` is malformed. No slot that they might mean is dropped then."""
-    config = view.cluster.config
-    slots = [value for key in SLOT_SETTINGS if (value := (config or {}).get(key)) is not None]
-    matchers = (config or {}).get("ignore_slots") or []
-    items = matchers if isinstance(matchers, list | tuple) else [None]
-    return not all(isinstance(each, Mapping) for each in (*slots, *items))
+    config = view.cluster.config or {}
+    matchers = config.get("ignore_slots") or []
+    if not isinstance(matchers, list | tuple):
+        return True
+    slot_sections = [config[key] for key in SLOT_SETTINGS if config.get(key) is not None]
+    return not all(isinstance(value, Mapping) for value in (*slot_sections, *matchers))
 
 
 def is_ignored(view: ReadView, slot: Slot) -> bool:
@@ -246,17 +252,17 @@ def unmanaged_names(view: View) -> tuple[str, ...] | None:
 
     A standby's logical slot counts only if PostgreSQL synchronizes it. Any other may be left from its time as a primary.
     """
-    known = as_last_read(view)
-    if known is None or not view.server.queried:
+    last_read_view = as_last_read(view)
+    if last_read_view is None or not view.server.queried:
         return None
-    managed = {*owners(known), *known.cluster.status.retain_slots, *permanent(view)}
+    managed = {*owners(last_read_view), *last_read_view.cluster.status.retain_slots, *permanent(view)}
 
     def is_for_client(slot: Slot) -> bool:
-        if slot.temporary or slot.wal_status == "lost" or known.cluster.upgrade.keeps_slot(slot.name):
+        if slot.temporary or slot.wal_status == "lost" or last_read_view.cluster.upgrade.keeps_slot(slot.name):
             return False
         if slot.type == LOGICAL:
             return view.server.phase is Phase.PRIMARY or slot.synced
-        return is_ignored(known, slot)  # the agent drops any other physical slot once its client is gone
+        return is_ignored(last_read_view, slot)  # the agent drops any other physical slot once its client is gone
 
     return tuple(slot.name for slot in view.server.slots if slot.name not in managed and is_for_client(slot))
 
@@ -273,16 +279,15 @@ def positions(view: View) -> dict[str, int]:
     """
     keeps_member_slots = bool(view.settings.member_slots_ttl)
     permanent_slots = permanent(view)
-    by_name = {
-        slot.name: int(position)
-        for slot in view.server.slots
-        if slot.type != LOGICAL or (slot.confirmed_flush_lsn and slot.wal_status != "lost")
-        if not slot.temporary
-        and (keeps_member_slots or slot.name in permanent_slots)
-        and (position := slot.confirmed_flush_lsn or slot.restart_lsn)
-    }
+    by_name: dict[str, int] = {}
+    for slot in view.server.slots:
+        is_usable = slot.type != LOGICAL or (bool(slot.confirmed_flush_lsn) and slot.wal_status != "lost")
+        is_kept_by_others = not slot.temporary and (keeps_member_slots or slot.name in permanent_slots)
+        position = slot.confirmed_flush_lsn or slot.restart_lsn
+        if is_usable and is_kept_by_others and position:
+            by_name[slot.name] = int(position)
     if view.server.problem and view.last_read is not None:  # a server that cannot be queried still has its slots
-        by_name = {name: at for name, at in view.last_read.status.slots.items() if name in permanent_slots} | by_name
+        by_name = {name: lsn for name, lsn in view.last_read.status.slots.items() if name in permanent_slots} | by_name
     if view.server.lsn:
         by_name[slot_name(view.me)] = int(view.server.lsn)
     return by_name

@@ -24,7 +24,7 @@ from pgctl.model.settings.settings_table import SyncMode
 from pgctl.model.stored.sync import PLACEHOLDER, parse_sync_names
 from pgctl.model.wal.lsns import Lsn, lag
 
-RETURN = 3.0
+RECONNECT_WITHIN = 3.0
 """After a start of the primary, its synchronous standbys have so many seconds to connect before commits stop waiting.
 
 They try every second. Without them only this member could be the leader, and would have the latest commits alone.
@@ -121,7 +121,7 @@ def _goal_without_standby(view: ReadView, published: PublishedVoters) -> Goal:
 def returning(view: ReadView, published: PublishedVoters) -> Names:
     """Returns the published standbys that run, and still have time to connect to a primary that has just started."""
     started_at = view.recall(SyncEvidence).run_since
-    if started_at is None or view.now - started_at >= RETURN:
+    if started_at is None or view.now - started_at >= RECONNECT_WITHIN:
         return planner.NONE
     running = {member.name for member in view.cluster.members if _runs_and_may_be_synchronous(member)}
     # A walsender streams before its standby has sent a position, and without one that standby cannot be chosen.
@@ -176,7 +176,7 @@ def _switchover_candidate(view: ReadView) -> tuple[str, ...]:
     due_in = request.scheduled_at.timestamp() - view.wall if request.scheduled_at else 0.0
     if due_in > view.settings.loop_wait + election.CATCH_UP_WITHIN:
         return ()
-    standby = next((each for each in eligible(view) if each.member.name == candidate.name), None)
+    standby = next((standby for standby in eligible(view) if standby.member.name == candidate.name), None)
     if standby is None or candidate.tags.nofailover or candidate.name in slow.overdue(view):
         return ()
     is_synchronous_already = standby.sender.sync_priority > 0

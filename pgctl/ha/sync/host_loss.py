@@ -55,6 +55,7 @@ _LEADER_SHARE = 0.55
 """The leader suspects a standby after this share of `host_silence_timeout`."""
 
 Place = tuple[str, int]
+"""A host name or address, and a port."""
 
 
 class Watch(NamedTuple):
@@ -83,6 +84,7 @@ class Suspicion(NamedTuple):
     silent_since: Instant
     """The host has answered no probe since then, at least."""
     dcs_read: bool = False
+    """This member has read the DCS since the host fell silent, so it is not itself partitioned."""
     since: Instant | None = None
     """The time `CONFIRM` runs from then, which is the start of the first cycle after one that has read the DCS."""
     refuted: bool = False
@@ -175,12 +177,12 @@ def _is_confirmed(view: View, suspicion: Suspicion) -> bool:
 
 def suspected(view: View) -> frozenset[str]:
     """Returns the members whose hosts are silent, and have given no other sign of life."""
-    return frozenset(name for name, each in view.recall(Suspicions).by_member.items() if not each.refuted)
+    return frozenset(name for name, suspicion in view.recall(Suspicions).by_member.items() if not suspicion.refuted)
 
 
 def lost(view: View) -> frozenset[str]:
     """Returns the members whose hosts count as lost."""
-    return frozenset(name for name, each in view.recall(Suspicions).by_member.items() if _is_confirmed(view, each))
+    return frozenset(name for name, suspicion in view.recall(Suspicions).by_member.items() if _is_confirmed(view, suspicion))
 
 
 def silent_since(view: View, name: str) -> Instant | None:
@@ -192,8 +194,9 @@ def wake_in(view: View) -> float | None:
     """Returns the seconds until a cycle can confirm the next suspicion, or None if no suspicion waits for that."""
     if not was_read(view):
         return None
-    waiting = (each for each in view.recall(Suspicions).by_member.values() if each.dcs_read and not each.refuted)
-    times_left = (0.0 if each.since is None else CONFIRM - view.since(each.since) for each in waiting)
+    suspicions = view.recall(Suspicions).by_member.values()
+    waiting = (suspicion for suspicion in suspicions if suspicion.dcs_read and not suspicion.refuted)
+    times_left = (0.0 if suspicion.since is None else CONFIRM - view.since(suspicion.since) for suspicion in waiting)
     return min((seconds for seconds in times_left if seconds >= 0), default=None)
 
 

@@ -70,7 +70,7 @@ class ReadCluster(Request[Cluster | Unreadable]):
     """Reads all of the cluster's keys in the DCS, at one instant."""
 
     hurried: bool = False
-    """Writes wait for this cycle, and it expects no answer from the DCS."""
+    """The reading gets little time, because clients wait for this cycle and the DCS is not expected to answer."""
 
 
 class ReadServer(Request[ServerState]):
@@ -78,7 +78,7 @@ class ReadServer(Request[ServerState]):
 
 
 class ReadJobOwnership(Request[Owns]):
-    """Reads what the latest job owns by now."""
+    """Reads whether the latest job has come to own the server or its data."""
 
 
 class ReadLeaseDeadline(Request[Instant]):
@@ -191,13 +191,13 @@ class RenewLease(Request[Answer]):
 
 
 class ReleaseLease(Request[Answer]):
-    """Deletes the leader key, if it is still the one seen. A callback that runs is first given a moment to end."""
+    """Deletes the leader key, if it still has `revision`. A callback that runs is first given a moment to end."""
 
     revision: Revision
 
 
 class DeposeLeader(Request[Answer]):
-    """Deletes another member's leader key, if it is still the one seen (`sync.host_loss`)."""
+    """Deletes another member's leader key, if it still has `revision` (`sync.host_loss`)."""
 
     revision: Revision
 
@@ -220,6 +220,8 @@ class WriteHistory(Request[Answer]):
 
 
 class WriteInitialize(Request[Answer]):
+    """Writes `/initialize`: the cluster's system identifier, or an empty text while a member creates the cluster."""
+
     value: str
     revision: Revision
 
@@ -229,6 +231,8 @@ class DeleteInitialize(Request[Answer]):
 
 
 class WriteConfig(Request[Answer]):
+    """Writes the cluster's settings to `/config` in the DCS."""
+
     document: Mapping[str, object]
     revision: Revision
 
@@ -289,6 +293,8 @@ class WriteUpgrade(Request[Answer]):
 
 
 class WriteConf(Request[Answer]):
+    """Writes the configuration files of the local server."""
+
     conf: ServerConfig
 
 
@@ -363,7 +369,7 @@ class ExtendLease(Request[Answer]):
 
 
 class Resign(Request[Answer]):
-    """Ends a leadership that rests on promises. The server is stopped."""
+    """Ends a leadership in failsafe mode, which rests on the members' promises. The server has been stopped before."""
 
 
 class EndPromise(Request[Answer]):

@@ -18,7 +18,7 @@ from pgctl.model.wal.lsns import Lsn
 
 
 class Owns(IntEnum):
-    """A job has this to itself, and the rules leave it alone. Each level includes the one before."""
+    """Says what a job controls alone, so that the rules do not touch it. Owning the data includes owning the server."""
 
     NOTHING = 0
     SERVER = 1
@@ -35,7 +35,7 @@ class Job:
     """
 
     rule: str = ""
-    """This rule has started the job. The log names it beside what the job did."""
+    """The id of the rule that has started the job, for the log."""
     request_id: int = 0
     """This is the number of the operator's request that the job fulfils, or 0 if there is none."""
     by: str = ""
@@ -45,7 +45,7 @@ class Job:
     name: ClassVar[str]
     owns: ClassVar[Owns]
     event: ClassVar[EventKind | None]
-    """The event history records a job of this kind as this event."""
+    """The kind of event under which the event history records such a job, or None if it is not recorded."""
     state: ClassVar[State | None]
     backs_off: ClassVar[bool]
     """A failure of this kind of job counts against the server, and delays the next job."""
@@ -148,7 +148,7 @@ class Rewind(Job, name="rewind", owns=Owns.DATA, event=EventKind.REWIND, state=S
 
 
 class RecoverBackup(Job, name="recover", owns=Owns.DATA, event=EventKind.RECOVER):
-    """Does the recovery that an operator configured for the backup here, on to `timeline`; then starts it as a primary."""
+    """Recovers a restored backup as the operator has configured it, and starts the server as a primary on `timeline`."""
 
     timeline: int = 0
     conf: ServerConfig = ServerConfig(standby=False)
@@ -163,7 +163,7 @@ class StartStandby(Job, name="start", owns=Owns.SERVER, event=EventKind.START, s
 
 
 class StartPrimary(Job, name="start", owns=Owns.SERVER, event=EventKind.START, state=State.STARTING):
-    """Starts a server that holds the lease, in place, within `timeout` seconds."""
+    """Starts the leader's server as a primary, without a promotion, within `timeout` seconds."""
 
     conf: ServerConfig = ServerConfig(standby=False)
     timeout: float = 300
@@ -198,12 +198,12 @@ class CopySlots(Job, name="copy slots", owns=Owns.SERVER, state=State.RESTARTING
 class Stop(Job, name="stop", owns=Owns.SERVER, event=EventKind.STOP, state=State.STOPPING):
     """Stops the server. `handover` marks the first half of a switchover.
 
-    `timeout` counts from when nothing is written any more: a checkpoint before that has its own time.
+    With `checkpoint` the job first makes one, for at most `checkpoint_timeout` seconds, while clients are still served.
+    `timeout` counts only from when the server stops accepting writes.
     """
 
     keep: bool = False
     """The next leader does not have this data, so it must be set aside instead of rewound."""
-
     mode: StopMode = StopMode.FAST
     checkpoint: bool = False
     checkpoint_timeout: float = CHECKPOINT_WITHIN
@@ -211,7 +211,7 @@ class Stop(Job, name="stop", owns=Owns.SERVER, event=EventKind.STOP, state=State
     optional: bool = False
     """The stop is for a switchover, which is given up if it would keep clients waiting."""
     candidate: str = ""
-    """This member is to receive all WAL."""
+    """The member that is to take over, and so must receive all WAL."""
     to_partner: bool = False
     """The candidate is a member of another cluster."""
     resume_poolers: bool = False

@@ -1,7 +1,7 @@
 """The memory is what the agent carries from cycle to cycle. It is one immutable value, which each cycle replaces.
 
-Each subject defines what it remembers beside its own code, as a named tuple whose defaults are those of a new agent. Nothing
-that must survive a restart lives here; that lives in the DCS or in the data directory.
+A module that must remember something defines a named tuple for it, called a *part*, whose defaults are those of a new agent.
+Nothing that must survive a restart lives here; that lives in the DCS or in the data directory.
 """
 
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ Part = TypeVar("Part", bound=tuple[Any, ...])
 
 
 class Memory(NamedTuple):
-    """The cycle's own fields, and the `parts` of all subjects. It is a tuple because a cycle copies it several times."""
+    """Holds the cycle's own fields, and all `parts` by type. It is a tuple because a cycle copies it several times."""
 
     cluster: Cluster | None = None
     """This is the last successful reading of the DCS."""
@@ -34,10 +34,10 @@ class Memory(NamedTuple):
     parts: Mapping[type, Any] = MappingProxyType({})
 
     def of(self, kind: type[Part]) -> Part:
-        """Returns what is remembered of that subject, or its defaults if nothing is."""
+        """Returns the part of the type `kind`, or its defaults if nothing is remembered."""
         part: Part | None = self.parts.get(kind)
         return kind() if part is None else part
 
     def put(self, *parts: tuple[Any, ...]) -> "Memory":
-        """Returns the memory with these parts in the place of those of their kinds."""
+        """Returns the memory with `parts`, each of which replaces the part of the same type."""
         return self._replace(parts={**self.parts, **{type(part): part for part in parts}})

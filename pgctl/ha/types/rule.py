@@ -14,33 +14,40 @@ from pgctl.ha.types.effects import Answer, Request
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View, was_read
 
-Seen = TypeVar("Seen", bound=View, contravariant=True)
+AnyView = TypeVar("AnyView", bound=View, contravariant=True)
 
-Details = Callable[[Seen], str | None]
+Details = Callable[[AnyView], str | None]
 """Such a function returns the values behind a fact as the end of a sentence, or None if it has nothing to add."""
 
 
 @dataclass(frozen=True, slots=True)
-class Fact(Generic[Seen]):
+class Fact(Generic[AnyView]):
     """A yes-or-no question about a view, with a sentence for either answer. `~fact` is its contrary."""
 
     name: str
-    holds: Callable[[Seen], bool]
+    holds: Callable[[AnyView], bool]
     sentence: str
+    """Describes a view in which the fact holds."""
     contrary: str
-    details: Details[Seen] | None = None
-    contrary_details: Details[Seen] | None = None
+    """Describes a view in which it does not."""
+    details: Details[AnyView] | None = None
+    contrary_details: Details[AnyView] | None = None
 
-    def __call__(self, view: Seen) -> bool:
+    def __call__(self, view: AnyView) -> bool:
         return self.holds(view)
 
-    def __invert__(self) -> "Fact[Seen]":
+    def __invert__(self) -> "Fact[AnyView]":
         name = self.name.removeprefix("not_") if self.name.startswith("not_") else f"not_{self.name}"
         return Fact(
-            name, lambda view: not self.holds(view), self.contrary, self.sentence, self.contrary_details, self.details
+            name=name,
+            holds=lambda view: not self.holds(view),
+            sentence=self.contrary,
+            contrary=self.sentence,
+            details=self.contrary_details,
+            contrary_details=self.details,
         )
 
-    def why_not(self, view: Seen) -> str:
+    def why_not(self, view: AnyView) -> str:
         """Returns why the fact does not hold in `view`, for `pgctl explain`."""
         values = self.contrary_details(view) if self.contrary_details is not None else ""
         return f"{self.contrary}: {values}" if values else self.contrary
@@ -49,7 +56,7 @@ class Fact(Generic[Seen]):
 @overload
 def fact(
     sentence: str, contrary: str, why_not: Details[View] | None = None, *, why: Details[View] | None = None
-) -> Callable[[Callable[[Seen], bool]], Fact[Seen]]: ...
+) -> Callable[[Callable[[AnyView], bool]], Fact[AnyView]]: ...
 @overload
 def fact(
     sentence: str, contrary: str, why_not: Details[ReadView] | None = None, *, why: Details[ReadView] | None = None
@@ -57,8 +64,12 @@ def fact(
 def fact(
     sentence: str, contrary: str, why_not: Details[Any] | None = None, *, why: Details[Any] | None = None
 ) -> Callable[[Callable[[Any], bool]], Fact[Any]]:
-    """Turns a function into a fact with that name. The sentences are for a fact that holds, and for one that does not."""
-    return lambda holds: Fact(holds.__name__, holds, sentence, contrary, why, why_not)
+    """Turns a function into a fact with that name.
+
+    `sentence` describes a view in which the fact holds, and `why` adds details to it. `contrary` and `why_not` do the same
+    for a view in which it does not hold.
+    """
+    return lambda holds: Fact(holds.__name__, holds, sentence, contrary, details=why, contrary_details=why_not)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +108,8 @@ class Rule:
 
     def within(self, situation: str) -> "Rule":
         """Returns the rule under its id for that situation, or under its first id if it has none for it."""
-        return replace(self, ids=(next((each for each in self.ids if each.startswith(f"{situation}.")), self.id),))
+        id_in_situation = next((rule_id for rule_id in self.ids if rule_id.startswith(f"{situation}.")), self.id)
+        return replace(self, ids=(id_in_situation,))
 
 
 def rule(ids: str, sentence: str, when: list[Fact[ReadView]], then: Callable[[ReadView], Plan]) -> Rule:
@@ -117,7 +129,9 @@ def match(table: tuple[Rule, ...], view: View) -> tuple[Rule, tuple[tuple[str, s
     The last row has no facts, so there always is one.
     """
     passed_over: list[tuple[str, str]] = []
-    for row in (each for each in table if each.applies(view)):
+    for row in table:
+        if not row.applies(view):
+            continue
         failed = next((fact for fact in row.when if not fact(view)), None)
         if failed is None:
             return row, tuple(passed_over)

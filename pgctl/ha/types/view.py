@@ -32,11 +32,17 @@ class Lease:
     held: bool = False
     deadline: Instant = Instant(0)
     margin: float | None = None
-    """The fence's margin follows from the granted TTL, so that raising `ttl` does not make this lease look nearly over."""
+    """The fence stops the server this many seconds before `deadline`.
+
+    The margin follows from the TTL that was granted, so that raising `ttl` does not make this lease look nearly over.
+    """
     failsafe: bool = False
-    """The lease rests on the members' promises. It is unknown whether the leader lock is still in the DCS."""
+    """In failsafe mode, the lease rests on the members' promises not to take over.
+
+    It is unknown whether the leader lock is still in the DCS.
+    """
     session: Instant | None = None
-    """In failsafe mode, the DCS last said that it keeps this member's keys until then. None means that it has none."""
+    """In failsafe mode, the time until which the DCS last promised to keep this member's keys. None if it has no keys."""
 
     def left(self, now: Instant) -> float:
         """Returns the seconds left of the lease, or 0 if there is none."""
@@ -75,8 +81,9 @@ class JobState:
     upgrade: UpgradeProgress | None = None
     """The member key shows this progress, if the job is a part of a live upgrade."""
     taken: Owns | None = None
-    """The job owns this by now. It is None if the job still owns what its kind declares."""
+    """What the job has come to own while it ran. It is None if the job still owns what its kind declares."""
     progressed_at: Instant | None = field(default=None, compare=False)
+    """When the job last reported progress."""
 
     @property
     def owns(self) -> Owns:
@@ -113,9 +120,13 @@ class ReinitRequest(MemberRequest):
     """An operator requests that the data be replaced by a new clone."""
 
     force: bool = False
+    """A running job may be cancelled for this request."""
     from_leader: bool = False
+    """The leader is cloned, even if another member has the tag `clonefrom`."""
     loss_accepted: bool = False
+    """The operator accepts the loss of commits that only this member has."""
     keep_data: bool = False
+    """The old data are kept until the clone works."""
     fulfilled_by = (Rebuild, Clone)
 
 
@@ -190,10 +201,13 @@ class View:
     cluster: Cluster | None = None
     dcs_problem: str = ""
     peers: tuple[PeerStatus, ...] | None = None
+    """The answers of the other members. It is None if this cycle has not asked them."""
     upstream_history: TimelineHistory | None = None
+    """The timeline history of the server to follow. It is None if it was not read, or could not be."""
     upstream_history_read: bool = False
+    """This cycle has tried to read that history."""
     missing_wal: str = ""
-    """This standby waits for this WAL segment, which no longer exists anywhere."""
+    """The WAL segment that this standby waits for, if it no longer exists anywhere."""
     may_join_sync: bool = False
     """The leader's commits wait for this standby, or may do so, although `/sync` does not list it yet."""
     activity: str | None = None
@@ -202,11 +216,11 @@ class View:
     lease: Lease = Lease()
     member_request: MemberRequest | None = None
     promise: Promise | None = None
-    """This member has made this promise to a leader that cannot reach the DCS."""
+    """This member's promise not to take over, made to a leader that cannot reach the DCS (failsafe mode)."""
     failsafe_answers: FailsafeAnswers | None = None
     """The members gave these answers to this leader, which cannot reach the DCS."""
     logical: LogicalResult | None = None
-    """The task that maintains logical slots has found this so far."""
+    """The results so far of the task that maintains logical slots."""
     ended_requests: tuple[Event, ...] = ()
     """The agent has cancelled, replaced or dropped these requests since the last cycle."""
     forgotten: frozenset[str] = frozenset()
@@ -214,11 +228,11 @@ class View:
     silent: frozenset[str] = frozenset()
     """The hosts of these members answer no probe (`sync.host_loss`)."""
     hazard: str = ""
-    """The agent has found this `hazards.Hazard` for its own member."""
+    """The `hazards.Hazard` that the agent has found on this member, or empty if there is none."""
     lost_promotion: str = ""
-    """The DCS has lost this member's promotion. `replication.outdated_dcs` has corrected `cluster` for that."""
+    """The name of the member whose promotion the DCS has lost. `replication.outdated_dcs` has corrected `cluster` for it."""
     contact: Contact = Contact()
-    """The agent has heard this from the other cluster of a pair."""
+    """What the agent has last heard from the other cluster of a pair."""
     memory: Memory = Memory()
 
     @property
@@ -271,7 +285,7 @@ class View:
         return self.settings.margin if self.lease.margin is None else self.lease.margin
 
     def recall(self, kind: type[Part]) -> Part:
-        """Returns what is remembered of that subject."""
+        """Returns the part of the memory that has the type `kind`, or its defaults if nothing is remembered."""
         return self.memory.of(kind)
 
     def began(self, at: Instant | None) -> Instant:
@@ -325,8 +339,9 @@ class Decision:
     """These rules were tried first. Each pair has a rule's id, and the name of the fact that did not hold."""
     wake_on_members: bool = False
     alarm: bool = False
+    """The reason is logged as a warning."""
     watch_server: bool = False
-    """The server is probed every second until `wake_at`, and a change there starts a cycle (`reconcile.is_server_unchanged`)."""
+    """The server is probed every second until `wake_at`, and a change starts a cycle (`reconcile.is_server_unchanged`)."""
 
 
 class ShowView(Request[None]):
