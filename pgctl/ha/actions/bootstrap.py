@@ -1,4 +1,8 @@
-"""These actions create a cluster or record it in the DCS, and deal with the data of another cluster."""
+"""These actions create a cluster or record it in the DCS, and deal with the data of another cluster.
+
+The key `/initialize` holds the cluster's system identifier. While it is empty it is the *bootstrap lock*: the member that
+wrote it is creating the cluster, and no other may.
+"""
 
 from dataclasses import replace
 
@@ -18,24 +22,24 @@ from pgctl.ha.types.view import ReadView, View
 
 
 def bootstrap(view: ReadView) -> Plan:
-    """Takes `initialize`, so that no other member creates the cluster, then creates it.
+    """Acquires the bootstrap lock, and then creates the cluster.
 
     Disarms the fence first: it would kill initdb and the new server, which have no leader yet.
     """
     claim = WriteInitialize("", view.cluster.revision("initialize"))
     conf = replace(upstreams.primary_conf(view), postgresql=_bootstrap_postgresql(view))
     job = StartJob(Bootstrap(conf=conf))
-    return Plan((claim, *reconcile.set_fence(view, armed=False), job), _remember_bootstrap_lock(view, True))
+    return Plan((claim, *reconcile.set_fence(view, armed=False), job), _remember_bootstrap_lock(view, holds_lock=True))
 
 
 def clone_remote(view: ReadView) -> Plan:
-    """Takes `initialize`, then clones the remote primary as a standby cluster's first member."""
+    """Acquires the bootstrap lock, and then clones the remote primary as a standby cluster's first member."""
     plan = data_actions.clone(view)
     claim = WriteInitialize("", view.cluster.revision("initialize"))
-    return replace(plan, effects=(claim, *plan.effects), memory=_remember_bootstrap_lock(view, True))
+    return replace(plan, effects=(claim, *plan.effects), memory=_remember_bootstrap_lock(view, holds_lock=True))
 
 
-def _remember_bootstrap_lock(view: View, holds_lock: bool) -> Memory:
+def _remember_bootstrap_lock(view: View, *, holds_lock: bool) -> Memory:
     return view.memory.put(view.recall(Creation)._replace(bootstrapping=holds_lock))
 
 
@@ -46,11 +50,11 @@ def _bootstrap_postgresql(view: View) -> dict[str, object]:
 
 
 def drop_bootstrap_lock(view: ReadView) -> Plan:
-    """Deletes `initialize` after a bootstrap that failed or whose member is gone, so that any member can try again."""
-    dropped = DeleteInitialize(view.cluster.revision("initialize"))
+    """Deletes the bootstrap lock after a failure, or when its member is gone, so that any member can try again."""
+    delete_lock = DeleteInitialize(view.cluster.revision("initialize"))
     return Plan(
-        (dropped,),
-        _remember_bootstrap_lock(view, False),
+        (delete_lock,),
+        _remember_bootstrap_lock(view, holds_lock=False),
         wake_in=waiting.SOON,
         reason=view.recall(Retries).last_failure,
     )
@@ -74,9 +78,9 @@ def await_record(view: ReadView) -> Plan:
     identifier = view.server.system_identifier
     if not (identifier and server_facts.standby(view) and creation_facts.identifier_lost(view)):
         return standby.follow_soon(view)
-    written = WriteInitialize(identifier, view.cluster.revision("initialize"))
+    write_identifier = WriteInitialize(identifier, view.cluster.revision("initialize"))
     why = "there was no primary for two leases, so the identifier of the data here becomes the cluster's"
-    return Plan((written,), wake_in=0.0, reason=why)
+    return Plan((write_identifier,), wake_in=0.0, reason=why)
 
 
 def quit_alien(view: View) -> Plan:

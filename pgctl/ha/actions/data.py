@@ -19,9 +19,8 @@ from pgctl.primitives.errors import Failure
 
 
 def copy_slots(view: ReadView) -> Plan:
-    """Restarts the server, as this version of PostgreSQL reads logical slots only when it starts."""
-    timeout = view.settings.primary_start_timeout or 300
-    job = CopySlots(conf=upstreams.standby_conf(view), timeout=timeout)
+    """Restarts the server with copies of logical slots, which this version of PostgreSQL reads only when it starts."""
+    job = CopySlots(conf=upstreams.standby_conf(view), timeout=server_jobs.start_timeout(view))
     return server_jobs.start_job(view, job, ", ".join(logical_slots.names_to_copy(view)))
 
 
@@ -51,11 +50,12 @@ def rebuild_job(view: ReadView) -> Rebuild:
     why = "requested by an operator" if request else _why_rebuild(view)
     conf = upstreams.conf_for_clone(view)
     leader_was_reset = divergence.is_held_back(view)
-    if leader_was_reset or (
-        view.missing_wal and not request
-    ):  # a backup may end at the same gap; this method brings its WAL
+    repairs_wal_gap = view.missing_wal and not request
+    if leader_was_reset or repairs_wal_gap:
+        # Another replica method may restore a backup that ends at the same gap. pg_basebackup brings the WAL that it needs.
         conf = replace(conf, create_replica_methods=("basebackup",))
-    is_from_backup = request is not None and bool(view.server.restored_to)  # the same restore would bring it back
+    # Data at a recovery target need not be set aside, because the same restore would bring it back.
+    is_from_backup = request is not None and bool(view.server.restored_to)
     job = Rebuild(
         source=upstreams.clone_source(view),
         conf=conf,
@@ -68,7 +68,7 @@ def rebuild_job(view: ReadView) -> Rebuild:
 
 
 def with_request_options(view: View, job: Rebuild) -> Rebuild:
-    """Returns the job on the terms of the operator's request that it fulfils, if there is one."""
+    """Returns the job with the options of the operator's request for a reinitialization, if there is one."""
     request = view.member_request
     if not isinstance(request, ReinitRequest):
         return job
@@ -76,7 +76,7 @@ def with_request_options(view: View, job: Rebuild) -> Rebuild:
 
 
 def withhold(view: View, objection: str) -> Plan:
-    """Keeps the data while the gate objects. The member key asks the leader to release this member from `/sync`."""
+    """Waits in place of a plan to which `irreversible` objects. The member key asks the leader for release from `/sync`."""
     since = view.began(view.recall(Withheld).since)
     view = replace(view, memory=view.memory.put(Withheld(since, objection)))
     may_follow = view.follows and not server_facts.diverged(view)
@@ -95,7 +95,10 @@ def recover_alone(view: View) -> Plan:
 
 
 def wait_for_operator(view: ReadView) -> Plan:
-    """Leaves the data as it is, with all that only it has. A server that has diverged gets no WAL from elsewhere."""
+    """Leaves data that cannot follow the leader as it is, and tells the operator how to reinitialize this member.
+
+    The data may hold commits that no other member has. A server that has diverged gets no WAL from elsewhere.
+    """
     if server_facts.rebuild_allowed(view):
         why = "no base backup can be taken"
     else:
@@ -136,6 +139,8 @@ def _why_rebuild(view: View) -> str:
         cause = "a rewind with an earlier leader was interrupted"
     elif divergence.is_undetectable_by_rewind(view):
         cause = "pg_rewind does not see it, for both have timelines of the same number"
-    elif retries.rewind_failures or retries.rewinds:
-        cause = "pg_rewind failed" if retries.rewind_failures else "pg_rewind does not help"
+    elif retries.rewind_failures:
+        cause = "pg_rewind failed"
+    elif retries.rewinds:
+        cause = "pg_rewind does not help"
     return f"its data lies on another branch of history and {cause}"

@@ -1,6 +1,8 @@
 """These are the actions of a leader in failsafe mode, and of the members that have promised it not to take over.
 
-`failover.failsafe` has the conditions. The fence is extended before anything else is done.
+A leader that cannot reach the DCS stays the primary as long as every other member *promises* not to take over.
+`failover.failsafe` has the conditions and the proof. The leader's actions extend its lease, and so the fence's deadline,
+before they do anything else.
 """
 
 from collections.abc import Mapping
@@ -40,13 +42,16 @@ def stay_primary(view: View) -> Plan:
 
 
 def advance_slots(view: View) -> Plan:
-    """Advances the slots of a standby without the DCS to the positions that its leader in failsafe mode reports."""
+    """Advances a standby's slots to the positions that the leader sent when it last asked for a promise."""
     positions = view.promise.ping.slots if view.promise is not None and view.promise.ping is not None else {}
     return replace(waiting.wait_soon(view), effects=_create_and_advance_slots(view, positions, leading=False))
 
 
 def _create_and_advance_slots(view: View, positions: Mapping[str, int], *, leading: bool) -> reconcile.Effects:
-    """Creates physical slots and advances all, by the last reading of the DCS and newer positions. Drops none."""
+    """Creates missing physical slots, and advances all slots, by the last reading of the DCS and the newer `positions`.
+
+    No slot is dropped, because that reading may be outdated.
+    """
     last_view = as_last_read(view)
     if last_view is None:
         return ()
@@ -86,15 +91,13 @@ def report_promise(view: ReadView) -> Plan:
     bound_peers = [peer.name for peer in view.peers or () if peer.failsafe is True]
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     time_left = failsafe.promise_left(view)
-    reason = (
-        f"{leader or 'before this start'}, for {show_duration(time_left)} more"
-        if time_left
-        else f"{', '.join(bound_peers)} says so"
-    )
+    if time_left:
+        reason = f"{leader or 'before this start'}, for {show_duration(time_left)} more"
+    else:
+        reason = f"{', '.join(bound_peers)} says so"
     may_take_over_soon = failsafe_handover.own_offer(view) is not None or failsafe.expects_early_release(view)
-    return replace(
-        reconcile.standby_routine(view), reason=reason, wake_in=_DURING_HANDOVER if may_take_over_soon else waiting.SOON
-    )
+    wake_in = _DURING_HANDOVER if may_take_over_soon else waiting.SOON
+    return replace(reconcile.standby_routine(view), reason=reason, wake_in=wake_in)
 
 
 # --- handing over: see `failover.failsafe_handover` -------------------------------------------------------------------
@@ -112,14 +115,20 @@ def stop_for_candidate(view: View) -> Plan:
 def await_last_wal(view: View) -> Plan:
     """Stays the leader by promises until the candidate reports that it has all WAL."""
     handover = view.recall(Handover)
-    memory = view.memory.put(handover._replace(offered=view.began(handover.offered)))
-    return Plan(failsafe.extend_lease(view), memory, _DURING_HANDOVER, f"for {handover.target}")
+    since = view.began(handover.awaiting_wal_since)
+    memory = view.memory.put(handover._replace(awaiting_wal_since=since))
+    return Plan(failsafe.extend_lease(view), memory, wake_in=_DURING_HANDOVER, reason=f"for {handover.target}")
 
 
 def resign(view: View) -> Plan:
     """Gives up the leadership that rests on promises, so that the candidate can take over."""
     memory = view.memory.put(view.recall(HandoverReport)._replace(resigned=True))
-    return Plan((Resign(), *reconcile.set_fence(view, armed=False)), memory, 0.0, f"for {view.recall(Handover).target}")
+    return Plan(
+        (Resign(), *reconcile.set_fence(view, armed=False)),
+        memory,
+        wake_in=0.0,
+        reason=f"for {view.recall(Handover).target}",
+    )
 
 
 def end_promise(view: ReadView) -> Plan:
@@ -140,5 +149,5 @@ def request_switchover(view: ReadView) -> Plan:
     """Writes a request with a candidate, on behalf of the leader in failsafe mode."""
     request = failsafe_handover.request_to_write(view)
     assert request is not None
-    written = RequestSwitchover(request, view.cluster.revision("failover"))
-    return reconcile.extend_plan(reconcile.publish_only(view), written, reason=f"to {request.candidate}", wake_in=0.0)
+    write_request = RequestSwitchover(request, view.cluster.revision("failover"))
+    return reconcile.extend_plan(reconcile.publish_only(view), write_request, reason=f"to {request.candidate}", wake_in=0.0)

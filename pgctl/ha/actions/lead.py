@@ -18,15 +18,7 @@ from pgctl.ha.replication import remote_primary
 from pgctl.ha.replication.progress import Progress
 from pgctl.ha.retries import Retries
 from pgctl.ha.slots import logical_slots, slot_changes, wanted_slots
-from pgctl.ha.types.effects import (
-    CancelJob,
-    HoldLease,
-    KillServer,
-    ReclaimLease,
-    ReleaseLease,
-    SetSlots,
-    WriteSync,
-)
+from pgctl.ha.types.effects import CancelJob, HoldLease, KillServer, ReclaimLease, ReleaseLease, SetSlots, WriteSync
 from pgctl.ha.types.jobs import Promote
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
@@ -58,11 +50,9 @@ def take_over(view: ReadView) -> Plan:
     plan = _acquire_and_promote(view)
     last_site = view.cluster.status.current_site
     if sites.differ(last_site, view.host.site):
-        plan = reconcile.extend_plan(
-            plan, reason=plan.reason or f"the primary moves from the site {last_site} to {view.host.site}"
-        )
-    published = () if view.cluster.member(view.me) else reconcile.publish_member(view)
-    return replace(plan, effects=(*_disarm_after_cancelled_promotion(view), *published, *plan.effects))
+        plan = replace(plan, reason=plan.reason or f"the primary moves from the site {last_site} to {view.host.site}")
+    member_key_write = () if view.cluster.member(view.me) else reconcile.publish_member(view)
+    return replace(plan, effects=(*_disarm_after_cancelled_promotion(view), *member_key_write, *plan.effects))
 
 
 def _disarm_after_cancelled_promotion(view: View) -> reconcile.Effects:
@@ -86,11 +76,11 @@ def _acquire_and_promote(view: ReadView) -> Plan:
     new_slots = SlotPlan(create=slot_plan.create, notes=logical_slots.promotion_warnings(view))
     slot_effects: reconcile.Effects = (SetSlots(new_slots),) if new_slots != SlotPlan() else ()
     memory = view.memory._replace(fence_armed=None).put(Handover(), wanted_slots.retained(view))
+    acquire = HoldLease(reconcile.election_revisions(view))
     if view.settings.synchronous:
-        return reconcile.extend_plan(
-            sync_actions.take_over_with_sync(view, HoldLease(reconcile.election_revisions(view)), memory), *slot_effects
-        )
-    lock_effects = (HoldLease(reconcile.election_revisions(view)), *reconcile.close_replaced_request(view))
+        plan = sync_actions.take_over_with_sync(view, acquire, memory)
+        return reconcile.extend_plan(plan, *slot_effects)
+    lock_effects = (acquire, *reconcile.close_replaced_request(view))
     return Plan((*lock_effects, *timeline_claim.claim_and_promote(view), *slot_effects), memory)
 
 
@@ -107,7 +97,10 @@ def adopt(view: ReadView) -> Plan:
 
 
 def reclaim(view: ReadView) -> Plan:
-    """Reclaims the leader lock. A standby leader accepts no writes, so the fence has nothing to stop."""
+    """Attaches a leader lock that names this member to the agent's present lease.
+
+    That arms the fence, except on the leader of a standby cluster, which accepts no writes.
+    """
     if failsafe.should_await_renewal(view):
         return replace(waiting.wait_soon(view), reason="once the DCS has renewed the lease")
     is_standby_leader = view.server.phase is Phase.STANDBY and remote_primary.standby_cluster(view) is not None
@@ -132,7 +125,8 @@ def close_failover_request(view: ReadView) -> Plan:
 def lead(view: ReadView) -> Plan:
     """Keeps the cluster's keys and the primary in order, and wakes when a scheduled request is due."""
     plan = reconcile.leader_routine(view)
-    return replace(plan, wake_in=min(filter(None, (failover_requests.seconds_until_due(view), plan.wake_in)), default=None))
+    waits = [wait for wait in (failover_requests.seconds_until_due(view), plan.wake_in) if wait]
+    return replace(plan, wake_in=min(waits, default=None))
 
 
 def lead_soon(view: ReadView) -> Plan:
@@ -147,7 +141,7 @@ def lead_soon(view: ReadView) -> Plan:
 def give_way(view: ReadView) -> Plan:
     """Releases the leader lock, and does not acquire it again at once.
 
-    If no member in `/sync` could take over, it first names other members there.
+    If no member in `/sync` could take over, it first lists others there that can (`takeover.substitutes`).
     """
     plan = release(view)
     memory = (plan.memory or view.memory).put(view.recall(Downtime)._replace(gave_up_at=view.now))
@@ -173,12 +167,14 @@ def step_down(view: ReadView) -> Plan:
 
 
 def stop_stuck(view: ReadView) -> Plan:
-    """Stops the server immediately. One that is still starting has acknowledged nothing, so another member may take over."""
+    """Stops a server that is stuck in its shutdown, start or promotion, in immediate mode.
+
+    A server that has not come up as a primary has acknowledged no commit, so this member then gives way.
+    """
     plan = server_jobs.stop_now(view)
     if view.server.phase is Phase.STOPPING:
-        return replace(
-            plan, reason=f"it has been stopping for {show_duration(view.since(view.recall(Progress).ending_since))}"
-        )
+        stopping_for = view.since(view.recall(Progress).ending_since)
+        return replace(plan, reason=f"it has been stopping for {show_duration(stopping_for)}")
     if view.server.phase not in (Phase.STARTING, Phase.STANDBY):
         return plan
     reason = giving_way.why_give_way(view) or view.recall(Retries).last_failure
@@ -186,11 +182,11 @@ def stop_stuck(view: ReadView) -> Plan:
 
 
 def end_recovery(view: ReadView) -> Plan:
-    """Kills a server in crash recovery. A stop would wait for its disk. The next cycle finds it down, and gives way."""
+    """Kills a server in crash recovery, as a stop would wait for its disk. The next cycle finds it down, and gives way."""
     assert view.server.postmaster is not None
-    cancelled = (CancelJob("another member can take over"),) if view.running is not None else ()
+    cancel_start = (CancelJob("another member can take over"),) if view.running is not None else ()
     return Plan(
-        (*cancelled, KillServer(view.server.postmaster)),
+        (*cancel_start, KillServer(view.server.postmaster)),
         wake_in=waiting.WHILE_WRITES_WAIT,
         reason=giving_way.why_give_way(view) or "",
     )
@@ -198,7 +194,5 @@ def end_recovery(view: ReadView) -> Plan:
 
 def cancel_to_give_way(view: ReadView) -> Plan:
     """Cancels a start or promotion that takes too long, so that another member can take over."""
-    return replace(
-        reconcile.extend_plan(reconcile.publish_only(view), CancelJob("another member can take over")),
-        reason=giving_way.why_give_way(view) or "",
-    )
+    plan = server_jobs.cancel_job(view, "another member can take over")
+    return replace(plan, reason=giving_way.why_give_way(view) or "")

@@ -32,15 +32,16 @@ def leave(view: ReadView) -> Plan:
     if divergence.upstream_was_reset(view) and view.another_leads:
         return data_actions.wait_for_operator(view)
     plan = reconcile.standby_routine(view)
-    withheld = reset_guard.standby_conf(view).withheld
-    if withheld is None:
+    withheld_upstream = reset_guard.standby_conf(view).withheld
+    if withheld_upstream is None:
         return plan
-    reason = f"it connects to {withheld.name} once that server has answered"
+    reason = f"it connects to {withheld_upstream.name} once that server has answered"
     return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=reason)
 
 
 def leave_soon(view: ReadView) -> Plan:
-    return replace(leave(view), wake_in=0.5)
+    """Leaves the server as it is, and runs the next cycle in a moment."""
+    return replace(leave(view), wake_in=waiting.SOON)
 
 
 def wait_ineligible(view: ReadView) -> Plan:
@@ -53,11 +54,11 @@ def wait_ineligible(view: ReadView) -> Plan:
 
 
 def start_again(view: View) -> Plan:
-    """Starts the leader's server as a primary, all others as standbys."""
-    leads = server_facts.holds_lock(view) and not cluster_facts.standby_cluster(view)
-    primary = leads and divergence.was_primary(view.server.control)
-    plan = server_jobs.restart_as(view, primary=primary, at_once=True)
-    return replace(plan, effects=(*next_step.rewrite_sync(view), *plan.effects)) if primary else plan
+    """Starts a server that serves no clients, on request. Only the leader's former primary starts as a primary."""
+    may_be_primary = server_facts.holds_lock(view) and not cluster_facts.standby_cluster(view)
+    as_primary = may_be_primary and divergence.was_primary(view.server.control)
+    plan = server_jobs.restart_as(view, primary=as_primary, at_once=True)
+    return replace(plan, effects=(*next_step.rewrite_sync(view), *plan.effects)) if as_primary else plan
 
 
 def refuse_request(view: View) -> Plan:

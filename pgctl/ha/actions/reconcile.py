@@ -1,6 +1,8 @@
-"""Beside its own action, a cycle keeps the fence, the configuration, the slots and the keys in the DCS up to date.
+"""This module has the steps that keep the fence, the configuration, the slots and the keys in the DCS up to date.
 
-Each step compares the present state with the desired one, and does nothing if they agree.
+A step compares the present state with the desired one. It returns the effects that remove the difference, or none if there
+is none. The actions of rules are built from these steps. A *routine* is the plan with all steps for a healthy leader or
+standby.
 """
 
 from dataclasses import replace
@@ -63,11 +65,11 @@ def publish_member(view: View) -> Effects:
     """
     if not was_read(view):
         return ()
-    wanted = member_key.member(view)
+    member = member_key.member(view)
     stored = view.cluster.member(view.me)
-    is_current = stored is not None and stored == wanted._replace(cluster=stored.cluster)
+    is_current = stored is not None and stored == member._replace(cluster=stored.cluster)
     needs_no_write = is_current and view.memory.published is not None
-    return () if needs_no_write else (PublishMember(wanted),)
+    return () if needs_no_write else (PublishMember(member),)
 
 
 def set_fence(view: View, *, armed: bool) -> Effects:
@@ -76,23 +78,24 @@ def set_fence(view: View, *, armed: bool) -> Effects:
 
 
 def arm_fence(view: View) -> Effects:
-    """Arms a busy leader's fence again after a pause has disarmed it."""
+    """Arms the fence of a leader whose server is a primary, or starts as one. A pause may have left the fence disarmed."""
     writable = view.server.phase is Phase.PRIMARY or job_facts.starting_as_primary(view)
     leave_disarmed = view.settings.pause or view.lease.left(view.now) <= 0 or not writable
     return () if leave_disarmed else set_fence(view, armed=True)
 
 
-def write_conf(view: View, wanted: ServerConfig, *, again: bool = False) -> Effects:
+def write_conf(view: View, conf: ServerConfig, *, again: bool = False) -> Effects:
     """Writes the server's configuration if it differs from the last one. With `again` it is written even if it does not."""
-    if was_read(view):  # not in a job's configuration, as a job may replace the data
-        wanted = replace(
-            wanted, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.names_to_keep(view)
+    if was_read(view):
+        # These records are stored beside the data. A job's configuration lacks them, because a job may replace the data.
+        conf = replace(
+            conf, last_promotion=outdated_dcs.promotion_to_record(view), kept_names=emptied_dcs.names_to_keep(view)
         )
-    is_current = view.memory.conf == wanted and not again and not _may_need_other_password(view, wanted)
-    recovers_backup = bool(view.server.to_recover)  # by an operator's settings, which are left alone
+    is_current = view.memory.conf == conf and not again and not _may_need_other_password(view, conf)
+    recovers_backup = bool(view.server.to_recover)  # the operator's recovery settings must be left alone
     is_down = view.server.phase not in (Phase.PRIMARY, Phase.STANDBY, Phase.STARTING)
-    would_misconfigure_primary = wanted.standby and _opens_as_primary(view)
-    return () if is_current or recovers_backup or is_down or would_misconfigure_primary else (WriteConf(wanted),)
+    would_misconfigure_primary = conf.standby and _opens_as_primary(view)
+    return () if is_current or recovers_backup or is_down or would_misconfigure_primary else (WriteConf(conf),)
 
 
 def _opens_as_primary(view: View) -> bool:
@@ -101,59 +104,79 @@ def _opens_as_primary(view: View) -> bool:
     return was_primary and view.server.phase is Phase.STARTING and not view.server.standby_signal
 
 
-def _may_need_other_password(view: View, wanted: ServerConfig) -> bool:
+def _may_need_other_password(view: View, conf: ServerConfig) -> bool:
     """Returns whether this standby may fail to stream because its upstream now accepts only the other of two passwords.
 
     The check is skipped during an election, because it is slow.
     """
     has_leader = was_read(view) and view.cluster.leader is not None
-    return view.host.two_passwords and wanted.standby and has_leader and view.server.replication_state != "streaming"
+    return view.host.two_passwords and conf.standby and has_leader and view.server.replication_state != "streaming"
 
 
 def leader_routine(view: ReadView) -> Plan:
-    """Returns the routine of a leader with a running primary: it repairs keys, keeps slots, and publishes its position."""
+    """Returns the plan of a leader with a running primary, which repairs keys, keeps slots, and publishes its position."""
     sync_step = next_step.choose(view)
     synchronous = view.settings.synchronous
-    reported, memory = report_as_leader(view, callbacks.PRIMARY)
+    report_effects, memory = report_as_leader(view, callbacks.PRIMARY)
+    sync_write = () if sync_step.write is None else (sync_step.write,)
+    checkpoint = (RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()
     effects = (
         *set_fence(view, armed=not view.settings.pause),
         *repair_records(view),
         *close_fulfilled_request(view),
         *write_failsafe_key(view),
-        *filter(None, (sync_step.write,)),
+        *sync_write,
         *write_conf(view, replace(upstreams.primary_conf(view), sync_names=sync_step.names), again=sync_step.rewrite),
         *next_step.nudge_standbys(view),
         *update_slots(view, leading=True),
         *write_history(view),
-        *reported,
-        *((RequestCheckpoint(view.server.timeline),) if first_checkpoint.is_due(view) else ()),
+        *report_effects,
+        *checkpoint,
     )
     expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).is_measuring_commit_wait
-    is_unsettled = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
-    watch_server = synchronous and not is_unsettled and writes_only_positions(effects)
-    wake_in = WATCH_EVERY if synchronous and not watch_server else None
-    if sync_step.pending or expects_standby:
-        wake_in = next_step.SOON if sync_step.pending else _WHILE_AWAITING_STANDBY
-    return Plan(effects, memory, wake_in, sync_step.reason, synchronous, sync_step.alarm, watch_server)
+    expects_change = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
+    # Commits wait for a lost synchronous standby, so it must be noticed quickly: by probes if all is calm, else by cycles.
+    probes_suffice = synchronous and not expects_change and writes_only_positions(effects)
+    wake_in: float | None = None
+    if sync_step.pending:
+        wake_in = next_step.SOON
+    elif expects_standby:
+        wake_in = _WHILE_AWAITING_STANDBY
+    elif synchronous and not probes_suffice:
+        wake_in = WATCH_EVERY
+    return Plan(
+        effects,
+        memory,
+        wake_in=wake_in,
+        reason=sync_step.reason,
+        wake_on_members=synchronous,
+        alarm=sync_step.alarm,
+        watch_server=probes_suffice,
+    )
 
 
 def report_as_leader(view: ReadView, role: str) -> tuple[Effects, Memory]:
-    """Returns the last effects of a leader's cycle: `/status`, its own key, the first callback, and the event history."""
+    """Returns the last effects of a leader's cycle, and the memory after them.
+
+    They write `/status` and the member key, run a new agent's first callback, add to the event history, and remove data
+    that a clone has replaced.
+    """
     status = member_key.status(view)
     status_write = () if status == view.cluster.status else (WriteStatus(status),)
     memory = view.memory.put(wanted_slots.retained(view))
     event_writes, memory = event_history.update(view, memory)
-    return (
+    effects = (
         *status_write,
         *publish_member(view),
         *callbacks.on_agent_start(view, role),
         *event_writes,
         *remove_replaced_data(view),
-    ), memory
+    )
+    return effects, memory
 
 
 def remove_replaced_data(view: View) -> Effects:
-    """Removes the data that a clone has replaced, once the gate allows that."""
+    """Removes the data that a clone has replaced, once `irreversible` has no objection."""
     removal = RemoveReplacedData()
     return (removal,) if view.server.replaced_data and irreversible.objection(view, removal) is None else ()
 
@@ -198,46 +221,54 @@ def _state_without_positions(server: ServerState) -> tuple[object, ...]:
 
 
 def write_failsafe_key(view: ReadView) -> Effects:
-    """Writes `/failsafe` while the mode is on, and once in each term as the leader in any case: see `failover.failsafe`."""
-    wanted = failsafe.topology_to_write(view)
-    is_current = view.recall(Topology).stored is not None and view.cluster.failsafe == wanted
-    return (
-        () if is_current or not view.settings.failsafe_mode else (WriteFailsafe(wanted, view.cluster.revision("failsafe")),)
-    )
+    """Writes `/failsafe` if failsafe mode is on and the list of members has changed.
+
+    A new leader writes it once even if it is correct. The proof in `failover.failsafe` needs that.
+    """
+    topology = failsafe.topology_to_write(view)
+    is_current = view.recall(Topology).stored is not None and view.cluster.failsafe == topology
+    if is_current or not view.settings.failsafe_mode:
+        return ()
+    return (WriteFailsafe(topology, view.cluster.revision("failsafe")),)
 
 
 def update_slots(view: ReadView, *, leading: bool) -> Effects:
-    """Brings the slots here to those that are wanted."""
+    """Creates, advances and drops the server's replication slots, as the members and the settings require."""
     return slot_effects(slot_changes.plan(view, leading=leading), logical_slots.plan(view, upstreams.leader_upstream(view)))
 
 
 def slot_effects(physical: SlotPlan, logical: LogicalPlan) -> Effects:
-    """Changes physical slots at once, logical ones beside the cycle."""
-    effects: list[Request[Answer]] = [SetSlots(physical)] if physical != SlotPlan() else []
-    return (*effects, KeepLogicalSlots(logical)) if logical != LogicalPlan() else tuple(effects)
+    """Returns the effects for both plans. The cycle changes physical slots itself, and a task changes logical ones."""
+    effects: list[Request[Answer]] = []
+    if physical != SlotPlan():
+        effects.append(SetSlots(physical))
+    if logical != LogicalPlan():
+        effects.append(KeepLogicalSlots(logical))
+    return tuple(effects)
 
 
 def write_history(view: ReadView) -> Effects:
-    """Brings `/history` up to the primary's timeline. Until then a member that missed the promotion may open it again.
+    """Records the primary's timeline in `/history`, so that a member that missed the promotion does not reuse its number.
 
-    So may a later promotion of a standby cluster, which has the remote primary's history: the claim is raised as well, where
-    PostgreSQL has skipped numbers that the archive has.
+    PostgreSQL skips the numbers that it finds in the archive, so the timeline may be higher than the one that was claimed
+    (`timeline_claim`). Then the claim is raised too. Otherwise this cluster could reuse the number if it is promoted after
+    a time as a standby cluster, in which it has the remote primary's history.
     """
-    stored = view.cluster.history
+    stored_history = view.cluster.history
     timeline = view.server.timeline
-    own_history = view.server.history
+    server_history = view.server.history
     if not timeline or timeline == 1:
         return ()
-    is_current = stored.timeline == timeline and (
-        own_history is None or timelines.agree(own_history, stored.timeline_history)
+    is_current = stored_history.timeline == timeline and (
+        server_history is None or timelines.agree(server_history, stored_history.timeline_history)
     )
     if is_current:
         return ()
     numbers_were_skipped = 0 < view.cluster.timeline_claim.timeline < timeline
-    write = WriteHistory(timeline, stored, view.settings.max_timelines_history)
+    history_write = WriteHistory(timeline, stored_history, view.settings.max_timelines_history)
     if numbers_were_skipped:
-        return (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")), write)
-    return (write,)
+        return (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")), history_write)
+    return (history_write,)
 
 
 def repair_records(view: ReadView) -> Effects:
@@ -280,7 +311,7 @@ def close_replaced_request(view: ReadView) -> Effects:
 
 
 def standby_routine(view: ReadView) -> Plan:
-    """Returns the routine of a standby: it disarms the fence, sets the upstream, and keeps slots for the other members."""
+    """Returns the plan of a standby, which disarms the fence, sets the upstream, and keeps slots for the other members."""
     memory = view.memory.put(ReleaseRequest())
     view = replace(view, memory=memory)
     if view.server.phase is Phase.PRIMARY:
@@ -306,16 +337,16 @@ def standby_routine(view: ReadView) -> Plan:
 
 
 def remove_upstream(view: View) -> Effects:
-    """Takes the upstream from this standby.
+    """Removes the upstream from this standby's configuration, so that it stops streaming.
 
-    It is the startup process that stops the WAL receiver, and it does not while replay waits for a query.
+    The startup process stops the WAL receiver, but not while replay waits for a query. So such queries are ended.
     """
-    unblocked = (EndReplayBlockers(),) if view.server.replay_blockers and not view.server.detached else ()
-    return (*write_conf(view, replace(upstreams.standby_conf(view), upstream=None)), *unblocked)
+    end_blockers = (EndReplayBlockers(),) if view.server.replay_blockers and not view.server.detached else ()
+    return (*write_conf(view, replace(upstreams.standby_conf(view), upstream=None)), *end_blockers)
 
 
 def publish_only(view: View) -> Plan:
-    """Writes only the member key: a job is at work on the server, or there is no server."""
+    """Returns a plan that updates the member key, and leaves the server alone."""
     return Plan(publish_member(view), view.memory)
 
 

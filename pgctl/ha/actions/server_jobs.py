@@ -14,15 +14,20 @@ from pgctl.ha.failover.failover_requests import Handover
 from pgctl.ha.replication import divergence, own_data, remote_primary, upstreams
 from pgctl.ha.sync import next_step
 from pgctl.ha.sync import release as sync_release
-from pgctl.ha.types.effects import (
-    CancelJob,
-    StartJob,
-)
+from pgctl.ha.types.effects import CancelJob, StartJob
 from pgctl.ha.types.jobs import Job, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, RestartRequest, View, was_read
 from pgctl.model.server.server_config import StopMode
 from pgctl.model.server.server_state import Phase
+
+_DEFAULT_START_TIMEOUT = 300
+"""A job may take this many seconds to start the server if `primary_start_timeout` is 0."""
+
+
+def start_timeout(view: View) -> float:
+    """Returns the seconds that a job may take to start the server."""
+    return view.settings.primary_start_timeout or _DEFAULT_START_TIMEOUT
 
 
 def start_job(view: View, job: Job, reason: str = "", *, keep_fence: bool = False) -> Plan:
@@ -42,15 +47,16 @@ def let_job_finish(view: View) -> Plan:
 def stop_fast(view: View) -> Plan:
     """Shuts the server down while the lease still lasts. The fence stays armed, and kills the server if this takes too long.
 
-    If the fence would kill it by now, the server is stopped immediately. That happens when a pause ends and the lease was
-    not renewed: the fence, armed only now, may not poll for a second.
+    With so little of the lease left that the fence is due to kill the server, the stop is in immediate mode. That happens
+    when a pause ends and the lease was not renewed. The fence is armed only now, and may need a second to notice.
     """
-    mode = StopMode.FAST if view.lease.left(view.now) > view.margin / 3 else StopMode.IMMEDIATE
+    has_time_for_shutdown = view.lease.left(view.now) > view.margin / 3
+    mode = StopMode.FAST if has_time_for_shutdown else StopMode.IMMEDIATE
     return start_job(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
 
 
 def stop_now(view: View) -> Plan:
-    """Stops the server without a checkpoint, as it must acknowledge nothing more."""
+    """Stops the server without a checkpoint, because it must not acknowledge another commit."""
     return start_job(view, Stop(mode=StopMode.IMMEDIATE, timeout=view.margin), keep_fence=True)
 
 
@@ -64,7 +70,7 @@ def start_standby(view: View) -> Plan:
     conf = upstreams.standby_conf(view)
     plan = start_job(view, StartStandby(conf=conf))
     if sync_release.release_needed(view):
-        # Commits wait for this server: the leader is notified at once that it is gone, and not by a timeout.
+        # Commits wait for this server. Its member key tells the leader that it is down, sooner than a timeout would.
         plan = replace(plan, effects=(*reconcile.publish_member(view), *plan.effects))
     return replace(plan, reason=f"following {conf.upstream.name}" if conf.upstream else "without an upstream")
 
@@ -91,7 +97,7 @@ def start_primary(view: View) -> Plan:
     if was_read(view) and failover_requests.is_handing_over(view):
         close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
     preparation = (*reconcile.set_fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
-    job = StartPrimary(conf=upstreams.primary_conf(view), timeout=view.settings.primary_start_timeout or 300)
+    job = StartPrimary(conf=upstreams.primary_conf(view), timeout=start_timeout(view))
     return Plan((*preparation, StartJob(job)), view.memory.put(Handover()))
 
 
@@ -101,15 +107,23 @@ def restart(view: View) -> Plan:
 
 
 def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
-    """Restarts the server as a primary or as a standby. `at_once` stops a server without clients immediately."""
-    request = view.member_request if isinstance(view.member_request, RestartRequest) else RestartRequest(0)
+    """Restarts the server as a primary or as a standby.
+
+    `at_once` is for a server that serves no clients, which is then stopped in immediate mode.
+    """
+    request = view.member_request
+    requested_timeout = request.timeout if isinstance(request, RestartRequest) else None
     conf = upstreams.primary_conf(view) if primary else reset_guard.standby_conf(view)
-    timeout = request.timeout or view.settings.primary_start_timeout or 300
-    stop_timeout = view.settings.stop_timeout if primary else timeout
-    timeout_is_firm = bool(request.timeout or (primary and view.settings.primary_stop_timeout))
-    standbys = view.cluster.sync.standbys if primary and not request.timeout and was_read(view) else ()
+    timeout = requested_timeout or start_timeout(view)
+    operator_set_timeout = bool(requested_timeout or (primary and view.settings.primary_stop_timeout))
+    sync_standbys = view.cluster.sync.standbys if primary and not requested_timeout and was_read(view) else ()
     job = Restart(
-        conf=conf, timeout=timeout, stop_timeout=stop_timeout, firm=timeout_is_firm, at_once=at_once, standbys=standbys
+        conf=conf,
+        timeout=timeout,
+        stop_timeout=view.settings.stop_timeout if primary else timeout,
+        firm=operator_set_timeout,
+        at_once=at_once,
+        standbys=sync_standbys,
     )
     return start_job(view, job, keep_fence=primary)
 
@@ -117,25 +131,33 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
 # --- cancelling the running job -----------------------------------------------------------------------------------------
 
 
+def cancel_job(view: View, reason: str) -> Plan:
+    """Updates the member key, and cancels the running job for that reason."""
+    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob(reason))
+
+
 def cancel(view: View) -> Plan:
     """Cancels a job that would open the server for writes, because the lease is lost."""
-    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("the lease is lost"))
+    return cancel_job(view, "the lease is lost")
 
 
 def interrupt(view: View) -> Plan:
-    """Cancels the running job, whose end starts the next cycle. Failsafe mode continues meanwhile."""
+    """Cancels the running job, whose end starts the next cycle. In failsafe mode the lease is still extended."""
     all_promised = view.failsafe_answers is not None and not view.failsafe_answers.refused
-    extension = failsafe.extend_lease(view) if all_promised else ()
-    return Plan((*extension, CancelJob("the server needs the agent"), *reconcile.publish_member(view)), wake_in=waiting.SOON)
+    lease_extension = failsafe.extend_lease(view) if all_promised else ()
+    return Plan(
+        (*lease_extension, CancelJob("the server needs the agent"), *reconcile.publish_member(view)), wake_in=waiting.SOON
+    )
 
 
 def cancel_bootstrap(view: View) -> Plan:
     """Cancels the creation of a cluster that exists already.
 
-    This member has hung for long, or the DCS had lost everything. No fence would stop the new server here.
+    That happens if this member has hung for long, or the DCS had lost all keys. The fence is disarmed during a bootstrap, so
+    nothing else would stop the new server.
     """
-    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("this cluster exists already"))
+    return cancel_job(view, "this cluster exists already")
 
 
 def cancel_for_reinit(view: View) -> Plan:
-    return reconcile.extend_plan(reconcile.publish_only(view), CancelJob("a forced reinitialize was requested"))
+    return cancel_job(view, "a forced reinitialize was requested")

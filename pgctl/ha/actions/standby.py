@@ -9,9 +9,7 @@ from pgctl.ha.actions import lead, reconcile, waiting
 from pgctl.ha.failover import awaited, candidates, catch_up, takeover
 from pgctl.ha.replication import upstreams
 from pgctl.ha.replication.progress import Progress
-from pgctl.ha.types.effects import (
-    EndReplayBlockers,
-)
+from pgctl.ha.types.effects import EndReplayBlockers
 from pgctl.ha.types.rule import Plan
 from pgctl.ha.types.view import ReadView, View
 from pgctl.ha.vacancy import Vacancy
@@ -38,8 +36,9 @@ def wait_ineligible(view: ReadView) -> Plan:
     plan = reconcile.standby_routine(view)
     leaderless_for = view.since(view.recall(Vacancy).since)
     upstream_is_gone = leaderless_for > view.settings.ttl and view.server.replication_state != "streaming"
-    conf = reconcile.write_conf(view, upstreams.standby_conf(view)) if upstream_is_gone and view.memory.conf is None else ()
-    return reconcile.extend_plan(plan, *conf, reason=f"it {blocker.text}" if blocker else "", wake_in=waiting.SOON)
+    needs_conf = upstream_is_gone and view.memory.conf is None
+    conf_write = reconcile.write_conf(view, upstreams.standby_conf(view)) if needs_conf else ()
+    return reconcile.extend_plan(plan, *conf_write, reason=f"it {blocker.text}" if blocker else "", wake_in=waiting.SOON)
 
 
 def wait_for_rivals(view: ReadView) -> Plan:
@@ -68,24 +67,30 @@ def fetch_wal(view: ReadView) -> Plan:
 
     PostgreSQL connects to that source only when it has replayed all WAL that it has, so no query may hold up the replay.
     """
-    found = catch_up.wal_source(view)
+    donor_and_upstream = catch_up.wal_source(view)
     vacancy = view.recall(Vacancy)
-    assert found is not None
-    source, upstream = found
-    since = view.began(vacancy.fetching_since)
+    assert donor_and_upstream is not None
+    donor, upstream = donor_and_upstream
+    fetching_since = view.began(vacancy.fetching_since)
+    end_blockers = (EndReplayBlockers(),) if view.server.replay_blockers else ()
     effects = (
         *reconcile.set_fence(view, armed=False),
         *reconcile.write_conf(view, replace(upstreams.standby_conf(view), upstream=upstream)),
-        *((EndReplayBlockers(),) if view.server.replay_blockers else ()),
+        *end_blockers,
         *reconcile.publish_member(view),
     )
-    missing = show_bytes(lsns.lag(source.position, view.server.lsn or Lsn(0)))
-    wake_in = waiting.WHILE_WRITES_WAIT if view.since(since) < view.settings.failover_catchup_timeout else waiting.SOON
-    return Plan(effects, view.memory.put(vacancy._replace(fetching_since=since)), wake_in, f"{missing} from {source.name}")
+    missing_bytes = lsns.lag(donor.position, view.server.lsn or Lsn(0))
+    is_within_timeout = view.since(fetching_since) < view.settings.failover_catchup_timeout
+    return Plan(
+        effects,
+        view.memory.put(vacancy._replace(fetching_since=fetching_since)),
+        wake_in=waiting.WHILE_WRITES_WAIT if is_within_timeout else waiting.SOON,
+        reason=f"{show_bytes(missing_bytes)} from {donor.name}",
+    )
 
 
 def detach(view: View) -> Plan:
-    """Stops streaming from the former primary, so that the position here counts as a vote."""
+    """Stops streaming from the former primary, so that this standby's WAL position is final and counts as a vote."""
     return replace(waiting.wait_soon(view), effects=reconcile.remove_upstream(view))
 
 

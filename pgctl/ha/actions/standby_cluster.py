@@ -1,7 +1,9 @@
 """These are the actions of the leader of a standby cluster.
 
-Its server is a standby of the remote primary, and the upstream of the other members. As it accepts no writes, it needs no
-fence, and can release the leader lock without a stop, a promotion or a new timeline.
+Its server is a standby of the *remote primary*, which is in another cluster, and the upstream of the other members. As it
+accepts no writes, it needs no fence, and can release the leader lock without a stop, a promotion or a new timeline.
+
+The module also has the actions of a primary cluster whose partner may have been promoted (`ha.superseded`).
 """
 
 from dataclasses import replace
@@ -37,29 +39,37 @@ RETRY_QUICKLY_FOR = 10.0
 
 
 def take_over_standby_cluster(view: ReadView) -> Plan:
-    """Acquires the leader lock, and does nothing else."""
+    """Acquires the leader lock without a promotion, and leaves the fence disarmed."""
     acquire = HoldLease(reconcile.election_revisions(view), arm=False)
     return Plan((*reconcile.set_fence(view, armed=False), acquire, *reconcile.close_replaced_request(view)), wake_in=0.0)
 
 
 def stop_primary(view: View) -> Plan:
-    """Shuts down a primary in a standby cluster, so that the remote continues where its WAL ends. Keeps lease and fence."""
+    """Shuts down the primary of a cluster that has become a standby cluster. The lease and the fence stay as they are.
+
+    The shutdown is clean, so that the remote primary can continue where this server's WAL ends.
+    """
     stop = Stop(mode=StopMode.FAST, checkpoint=True, timeout=STAND_DOWN_WITHIN)
     return Plan((StartJob(stop),), reason=f"to follow {_remote_address(view)}")
 
 
 def stop_superseded(view: View) -> Plan:
-    """Shuts the primary down without delay. A partner that still streams gets all its WAL, if that takes no longer."""
+    """Shuts the primary down without delay, because the partner was promoted.
+
+    A partner that still streams gets all WAL, as far as it can be sent within the fence's margin.
+    """
     stop = Stop(mode=StopMode.FAST, timeout=view.margin)
     return Plan((*reconcile.arm_fence(view), StartJob(stop)), reason="the cluster at the other site was promoted")
 
 
-def keep_closed(view: View, withheld: Plan, objection: str) -> Plan:
-    """Waits in the place of a plan that would open the server for writes. The link to the partner wakes the loop."""
-    if kept := superseded.without_opening_for_writes(withheld.effects):
-        return replace(withheld, effects=kept, wake_in=0.0, reason=objection)
-    waiting = replace(view, memory=view.memory._replace(needs_operator=f"it does not accept writes, because {objection}"))
-    return replace(reconcile.publish_only(waiting), wake_in=1.0, reason=objection)
+def keep_closed(view: View, withheld_plan: Plan, objection: str) -> Plan:
+    """Waits in place of a plan that would open the server for writes. News from the partner starts a cycle."""
+    if harmless_effects := superseded.without_opening_for_writes(withheld_plan.effects):
+        return replace(withheld_plan, effects=harmless_effects, wake_in=0.0, reason=objection)
+    view_with_message = replace(
+        view, memory=view.memory._replace(needs_operator=f"it does not accept writes, because {objection}")
+    )
+    return replace(reconcile.publish_only(view_with_message), wake_in=1.0, reason=objection)
 
 
 def become_standby(view: ReadView) -> Plan:
@@ -69,14 +79,14 @@ def become_standby(view: ReadView) -> Plan:
 
 
 def start(view: View) -> Plan:
-    """Starts a standby, with or without the lease. Archives a former primary's last WAL segment before.
+    """Starts the server as a standby, on any member. A former primary's last WAL segment is archived first.
 
     Disarms the fence, as the server accepts no writes.
     """
     conf = upstreams.standby_conf(view)
     job = StartStandby(conf=conf, archive_first=divergence.was_primary(view.server.control))
-    followed = f"following {conf.upstream.name}" if conf.upstream else "from the archive"
-    return Plan((*reconcile.set_fence(view, armed=False), StartJob(job)), reason=followed)
+    reason = f"following {conf.upstream.name}" if conf.upstream else "from the archive"
+    return Plan((*reconcile.set_fence(view, armed=False), StartJob(job)), reason=reason)
 
 
 def clone_remote(view: View) -> Plan:
@@ -127,30 +137,32 @@ def _why_not_streaming(view: View) -> str:
         return (
             f"{_describe_missing_wal(view)}, which comes next here: switch over to another member, and reinitialize this one"
         )
-    archive = ", WAL comes from the archive" if view.server.replication_state else ""
+    archive_note = ", WAL comes from the archive" if view.server.replication_state else ""
     if history is None:
-        return f"it has not answered{archive}"  # a slow answer may still arrive
+        return f"it has not answered{archive_note}"  # a slow answer may still arrive
     if divergence.upstream_was_reset(view):
         return f"{divergence.AFTER_RESET}: copy what you need from here before you create this standby cluster again"
     if divergence.has_diverged(view) is True:
         cause = "pg_rewind failed and is tried again" if view.recall(Retries).rewind_failures else "pg_rewind cannot be used"
         return f"the data here has diverged from it, and {cause}: switch over to another member, and reinitialize this one"
-    return f"it answers, on timeline {history.timeline}, and does not stream: the server log says why{archive}"
+    return f"it answers, on timeline {history.timeline}, and does not stream: the server log says why{archive_note}"
 
 
 def keep(view: ReadView) -> Plan:
-    """Keeps the cluster's keys, the upstream, and the slots of cascading standbys, and wakes when a request is due."""
-    reported, memory = reconcile.report_as_leader(view, callbacks.STANDBY_LEADER)
+    """Keeps the cluster's keys, the upstream and the slots up to date, and wakes when a scheduled request is due."""
+    report_effects, memory = reconcile.report_as_leader(view, callbacks.STANDBY_LEADER)
+    close_request = reconcile.close_fulfilled_request(view) or _close_unanswered_request(view)
+    clear_sync = (WriteSync(SyncState(), view.cluster.revision("sync")),) if view.cluster.sync.active else ()
     effects = (
         *reconcile.set_fence(view, armed=False),
         *reconcile.repair_records(view),
         *_drop_abandoned_timelines(view),
-        *(reconcile.close_fulfilled_request(view) or _close_unanswered_request(view)),
+        *close_request,
         *reconcile.write_conf(view, upstreams.standby_conf(view)),
         *reconcile.update_slots(view, leading=True),
         *reconcile.write_failsafe_key(view),
-        *((WriteSync(SyncState(), view.cluster.revision("sync")),) if view.cluster.sync.active else ()),
-        *reported,
+        *clear_sync,
+        *report_effects,
     )
     return Plan(effects, memory.put(Handover()), wake_in=failover_requests.seconds_until_due(view) or None)
 
@@ -171,8 +183,8 @@ def _close_unanswered_request(view: ReadView) -> reconcile.Effects:
     """Closes a request for which this member released the leader lock, if no other member took it."""
     if not failover_requests.is_handing_over(view):
         return ()
-    who = view.recall(Handover).target or "no member"
-    return failover_requests.close(view, f"{who} did not take over, and {view.me} is the leader again")
+    candidate = view.recall(Handover).target or "no member"
+    return failover_requests.close(view, f"{candidate} did not take over, and {view.me} is the leader again")
 
 
 def _remote_address(view: View) -> str:

@@ -36,23 +36,25 @@ def step_aside(view: ReadView) -> Plan:
     request = view.cluster.failover_request or FailoverRequest()
     recovery_target = request.restored_to
     candidate = takeover.chosen_candidate(view)
-    stop = replace(
-        handover_stop_job(view, candidate, optional=request.switchover and not recovery_target), keep=bool(recovery_target)
-    )
     sites = {member.site for member in view.cluster.members if member.name in (view.me, candidate)}
-    stop = replace(stop, other_site=len(sites) > 1)
-    if request.by == BY_AGENT_EXIT:  # a failover would follow a refusal, with the same replay
+    stop = handover_stop_job(view, candidate, optional=request.switchover and not recovery_target)
+    stop = replace(stop, keep=bool(recovery_target), other_site=len(sites) > 1)
+    if request.by == BY_AGENT_EXIT:
+        # A long replay is no reason to refuse. The agent ends anyway, and the failover would need the same replay.
         stop = replace(stop, longest_replay=math.inf)
     effects = (*reconcile.arm_fence(view), *reconcile.write_history(view), StartJob(stop))
     # Without a candidate the next leader is known only after the shutdown, so the event names none.
-    reason = f"for {request.candidate or 'the most advanced standby'}" + (
-        f", recovered to {recovery_target}" if recovery_target else ""
-    )
+    reason = f"for {request.candidate or 'the most advanced standby'}"
+    if recovery_target:
+        reason += f", recovered to {recovery_target}"
     return Plan(effects, view.memory.put(Handover(candidate)), reason=reason)
 
 
 def handover_stop_job(view: View, candidate: str, *, optional: bool) -> Stop:
-    """Returns the job that prepares and stops the primary for that candidate."""
+    """Returns the job that prepares and stops the primary for that candidate.
+
+    An `optional` stop is given up if it would keep clients waiting.
+    """
     settings = view.settings
     return Stop(
         mode=StopMode.FAST,
@@ -75,27 +77,27 @@ def switch_to_preferred(view: ReadView) -> Plan:
     member = preferred.candidate(view)
     assert member is not None
     request = FailoverRequest(view.me, member.name, by=preferred.REQUESTED_BY)
-    written = RequestSwitchover(request, view.cluster.revision("failover"))
-    return reconcile.extend_plan(reconcile.leader_routine(view), written, wake_in=0.0, reason=f"to {member.name}")
+    write_request = RequestSwitchover(request, view.cluster.revision("failover"))
+    return reconcile.extend_plan(reconcile.leader_routine(view), write_request, wake_in=0.0, reason=f"to {member.name}")
 
 
 def name_candidate(view: ReadView) -> Plan:
-    """Replaces a due switchover to a site by one to a standby there, which the next cycle carries out."""
+    """Writes the best standby of the requested site into the request, which the next cycle then carries out."""
     request = takeover.request_with_candidate(view)
     assert request is not None
-    written = RequestSwitchover(request, view.cluster.revision("failover"))
+    write_request = RequestSwitchover(request, view.cluster.revision("failover"))
     plan = reconcile.leader_routine(view) if view.server.phase is Phase.PRIMARY else reconcile.publish_only(view)
-    return reconcile.extend_plan(plan, written, wake_in=0.0, reason=f"to {request.candidate}")
+    return reconcile.extend_plan(plan, write_request, wake_in=0.0, reason=f"to {request.candidate}")
 
 
 def hand_over(view: ReadView) -> Plan:
     """Completes a switchover: releases the leader lock once another member has all WAL, and disarms the fence.
 
-    Any member may acquire a free lock, so `/status` first tells those that lack WAL that they do.
+    Any member may acquire a free lock. So `/status` first says where the WAL ends, and members that lack some stay back.
     """
-    if not switchover.candidates_with_all_wal(view) and not (
-        switchover.accepts_losses(view) and switchover.is_wait_over(view)
-    ):
+    has_candidate = bool(switchover.candidates_with_all_wal(view))
+    failover_waited_enough = switchover.accepts_losses(view) and switchover.is_wait_over(view)
+    if not has_candidate and not failover_waited_enough:
         return _await_last_wal(view)
     effects = (
         *_publish_wal_end(view),
@@ -112,7 +114,7 @@ def _await_last_wal(view: ReadView) -> Plan:
     reason = (
         f"{switchover.candidate_name(view)} has not reported yet that it has the WAL up to {lsns.show(final_status.optime)}"
     )
-    memory = view.memory.put(Handover(handover.target or "", view.began(handover.offered)))
+    memory = view.memory.put(Handover(handover.target or "", awaiting_wal_since=view.began(handover.awaiting_wal_since)))
     return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
 
 

@@ -28,28 +28,31 @@ def depose(view: ReadView) -> Plan:
     return Plan((DeposeLeader(view.cluster.revision("leader")),), wake_in=0.0, reason=f"leader {view.cluster.leader_name}")
 
 
-def take_over_with_sync(view: ReadView, hold: HoldLease, memory: Memory) -> Plan:
+def take_over_with_sync(view: ReadView, acquire: HoldLease, memory: Memory) -> Plan:
     """Acquires the leader lock, writes `/sync`, and promotes the server.
 
     If commits must wait for standbys, it only sets synchronous_standby_names, and a later cycle promotes the server.
     """
     state = sync_promotion.promotion_sync_state(view)
-    names = next_step.names_for(view, state)
-    lock_effects = (hold, *reconcile.close_replaced_request(view), WriteSync(state, view.cluster.revision("sync")))
-    if not names:
+    sync_names = next_step.names_for(view, state)
+    lock_effects = (acquire, *reconcile.close_replaced_request(view), WriteSync(state, view.cluster.revision("sync")))
+    if not sync_names:
         return Plan((*lock_effects, *timeline_claim.claim_and_promote(view)), memory)
-    return Plan((*lock_effects, *_set_sync_names(view, names)), memory, AT_ONCE)
+    return Plan((*lock_effects, *_set_sync_names(view, sync_names)), memory, wake_in=AT_ONCE)
 
 
 def prepare_promotion(view: ReadView) -> Plan:
-    """Takes the next step before a promotion: it writes `/sync`, or else the synchronous_standby_names that enforce it."""
+    """Takes the next step before a promotion: it writes `/sync`, or else the synchronous_standby_names that enforce it.
+
+    If the names cannot be enforced, `/sync` gets no standbys instead, except in strict mode.
+    """
     if not sync_promotion.sync_is_own(view):
-        return Plan(
-            (WriteSync(sync_promotion.promotion_sync_state(view), view.cluster.revision("sync")),), view.memory, AT_ONCE
-        )
+        write = WriteSync(sync_promotion.promotion_sync_state(view), view.cluster.revision("sync"))
+        return Plan((write,), view.memory, wake_in=AT_ONCE)
     obstacle = sync_promotion.enforcement_obstacle(view)
     if obstacle is not None and not view.settings.synchronous_mode_strict:
-        return Plan((WriteSync(SyncState(view.me), view.cluster.revision("sync")),), view.memory, AT_ONCE, obstacle)
+        write = WriteSync(SyncState(view.me), view.cluster.revision("sync"))
+        return Plan((write,), view.memory, wake_in=AT_ONCE, reason=obstacle)
     published = next_step.current_sync(view).published
     state = SyncState(view.me, tuple(sorted(published.voters)), published.quorum)
     wake_in = 1.0 if view.server.problem else AT_ONCE  # a refused login lasts until an operator acts
@@ -57,20 +60,21 @@ def prepare_promotion(view: ReadView) -> Plan:
 
 
 def _promote(view: ReadView) -> Plan:
+    """Arms the fence, promotes the server, and warns of logical slots that are not ready for that."""
     warning = SlotPlan(notes=logical_slots.promotion_warnings(view))
-    warned: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
+    slot_warning: reconcile.Effects = (SetSlots(warning),) if warning != SlotPlan() else ()
     preparation = (
         *reconcile.set_fence(view, armed=True),
         *reconcile.close_replaced_request(view),
         *next_step.rewrite_sync(view),
     )
-    return Plan((*preparation, *timeline_claim.claim_and_promote(view), *warned))
+    return Plan((*preparation, *timeline_claim.claim_and_promote(view), *slot_warning))
 
 
 def prepare_and_promote(view: ReadView) -> Plan:
-    """Takes one step of the preparation in each cycle, and promotes the server once `/sync` is its own and enforced."""
-    ready = sync_promotion.sync_is_own(view) and sync_promotion.sync_state_enforced(view)
-    return _promote(view) if ready else prepare_promotion(view)
+    """Takes one step of the preparation in each cycle, and promotes once `/sync` names this leader and is enforced."""
+    is_prepared = sync_promotion.sync_is_own(view) and sync_promotion.sync_state_enforced(view)
+    return _promote(view) if is_prepared else prepare_promotion(view)
 
 
 def _set_sync_names(view: View, names: str) -> reconcile.Effects:
@@ -82,7 +86,7 @@ def _set_sync_names(view: View, names: str) -> reconcile.Effects:
 
 
 def request_sync_release(view: View) -> Plan:
-    """Asks the leader to let commits no longer wait for this standby. `/sync` shows when they do not."""
+    """Asks the leader, through the member key, to remove this standby from `/sync`, so that it can stop."""
     since = view.began(view.recall(ReleaseRequest).since)
     timeout = sync_release.release_timeout(view.settings, backup=bool(view.server.to_recover))
     time_left = max(AT_ONCE, since + timeout - view.now)

@@ -2,13 +2,15 @@
 
 Invariant: no two members of a cluster ever open a timeline of the same number.
 
-Proof. PostgreSQL takes the next number that it has not heard of. A member that is promoted and dies before `/history` says
-so leaves a timeline unknown to the others: the next one to be promoted would open the same number again, and two timelines
-of the same number cannot be told apart, neither by a standby nor by pg_rewind, if both began at the same position. So a
-member that is promoted first writes down, compared with what it has read, a number that is higher than every one it knows
-of: its own, those that members say, that of `/history`, and the last claim. The lease is held meanwhile, so claims are made
-one after another; one that was delayed on its way is refused by the comparison. A number that was claimed and never used is
-skipped by the next promotion (`postgresql.operations.promote`). Members that run Patroni ignore the key.
+The danger. PostgreSQL takes the next number that it has not heard of. If a member is promoted and dies before `/history`
+records that, the others do not know its timeline, and the next promotion would use the same number. If two such timelines
+begin at the same position, neither a standby nor pg_rewind can tell them apart.
+
+Proof. Before a promotion a member *claims* a number: it writes it into `/promotion` by compare-and-set. The number is higher
+than all that it knows: its own timeline, those that members report, the one in `/history`, and the last claim. The member
+holds the leader lock meanwhile, so claims are made one after another, and the DCS rejects one that was delayed on its way.
+The next promotion skips a number that was claimed and never used (`postgresql.operations.promote`). Members that run Patroni
+ignore the key.
 
 Numbers that another cluster has used in the backup repository are skipped too, because the files would collide there.
 """
@@ -25,15 +27,16 @@ def claim_and_promote(view: ReadView) -> tuple[Request[Answer], ...]:
     """Claims the next timeline, and promotes the server to it. Without a known timeline PostgreSQL chooses the number."""
     timeline = next_timeline(view)
     job = Promote(timeline=timeline, lsn=view.server.lsn, former_lsn=vacancy.former_leader_lsn(view))
-    # Of this write and the one that makes an upgrade's data the cluster's, the DCS accepts only one.
+    # An open upgrade is abandoned first. The DCS accepts either this write or the one that commits the upgrade, never both.
     abandoned_upgrade = view.cluster.upgrade.abandoned(f"{view.me} became the leader with the data of the former version")
     close_upgrade = () if abandoned_upgrade is None else (WriteUpgrade(abandoned_upgrade, view.cluster.revision("upgrade")),)
     slots = slot_changes.plan_before_promotion(view)
-    return (*close_upgrade, *claim(view, timeline), *((SetSlots(slots),) if slots.drop else ()), StartJob(job))
+    drop_slots = (SetSlots(slots),) if slots.drop else ()
+    return (*close_upgrade, *claim(view, timeline), *drop_slots, StartJob(job))
 
 
 def claim(view: ReadView, timeline: int) -> tuple[ClaimTimeline, ...]:
-    """Claims a number, if there is one to claim."""
+    """Returns the write that claims this timeline for this member, or none if the timeline is 0 (unknown)."""
     return (ClaimTimeline(TimelineClaim(timeline, view.me), view.cluster.revision("promotion")),) if timeline else ()
 
 
@@ -45,14 +48,15 @@ def next_timeline(view: View) -> int:
 def free_timeline(view: View) -> int:
     """Returns a timeline above all that are known to be used or claimed, or 0 if the DCS was not read.
 
-    The server's own timeline may be unknown, as for data that is yet to be restored.
+    The server's own timeline may be unknown, as for data that is yet to be restored. The two clusters of a pair share the
+    numbers between them, so a number of the partner's is skipped.
     """
     cluster = view.cluster
-    own = view.server.timeline or 0
+    server_timeline = view.server.timeline or 0
     if cluster is None:
         return 0
-    others = [member.timeline or 0 for member in cluster.members] + [peer.timeline or 0 for peer in view.peers or ()]
+    reported = [member.timeline or 0 for member in cluster.members] + [peer.timeline or 0 for peer in view.peers or ()]
     archived = (state.highest_timeline for state in cluster.backup)
-    free = max(own, cluster.history.timeline, cluster.timeline_claim.timeline, *others, *archived) + 1
+    timeline = max(server_timeline, cluster.history.timeline, cluster.timeline_claim.timeline, *reported, *archived) + 1
     pair = view.settings.pair
-    return free if pair is None or pair.may_open(free) else free + 1
+    return timeline if pair is None or pair.may_open(timeline) else timeline + 1

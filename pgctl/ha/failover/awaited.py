@@ -6,18 +6,18 @@ Invariant: this member waits for each member that answers, still recovers, and h
 crashed primary has to come up, which is `primary_start_timeout`. A member reports where its WAL ends only while nothing
 prevents it from coming up and taking over. A member that does not report that holds up no other.
 
-With synchronous replication a member that `/sync` names does not wait, because it has every acknowledged commit
-(`sync.planner`). But if its data has become stale since, it waits for each member that shows any sign of more WAL, and does
-not hold the leader lock meanwhile.
+There are three special cases:
 
-A former leader whose host has just started cannot know whether its data is complete. So it waits for the synchronous
-standbys, unless a member answers that has all WAL of which the DCS knows. It also releases the leader lock if a member
-cannot tell its current position, because every member probes its server again when there is no leader. It even waits for a
-synchronous standby that may not be promoted, until it has fetched the lost WAL from that standby.
-
-The former leader is also awaited while its host is up and its agent is not, provided that this agent has seen no leader yet.
-Then both hosts have just started, as after a power cut. If only the leader's agent has ended, the others have seen it as the
-leader, and take over. A member without an agent reports nothing and may never return, so it gets only one TTL.
+* With synchronous replication a member that `/sync` names does not wait, because it has every acknowledged commit
+  (`sync.planner`). But its data may have become *stale* since, as when a snapshot of its host was restored. Then it waits
+  for each member that shows any sign of more WAL, and does not hold the leader lock meanwhile.
+* A former leader whose host has just started cannot know whether its data is complete. So it waits for the synchronous
+  standbys, unless a member answers that has all WAL of which the DCS knows. It even waits for one that may not be promoted,
+  until it has fetched the lost WAL from there. If a member reports only an outdated position, the former leader releases the
+  leader lock, because every member probes its server again when there is no leader.
+* If the former leader's host is up but its agent is not, this member waits for it only if this agent has seen no leader yet.
+  Then both hosts have just started, as after a power cut. If only the leader's agent has ended, the others have seen it as
+  the leader, and take over. A member without an agent reports nothing and may never return, so it gets only one TTL.
 """
 
 from dataclasses import replace
@@ -50,7 +50,9 @@ def reported_wal_end(view: View) -> WalEnd | None:
     is_ineligible = fails_to_start or has_given_up or failover_requests.is_handing_over(view) or server.restored_to
     if server.phase not in (Phase.DOWN, Phase.STARTING) or is_busy_otherwise or is_ineligible:
         return None
-    return server.wal_end or (UNKNOWN_END if server.control is None else None)
+    if server.wal_end is not None:
+        return server.wal_end
+    return UNKNOWN_END if server.control is None else None
 
 
 def members(view: ReadView) -> tuple[PeerStatus, ...]:
@@ -58,13 +60,16 @@ def members(view: ReadView) -> tuple[PeerStatus, ...]:
     if view.peers is None:
         return ()
     asked = {peer.name.lower() for peer in view.peers} | {view.me.lower()}
-    without_key = (PeerStatus(name, False) for name in view.cluster.sync.standbys if name.lower() not in asked)
-    return tuple(
-        peer
-        for peer in (*view.peers, *without_key)
-        if _may_have_more_wal(view, peer) and _time_left(view, peer) > 0
-        if election.worth_waiting_for(candidates.election_for(view), peer) or _is_wal_donor(view, peer)
-    )
+    # A synchronous standby without a member key could not be asked. It counts as unreachable.
+    unasked = (PeerStatus(name, reachable=False) for name in view.cluster.sync.standbys if name.lower() not in asked)
+    return tuple(peer for peer in (*view.peers, *unasked) if _must_wait_for(view, peer))
+
+
+def _must_wait_for(view: ReadView, peer: PeerStatus) -> bool:
+    """Returns whether the peer may have more WAL, still has time, and could take over or supply that WAL."""
+    if not _may_have_more_wal(view, peer) or _time_left(view, peer) <= 0:
+        return False
+    return election.worth_waiting_for(candidates.election_for(view), peer) or _is_wal_donor(view, peer)
 
 
 def _is_wal_donor(view: ReadView, peer: PeerStatus) -> bool:
@@ -98,8 +103,9 @@ def _is_sync_standby_without_position(view: ReadView, peer: PeerStatus) -> bool:
     If all standbys in `/sync` have lost their data, any member may have the last copy of a commit.
     """
     sync = view.cluster.sync
-    without_data = {each.name for each in view.peers or () if each.role == Role.UNINITIALIZED}
-    may_have_commits = sync.is_standby(peer.name) or (bool(sync.standbys) and without_data.issuperset(sync.standbys))
+    without_data = {other.name for other in view.peers or () if other.role == Role.UNINITIALIZED}
+    all_standbys_lost_data = bool(sync.standbys) and without_data.issuperset(sync.standbys)
+    may_have_commits = sync.is_standby(peer.name) or all_standbys_lost_data
     return view.cluster.synchronous and may_have_commits and not peer.position and peer.name not in without_data
 
 
@@ -121,31 +127,33 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
     The evidence is the peer's own report, the position of its slot in `/status`, or its name in `/sync`. A peer that runs
     and can take over does not count, because the election deals with it.
     """
-    own_end = own_data.wal_end(view)
-    if own_end is None:
+    local_end = own_data.wal_end(view)
+    if local_end is None:
         return False
-    own_status = replace(own_data.status(view), wal_end=own_end)
+    local_status = replace(own_data.status(view), wal_end=local_end)
     if peer.reachable:
-        return peer.timeline == own_end.timeline and peer.position > own_end.lsn and _is_wal_donor(view, peer)
+        return peer.timeline == local_end.timeline and peer.position > local_end.lsn and _is_wal_donor(view, peer)
     if peer.wal_end not in (None, UNKNOWN_END):
-        return peer.wal_end.lsn > own_end.lsn
+        return peer.wal_end.lsn > local_end.lsn
     is_starting = peer.wal_end is not None or peer.unserved
-    slot_is_ahead = is_starting and own_status.lacks(view.cluster.status.slots.get(slot_name(peer.name), 0)) > 0
+    slot_lsn = view.cluster.status.slots.get(slot_name(peer.name), 0)
+    slot_is_ahead = is_starting and local_status.lacks(slot_lsn) > 0
     return slot_is_ahead or _is_sync_standby_without_position(view, peer)
 
 
 def describe(view: ReadView) -> str:
     """Returns a message that says which members this one waits for, why, and until when."""
     peers = members(view)
-    until = datetime.fromtimestamp(view.wall + max((_time_left(view, peer) for peer in peers), default=0), UTC)
+    longest_wait = max((_time_left(view, peer) for peer in peers), default=0)
+    until = datetime.fromtimestamp(view.wall + longest_wait, UTC)
     peer_positions = (
         f"{peer.name} has not reported yet how much WAL it has"
         if peer.outdated or not peer.position
         else f"{peer.name} has WAL up to {lsns.show(peer.position)}"
         for peer in peers
     )
-    own_end = own_data.wal_end(view)
-    own_position = lsns.show(own_end.lsn) if own_end is not None else "an unknown position"
+    local_end = own_data.wal_end(view)
+    local_position = lsns.show(local_end.lsn) if local_end is not None else "an unknown position"
     return (
-        f"{', '.join(peer_positions)}; here it ends at {own_position}; the wait ends at {until:%H:%M:%S} UTC at the latest"
+        f"{', '.join(peer_positions)}; here it ends at {local_position}; the wait ends at {until:%H:%M:%S} UTC at the latest"
     )

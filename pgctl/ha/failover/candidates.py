@@ -3,9 +3,11 @@
 `model.failover.failover_outcome` holds the election, and has its proof. This module adds what only the member itself knows,
 and how long it waits. It does no I/O.
 
-With synchronous replication the winner has every acknowledged commit, so a member with still more WAL gets only a moment to
-go first. But the data directory of the leader that `/sync` names may have been replaced, so that one lets a voter with more
-WAL go first for two TTLs: a new agent may not acquire the lock in the first one.
+A *blocker* is a reason why a member may not take over. A *rival* is a member that should take over before this one.
+
+With synchronous replication the winner has every acknowledged commit, so a rival with still more WAL gets only a moment to
+go first. The exception is the leader that `/sync` names, because its data directory may have been replaced. It gives a voter
+with more WAL two TTLs, since an agent that has just started may have to wait one TTL before it acquires the lock.
 """
 
 from dataclasses import replace
@@ -31,7 +33,7 @@ RIVAL_GRACE = 3.0
 NOTICE_GRACE = 1.0
 """Seconds that a reachable member has to notice that the leader is gone. After them its last known position counts."""
 BACKOFF_FIRST_PROBE = 0.6
-"""Seconds after which the server has been probed a second time."""
+"""`primary_race_backoff` waits at least this many seconds, because it takes a second probe to see whether WAL arrives."""
 BACKOFF_WITHOUT_WAL = 1.5
 """Seconds without any WAL after which the old primary counts as gone."""
 
@@ -44,12 +46,12 @@ def electorate(view: ReadView) -> tuple[tuple[str, str], ...]:
 
     The members come from the last view that had a leader, from this view, and from `/failsafe`.
     """
-    known = {member.name: member for member in view.recall(Vacancy).known_members}
-    known.update({member.name: member for member in view.cluster.members})
+    members_by_name = {member.name: member for member in view.recall(Vacancy).known_members}
+    members_by_name.update({member.name: member for member in view.cluster.members})
     failsafe_members = view.cluster.failsafe_members
     urls = dict(failsafe_members)
-    urls |= {name: member.api_url for name, member in known.items() if member.api_url}
-    skipped: set[str] = {name for name, member in known.items() if not _must_be_asked(view, member)}
+    urls |= {name: member.api_url for name, member in members_by_name.items() if member.api_url}
+    skipped: set[str] = {name for name, member in members_by_name.items() if not _must_be_asked(view, member)}
     if view.me not in failsafe_members:
         skipped -= set(failsafe_members)  # all of them must answer before this member may take over
     return tuple((name, url) for name, url in sorted(urls.items()) if name != view.me and name not in skipped)
@@ -69,11 +71,12 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     if failsafe.leader_to_ask(view) is not None:  # this member judges the candidates for that leader
         return True
     if not view.cluster.synchronous:
-        return (
-            not member.tags.nofailover or _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
-        )
+        if not member.tags.nofailover:
+            return True
+        return _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
     own_data_in_doubt = bool(view.server.to_recover) or own_data.has_lost_own_wal(view) or own_data.may_have_lost_wal(view)
-    may_be_candidate = not member.tags.nofailover and (view.cluster.leader is not None or is_requested or own_data_in_doubt)
+    needs_unlisted_members = view.cluster.leader is not None or is_requested or own_data_in_doubt
+    may_be_candidate = not member.tags.nofailover and needs_unlisted_members
     return view.cluster.sync.lists(member.name) or may_be_candidate
 
 
@@ -131,20 +134,21 @@ def _automatic_election(view: ReadView) -> Election:
 @derived
 def standing(view: ReadView) -> Standing:
     """Returns this member's standing in the automatic election: its blocker, votes, rivals and source of WAL."""
-    own = own_status(view)
+    status = own_status(view)
     if vacancy.duration(view) > RIVAL_GRACE:
-        # Patroni does not rank by logical slots or hazards, and may wait for this member: they hold it back only briefly.
-        own = replace(own, unready_slots=(), hazard="")
-    automatic = election_for(view)
+        # Patroni does not rank by logical slots or hazards, and may wait for this member. So they count only briefly.
+        status = replace(status, unready_slots=(), hazard="")
+    automatic_election = election_for(view)
     if vacancy.duration(view) > view.settings.ttl + RIVAL_GRACE:
-        # Nor does an earlier agent rank by sites. The promises of failsafe mode may hold up all members for a ttl.
-        status = view.cluster.status._replace(current_site=None)
-        automatic = automatic._replace(cluster=view.cluster._replace(status=status))
-    return failover_outcome.standing(automatic, own, view.peers or ())
+        # Earlier releases of pgctl do not rank by sites either. Sites count for one TTL more, because the promises of
+        # failsafe mode may hold up all members for that long.
+        cluster_status = view.cluster.status._replace(current_site=None)
+        automatic_election = automatic_election._replace(cluster=view.cluster._replace(status=cluster_status))
+    return failover_outcome.standing(automatic_election, status, view.peers or ())
 
 
 def own_status(view: View) -> PeerStatus:
-    """Returns this member's status as a candidate. A failsafe promise binds it even if another member made it."""
+    """Returns this member's status as a candidate. It counts as bound by failsafe mode if any member has promised."""
     return replace(
         own_data.status(view),
         withdrawn=why_withdrawn(view) or "",
@@ -200,21 +204,15 @@ def own_blocker_for_any_data(view: ReadView) -> Blocker | None:
 def race_backoff_left(view: ReadView) -> float:
     """Returns the seconds left for a former primary that still sends WAL to regain its lease (`primary_race_backoff`).
 
-    Only arriving WAL counts, as the connection to a lost host stays open. So a dead primary costs only two probes. A request
-    never waits.
+    Only arriving WAL shows that the primary is alive, because the connection to a lost host stays open. So a dead primary
+    delays the failover by only two probes. A requested failover is not delayed at all.
     """
     leaderless_since = view.recall(Vacancy).since
     wal_grew_at = view.recall(Progress).wal_grew_at
     backoff = view.settings.primary_race_backoff
-    streams = view.server.replication_state == "streaming"
-    requested = failover_requests.is_due(view)
-    if (
-        backoff <= 0
-        or leaderless_since is None
-        or not streams
-        or requested
-        or remote_primary.standby_cluster(view) is not None
-    ):
+    if backoff <= 0 or leaderless_since is None or view.server.replication_state != "streaming":
+        return 0.0
+    if failover_requests.is_due(view) or remote_primary.standby_cluster(view) is not None:
         return 0.0
     waited = view.now - leaderless_since
     wal_arrives = wal_grew_at is not None and wal_grew_at > leaderless_since and view.now - wal_grew_at < BACKOFF_WITHOUT_WAL
@@ -229,4 +227,5 @@ def rivals(view: ReadView) -> tuple[str, ...]:
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
     if own_data.has_lost_own_wal(view):
         grace = max(grace, view.settings.primary_start_timeout)
-    return () if view.cluster.synchronous and vacancy.duration(view) > grace else standing(view).rivals
+    grace_is_over = view.cluster.synchronous and vacancy.duration(view) > grace
+    return () if grace_is_over else standing(view).rivals

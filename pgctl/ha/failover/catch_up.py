@@ -24,8 +24,13 @@ def wal_source(view: ReadView) -> tuple[PeerStatus, Upstream] | None:
         return None
     time_is_over = view.since(view.recall(Vacancy).fetching_since) >= view.settings.failover_catchup_timeout
     wins_without_that_wal = standing.blocker is None and standing.elected
-    if time_is_over and wins_without_that_wal and all(peer.name != donor.name for peer in awaited.members(view)):
+    if time_is_over and wins_without_that_wal and not _is_awaited(view, donor):
         return None
     member = view.cluster.member(donor.name)
     upstream = upstreams.member_as_upstream(view, member, slot=False) if member is not None else None
     return None if upstream is None else (donor, upstream)
+
+
+def _is_awaited(view: ReadView, donor: PeerStatus) -> bool:
+    """Returns whether the election would wait for the donor anyway, because its WAL must not be given up."""
+    return any(peer.name == donor.name for peer in awaited.members(view))

@@ -1,22 +1,22 @@
 """This module says how long a leader waits for its own server, and when that has crashed too often. It does no I/O.
 
-A crashed primary that comes back in place loses nothing, and others can only take over what they have received. So it is
-started at once, and others take over when that has not helped:
+A crashed primary that recovers in place loses nothing, while a standby has only the WAL that it has received. So the agent
+restarts the primary at once. It *gives way*, which means that it releases the leader lock, in these cases:
 
-* it failed to start MAX_STARTS times, or crashed MAX_CRASHES times within CRASH_WINDOW: another try would not help;
-* it is not up within `primary_start_timeout` (0: do not even try);
-* with synchronous replication it has SHORT_START_TIMEOUT seconds at most, unless a failover would do harm;
-* the same limit holds for a clone that is not consistent yet, as after the promotion of a standby cluster whose leader was
-  just rewound;
-* with `failover_on_crash`, a standby is ready and would do no harm, and recovery is the slower way. That is clear at once
-  if there is much WAL to replay. Otherwise recovery gets FAILOVER_DURATION, as only a try shows how slow the disk is;
-* its data is stale, as after a snapshot of its host was restored, and another member has more of its WAL.
+* The server failed to start MAX_STARTS times, or crashed MAX_CRASHES times within CRASH_WINDOW.
+* It is not up within `primary_start_timeout`. If that is 0, no restart is tried.
+* It is not up within SHORT_START_TIMEOUT, replication is synchronous, and a failover would do no harm.
+* It is not up within SHORT_START_TIMEOUT, and is a clone that is not consistent yet. That happens when a standby cluster is
+  promoted just after its leader was rewound.
+* `failover_on_crash` is on, a standby is ready, a failover would do no harm, and recovery is slower. That is clear at once
+  if there is much WAL to replay. Otherwise recovery gets FAILOVER_DURATION, because only a try shows how slow the disk is.
+* Its data is stale, as after a snapshot of its host was restored, and another member has more of its WAL.
 
 In each case the leader keeps waiting if no other member can take over. `giving_way` says what counts as harm, and when
-repeated crashes are no reason to move.
+repeated crashes are no reason for a failover.
 
-A promotion has the same time, but never less than SHORT_START_TIMEOUT. It may have much to replay, and a server that is
-stopped begins that again; so it is given up only for a member that could accept writes at once.
+A promotion also has `primary_start_timeout`, but never less than SHORT_START_TIMEOUT. It may have much to replay, and a
+stopped server begins that replay again. So a promotion is given up only for a member that could accept writes at once.
 """
 
 from typing import NamedTuple
@@ -42,6 +42,7 @@ FAILOVER_DURATION = 0.7
 MUCH_WAL = 64 * 1024**2
 """Bytes since the last checkpoint, which no server replays and writes out within FAILOVER_DURATION seconds."""
 _SLIGHT_BACKLOG = 1024**2
+"""A standby with fewer bytes than this to replay counts as quicker than any crash recovery."""
 DEFAULT_START_TIMEOUT = Settings().primary_start_timeout
 """A promotion has this many seconds if `primary_start_timeout` is 0, which gives a crashed primary no time at all."""
 REACQUIRE_DELAY = 10.0
@@ -53,17 +54,17 @@ class Downtime(NamedTuple):
     """The leader remembers this about the crashes of its server, and the time for which that has not been a primary."""
 
     primary_up: bool = False
-    """At the last probe it was a primary."""
+    """The server was a primary at the last probe."""
     since: Instant | None = None
-    """It has not been a primary since this time."""
+    """The server has not been a primary since this time."""
     crashes: tuple[Instant, ...] = ()
-    """It crashed at these times within CRASH_WINDOW."""
+    """The server crashed at these times within CRASH_WINDOW."""
     giving_way: bool = False
-    """This member stopped it so that another member can take over."""
+    """This member has stopped the server so that another member can take over."""
     gave_up_at: Instant | None = None
-    """When this member released the leader lock because it did not come up; None once another member is the leader."""
+    """This member released the leader lock at this time, because its server failed. It is None once another leads."""
     needs_recovery: bool = False
-    """It went down as a primary without a shutdown checkpoint, and not for a job."""
+    """The server went down as a primary without a shutdown checkpoint, and no job had stopped it."""
 
 
 def observe(view: View) -> Downtime:
@@ -71,26 +72,36 @@ def observe(view: View) -> Downtime:
 
     A server that a job has stopped did not crash. No downtime is counted in a pause, or while the member is not the leader.
     """
-    last = view.recall(Downtime)
+    downtime = view.recall(Downtime)
     phase = view.server.phase
     if view.another_leads:
-        last = last._replace(gave_up_at=None)
+        downtime = downtime._replace(gave_up_at=None)
     if not (view.lease.held or view.leads) or view.settings.pause:
-        return Downtime(gave_up_at=last.gave_up_at)
+        return Downtime(gave_up_at=downtime.gave_up_at)
     awaits_promotion = phase is Phase.STANDBY and remote_primary.standby_cluster(view) is None
     if phase not in NOT_UP and not awaits_promotion:
-        primary_up = phase is Phase.PRIMARY or (last.primary_up and phase in (Phase.HUNG, Phase.STOPPING))
-        return last._replace(primary_up=primary_up, since=None, giving_way=last.giving_way and phase is not Phase.PRIMARY)
+        # A primary that hangs or is stopping still counts as up, so that its end is counted as a crash.
+        is_ending_primary = downtime.primary_up and phase in (Phase.HUNG, Phase.STOPPING)
+        return downtime._replace(
+            primary_up=phase is Phase.PRIMARY or is_ending_primary,
+            since=None,
+            giving_way=downtime.giving_way and phase is not Phase.PRIMARY,
+        )
+    return _while_not_up(view, downtime, awaits_promotion=awaits_promotion)
+
+
+def _while_not_up(view: View, downtime: Downtime, *, awaits_promotion: bool) -> Downtime:
+    """Returns the memory of a leader whose server is down, starts, or awaits its promotion. A new crash is added."""
     job = view.job
     stopped_by_job = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, StartPrimary | Promote)
-    crashes = tuple(at for at in last.crashes if view.now - at <= CRASH_WINDOW)
-    if last.primary_up and not stopped_by_job and not awaits_promotion:
+    crashes = tuple(at for at in downtime.crashes if view.now - at <= CRASH_WINDOW)
+    if downtime.primary_up and not stopped_by_job and not awaits_promotion:
         crashes = (*crashes, view.now)
-    if last.since is None:
+    if downtime.since is None:
         control = view.server.control
         is_unclean = control is not None and divergence.was_primary(control) and not control.cleanly_stopped
-        last = last._replace(needs_recovery=is_unclean and not stopped_by_job and not view.server.standby_signal)
-    return last._replace(primary_up=False, since=view.began(last.since), crashes=crashes)
+        downtime = downtime._replace(needs_recovery=is_unclean and not stopped_by_job and not view.server.standby_signal)
+    return downtime._replace(primary_up=False, since=view.began(downtime.since), crashes=crashes)
 
 
 def start_timeout(view: View) -> float:

@@ -1,4 +1,8 @@
-"""This module says whether the open request for a switchover or failover is due, or fulfilled. It does no I/O."""
+"""This module says whether the open request for a switchover or failover is due, or fulfilled. It does no I/O.
+
+The request is in the key `/failover`. It is *open* until a member closes it, and *due* once its scheduled time, if any, has
+come. A *handover* is the leader's part: it stops its server, and releases the leader lock to the candidate.
+"""
 
 from typing import NamedTuple
 
@@ -26,8 +30,8 @@ class Handover(NamedTuple):
 
     target: str | None = None
     """This member is to take over. It is empty if any member may, and None while the leader does not hand over."""
-    offered: Instant | None = None
-    """Since this time `/status` says where the leader's WAL ends."""
+    awaiting_wal_since: Instant | None = None
+    """Since this time the stopped leader waits for a member to report that it has all WAL."""
 
 
 def observe(view: View) -> DueRequest:
@@ -79,7 +83,10 @@ def is_handover_near(view: View) -> bool:
 
 
 def is_fulfilled(view: ReadView) -> bool:
-    """Returns whether a due request is fulfilled, now that this member is the leader."""
+    """Returns whether a due request is fulfilled, now that this member is the leader.
+
+    A request that names the leader to replace is fulfilled by any other member. Otherwise only its candidate fulfils it.
+    """
     request = view.cluster.failover_request
     if request is None or not is_due(view):
         return False

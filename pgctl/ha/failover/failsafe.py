@@ -1,50 +1,61 @@
 """This module decides on failsafe mode, in which a leader continues without the DCS. It does no I/O.
 
+A leader that cannot renew its lease asks the members in `/failsafe` for a *promise* not to take over. If all of them accept
+in one *round* of requests, the leader extends its lease by itself. A member is *bound* while its promise lasts.
+
 Invariant: while a member believes that it is the leader by promises, no other member creates the leader key.
 
-Proof. The DCS's lease is a promise of one party: it gives the key to no other member before the lease ends. When the DCS
-cannot be reached, the same promise is asked of every party that could take the key: the members that `/failsafe` names.
+Proof. A lease is the DCS's promise to give the key to no other member before the lease ends. When the DCS is unreachable,
+the leader gets the same promise from every member that could take the key.
 
-* Who may take the key. With `failsafe_mode` on, a member that a non-empty `/failsafe` does not name does not acquire the
-  lock, and the key is taken on the revision of `/failsafe` and `/config` that this was judged by. So at any instant the
-  members that may take the key are those that `/failsafe` names at that instant. The one exception (`is_topology_void`): there
-  was no leader for a ttl, and all that it names answer, none of them a primary and none bound by a promise. A leader whose
-  leadership rests on promises is named itself and would say so; without the DCS no other member can become one. One such
-  answer is enough from a member that is sure of its promises (a pgctl agent, a ttl after a boot). Any other leader has asked
-  that member in every round, so its leadership has ended with that member's promise, and one that has ended is not extended.
-* Who is asked. The leader alone writes `/failsafe`, each time on the revision that it has read, and once in each term as the
-  leader in any case, which voids what a former leader may still have on its way. `Topology` holds the value in the DCS after
-  that, and every value written since whose answer is not known, until the key has moved past it: all of them are asked.
-  Before the first write is known to be in place no member is asked, and leadership ends with the lease.
-* What is promised. A member that accepts at t does not create or take over the leader key before t + ttl; the ttl is the
-  longer of its own and the leader's (which the leader sends along). A promise and an attempt at the key exclude each other
-  in one place (`agent.shared.failsafe_promise`): none is made while an attempt is under way or the leader lock is held, and
-  no attempt is made while it stands. An attempt whose answer was lost may put the key in place later, but the member does
-  not act on it: taking it over is an attempt too. The promise outlives the agent (a file in the run directory); after a
-  boot, when the file proves nothing, the member does not acquire the leader lock for a ttl. It need not wait when the last
-  holder of the key that this agent has seen answers that it is no longer the leader (`has_former_leader_given_up`): what was
-  promised to others had ended before that one could take the key, its own term is over, and every later leader has asked
-  this agent since it started. A leader that hands over gives that answer even if its agent is ending
-  (`agent.exit_switchover`).
-* What is believed. If all accept in one round, each did at some t >= sent, so none takes the key before sent + ttl, and that
-  is the new deadline. One refusal, one unreachable member, one reply that comes too late: the deadline stays. Replies that
-  are lost cost a member up to a ttl of waiting, and nothing else.
-* When the DCS comes back, the key may have expired there. The promises still stand, so the leader alone may create it again
-  (or put it on its present lease), and from that answer on its deadline is the DCS's. A renewal in between says nothing:
-  what it renews may be a new lease, which carries the member key alone.
-* A promise ends early if its leader has resigned (`failsafe_handover`). The member notes its promise, then asks the leader,
-  and ends the promise only if it has made no other since. The leader answers that it has resigned only while it holds no
-  lease, and after its server has stopped. A lease that is not held is not extended, and the answers of a round are used in
-  the cycle that asked. So no leadership ever rests on a promise that was made before that answer. What the member may have
-  promised to another leader, or before its agent started, still binds it (`Promise.to_others_until`).
-* Clocks: only their rates must agree, as for every lease; the fence's margin pays for the difference.
+1. Who may take the key. With `failsafe_mode` on and `/failsafe` not empty, only a member that it lists acquires the lock.
+   That write is conditional on the revisions of `/failsafe` and `/config`, so the member is still listed at that instant.
 
-What it costs: one unreachable member ends the leadership, for it may be the one that could take the key. A promise binds for
-at most a ttl after the last question, which is no longer than the key of a leader that is gone would have lasted; a member
-that is bound is no candidate for a leader that has the DCS again, so that no leader stops for one that has to wait.
+   There is one exception (`is_topology_void`): there was no leader for a TTL, and all listed members answer that they are
+   neither a primary nor bound. A leader that rests on promises is listed itself and would say so, and without the DCS no
+   other member can become a leader. One such answer is enough if its member is sure of its promises, as a pgctl agent is a
+   TTL after a boot. Any other leader has asked that member in every round, so its lease has ended with that member's
+   promise, and a lease that has ended is never extended.
 
-The members are asked only once renewals have failed for a third of the ttl: a DCS that fails for a second binds no member.
-From then on they are asked once in a loop_wait, as the request brings them the positions of the slots.
+2. Who is asked. Only the leader writes `/failsafe`, always by compare-and-set. A new leader writes it once even if nothing
+   has changed, so that a delayed write of a former leader is rejected. `Topology` holds the stored value from then on. It
+   also holds the members of each write with an unknown outcome, until the key's revision has changed. All of these are
+   asked. Until the first write is known to be applied no member is asked, and leadership ends with the lease.
+
+3. What is promised. A member that accepts at time t does not create or take over the leader key before t + TTL. That is the
+   longer of its own TTL and the one that the leader sends. `agent.shared.failsafe_promise` keeps promises and attempts to
+   acquire the lock apart: no promise is made during an attempt or while the lock is held, and no attempt while a promise
+   lasts. An attempt whose answer was lost may still create the key later. But the member does not act on that key, because
+   reclaiming it is an attempt too.
+
+   A file in the run directory keeps the promise across a restart of the agent. After a boot that file proves nothing, so
+   the member does not acquire the lock for a TTL. It need not wait if the last leader that this agent has seen answers that
+   it is no longer the leader (`has_former_leader_given_up`). Promises to earlier leaders had ended before that one could
+   take the key, its own leadership is over, and any later leader has asked this agent since it started. A leader that hands
+   over gives that answer even if its agent is ending (`agent.exit_switchover`).
+
+4. What the leader believes. If all accept in a round that was sent at time s, each did so at s or later. So none takes the
+   key before s + TTL, which is the new deadline. If one member refuses, is unreachable or replies too late, the deadline
+   stays. A lost reply makes a member wait for up to a TTL, and does no other harm.
+
+5. When the DCS comes back, the key may have expired there. The promises still last, so only the leader may create it again,
+   or attach it to its present lease. Once that has succeeded, the DCS's deadline applies again. A renewal before that
+   proves nothing, because it may renew a new lease that carries only the member key.
+
+6. A promise ends early if its leader has resigned (`failsafe_handover`). The member notes its promise, then asks the leader,
+   and ends the promise only if it has made no other since. The leader answers that it has resigned only while it holds no
+   lease, and after its server has stopped. A lease that is not held is not extended, and the answers of a round are used in
+   the cycle that asked. So no leadership ever rests on a promise that was made before that answer. What the member may have
+   promised to another leader, or before its agent started, still binds it (`Promise.to_others_until`).
+
+7. Clocks need to agree only in their rates, as for every lease. The fence's margin covers the difference.
+
+The cost. One unreachable member ends the leadership, because it may be the one that could take the key. A promise binds for
+at most a TTL after the last round, which is no longer than the key of a lost leader would have lasted. A leader that has the
+DCS again does not hand over to a bound member, so that no primary stops for a candidate that has to wait.
+
+The members are asked only once renewals have failed for a third of the TTL, so a DCS that fails for a second binds no
+member. From then on they are asked once per `loop_wait`, because the request also brings them the positions of the slots.
 """
 
 from collections.abc import Mapping
@@ -72,11 +83,11 @@ class Topology(NamedTuple):
     """The leader remembers what it has written into `/failsafe`, because it must ask every member that may be listed."""
 
     stored: Mapping[str, str] | None = None
-    """The value in the DCS, once this leader has written it."""
-    tried: Mapping[str, str] = MappingProxyType({})
-    """Members named by writes whose outcome is unknown: they may be in it, too."""
+    """This maps the listed members to their API URLs. It is None until this leader has written the key."""
+    unconfirmed: Mapping[str, str] = MappingProxyType({})
+    """Writes with an unknown outcome have named these members, so they may be listed too."""
     written_upon: Revision | None = None
-    """The revision that the last write was made upon."""
+    """The last write expected the key to have this revision. It may still arrive as long as the key has it."""
 
 
 def observe(view: View) -> Topology:
@@ -89,20 +100,23 @@ def observe(view: View) -> Topology:
         return Topology()
     if last.written_upon is None or cluster.revision("failsafe") == last.written_upon:
         return last
-    return last._replace(stored=cluster.failsafe or None, tried={})
+    return last._replace(stored=cluster.failsafe or None, unconfirmed={})
 
 
 def after_failure(before: Topology, after: Topology) -> Topology:
     """Returns what is known of `/failsafe` if a cycle that was to change it from `before` to `after` was interrupted."""
-    tried = (after.stored or {}) if after.stored is not before.stored else {}
-    return Topology(before.stored, {**before.tried, **tried}, after.written_upon)
+    unconfirmed = dict(before.unconfirmed)
+    write_was_planned = after.stored is not before.stored
+    if write_was_planned:
+        unconfirmed.update(after.stored or {})
+    return Topology(stored=before.stored, unconfirmed=unconfirmed, written_upon=after.written_upon)
 
 
 def topology_to_write(view: ReadView) -> dict[str, str]:
     """Returns `/failsafe` as the leader should write it, with itself and every member that has an API URL."""
     members = view.cluster.members
-    named: dict[str, str] = {member.name: member.api_url for member in members if member.api_url}
-    return {**named, view.me: view.host.api_url}
+    api_urls: dict[str, str] = {member.name: member.api_url for member in members if member.api_url}
+    return {**api_urls, view.me: view.host.api_url}
 
 
 def is_needed(view: View) -> bool:
@@ -115,7 +129,9 @@ def is_time_to_ask(view: View, lease_left: float) -> bool:
     settings = view.settings
     if view.recall(HandoverReport).is_under_way:  # the answers say whether the candidate is ready
         return lease_left > 0
-    threshold = max(ASK_BELOW_TTL_SHARE * settings.ttl, settings.ttl - settings.loop_wait if view.lease.failsafe else 0)
+    threshold = ASK_BELOW_TTL_SHARE * settings.ttl
+    if view.lease.failsafe:  # after the first round, one is due per loop_wait
+        threshold = max(threshold, settings.ttl - settings.loop_wait)
     return 0 < lease_left < threshold
 
 
@@ -131,15 +147,16 @@ def is_usable(view: View) -> bool:
 
 def _possibly_listed(view: View) -> dict[str, str]:
     """Returns the API URL of each member that `/failsafe` lists, or may list after an unanswered write."""
-    written = view.recall(Topology)
-    return {**(written.stored or {}), **written.tried}
+    topology = view.recall(Topology)
+    return {**(topology.stored or {}), **topology.unconfirmed}
 
 
 def members_to_ask(view: View) -> AskMembers:
     """Returns the request that asks all other members for their promise."""
     others = tuple((name, url) for name, url in sorted(_possibly_listed(view).items()) if name != view.me)
     host = view.host
-    return AskMembers(others, Ping(host.name, host.conn_url, host.api_url, wanted_slots.positions(view), view.settings.ttl))
+    ping = Ping(host.name, host.conn_url, host.api_url, slots=wanted_slots.positions(view), ttl=view.settings.ttl)
+    return AskMembers(others, ping)
 
 
 def extend_lease(view: View) -> tuple[ExtendLease, ...]:
@@ -176,9 +193,9 @@ def is_topology_void(view: ReadView) -> bool:
     free_standbys = {
         peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and peer.failsafe is not True
     }
-    return listed <= free_standbys.keys() or any(
-        peer.unbound is True for name, peer in free_standbys.items() if name in listed
-    )
+    all_are_free = listed <= free_standbys.keys()
+    one_is_sure = any(peer.unbound is True for name, peer in free_standbys.items() if name in listed)
+    return all_are_free or one_is_sure
 
 
 def is_surely_unbound(view: View, promise: Promise | None, now: Instant) -> bool:
@@ -200,12 +217,16 @@ def was_just_released(view: View) -> bool:
 
 
 def leader_to_ask(view: ReadView) -> str | None:
-    """Returns the leader in failsafe mode if it may have to hand over. Only its answer can then end the promise."""
+    """Returns the leader that has this member's promise, if it may be asked to hand over.
+
+    That leader's status must then be read, because only its resignation can end the promise early.
+    """
     promise = view.promise
     if promise is None or promise.ping is None or view.cluster.leader is not None:
         return None
     may_hand_over = view.cluster.failover_request is not None or view.host.registers_service
-    return promise.ping.name if may_hand_over and (view.now < promise.until or was_just_released(view)) else None
+    promise_is_recent = view.now < promise.until or was_just_released(view)
+    return promise.ping.name if may_hand_over and promise_is_recent else None
 
 
 def promised_leader_status(view: View) -> PeerStatus | None:
@@ -217,18 +238,26 @@ def promised_leader_status(view: View) -> PeerStatus | None:
 def promise_left(view: View) -> float:
     """Returns the seconds for which this member has promised not to take over, or may have before its agent started."""
     promise = view.promise
-    if promise is None or (promise.ping is None and has_former_leader_given_up(view)):
+    if promise is None:
+        return 0.0
+    has_booted = promise.ping is None  # what was promised before the boot is unknown
+    if has_booted and has_former_leader_given_up(view):
         return 0.0
     return max(0.0, promise.end(view.settings) - view.now)
 
 
 def expects_early_release(view: View) -> bool:
-    """Returns whether this member waits out a boot, and the last leader may answer in a moment that it has given up."""
+    """Returns whether only a boot binds this member, and the former leader may end that wait in a moment by its answer."""
     has_booted = view.promise is not None and view.promise.ping is None
     return has_booted and vacancy.duration(view) < _ANSWERS_WITHIN
 
 
 def has_former_leader_given_up(view: View) -> bool:
     """Returns whether the former leader answers that it is no longer the leader, not even in failsafe mode."""
-    former = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
-    return former is not None and former.has_probed and not former.primary and former.failsafe is not True
+    former_leader = next((peer for peer in view.peers or () if peer.name == view.recall(Vacancy).former_leader), None)
+    return (
+        former_leader is not None
+        and former_leader.has_probed
+        and not former_leader.primary
+        and former_leader.failsafe is not True
+    )

@@ -30,6 +30,7 @@ from pgctl.model.stored.failsafe import HandoverReport, Offer
 from pgctl.model.stored.sync import SyncState
 
 REQUESTED_BY = "the setting register_service"
+"""A switchover that the standbys request for the sake of Consul's catalog names this as its author."""
 
 
 # --- the leader -------------------------------------------------------------------------------------------------------
@@ -38,8 +39,8 @@ REQUESTED_BY = "the setting register_service"
 def observe(view: View) -> HandoverReport:
     """Returns the leader's report for this cycle. It is forgotten once any member holds the leader lock."""
     report = view.recall(HandoverReport)
-    leads_anew = view.lease.held and (report.resigned or not view.lease.failsafe)
-    if leads_anew or view.another_leads:
+    leads_again = view.lease.held and (report.resigned or not view.lease.failsafe)
+    if leads_again or view.another_leads:
         return HandoverReport()
     if not report.is_under_way:
         return report
@@ -95,15 +96,19 @@ def own_offer(view: View) -> Offer | None:
 
 
 def request_to_write(view: ReadView) -> FailoverRequest | None:
-    """Returns the due request with the candidate that it lacks, or the switchover that Consul's clients need."""
+    """Returns the request that a standby should write for the leader, with a candidate filled in, or None.
+
+    It is the due request if that names no candidate, or else the switchover that Consul's clients need.
+    """
     request = _due_request(view) or _switchover_for_catalog(view)
     if request is None or request.candidate:
         return None
     if request.site is not None:
-        named = sites.with_candidate(_cluster_with_failsafe_leader(view), request, _statuses(view))
-        return named if named.candidate else None
+        completed_request = sites.with_candidate(_cluster_with_failsafe_leader(view), request, _statuses(view))
+        return completed_request if completed_request.candidate else None
     eligible = _eligible_members(view, request)
-    best = next((name for name in eligible if view.cluster.sync.lists(name)), None) or next(iter(eligible), None)
+    synchronous_names = [name for name in eligible if view.cluster.sync.lists(name)]
+    best = next(iter(synchronous_names or eligible), None)
     return request._replace(candidate=best) if best else None
 
 
@@ -122,14 +127,15 @@ def refusal(view: ReadView) -> str | None:
     if not leader.primary or waited <= election.CATCH_UP_WITHIN or _eligible_members(view, request):
         return None
     statuses = _statuses(view)
-    reasons = election.explain(
-        election.from_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values()
-    )
+    reasons = election.explain(_election(view, statuses, request), statuses.values())
     return f"no candidate is eligible: {'; '.join(reasons) or 'none answers'}"
 
 
 def promise_is_void(view: ReadView) -> bool:
-    """Returns whether the leader has resigned. Other members stay bound while its request is open, so the candidate wins."""
+    """Returns whether this member may end its promise, because the leader has resigned.
+
+    While the request is open, only its candidate may. The other members stay bound, so that the candidate wins.
+    """
     leader = failsafe.promised_leader_status(view)
     report = leader.report.failsafe_handover if leader is not None else None
     if report is None or not report.resigned or view.promise is None or view.promise.released:
@@ -149,7 +155,8 @@ def sync_with_candidate(view: ReadView) -> SyncState | None:
         return None
     # One more voter needs one more vote, or the next primary's commits would have to wait for one more standby.
     adds_vote = view.settings.synchronous_mode is SyncMode.QUORUM and bool(sync.standbys)
-    return SyncState(sync.leader, tuple(sorted((*sync.standbys, view.me))), sync.quorum + adds_vote)
+    quorum = sync.quorum + 1 if adds_vote else sync.quorum
+    return SyncState(sync.leader, tuple(sorted((*sync.standbys, view.me))), quorum)
 
 
 def _switchover_for_catalog(view: ReadView) -> FailoverRequest | None:
@@ -174,7 +181,7 @@ def _failsafe_leader(view: ReadView) -> PeerStatus | None:
 
 
 def _due_request(view: ReadView) -> FailoverRequest | None:
-    """Returns the request that such a leader would act on if it could read the DCS."""
+    """Returns the request that the leader in failsafe mode would act on if it could read the DCS."""
     leader = _failsafe_leader(view)
     request = view.cluster.failover_request
     if leader is None or request is None or request.restored_to or not failover_requests.is_due(view):
@@ -183,7 +190,7 @@ def _due_request(view: ReadView) -> FailoverRequest | None:
 
 
 def _leader_report(view: ReadView) -> HandoverReport:
-    """Returns what the leader says of the open request."""
+    """Returns the leader's report on its handover for the open request. It is empty if the leader has none for it."""
     leader = failsafe.promised_leader_status(view)
     report = leader.report.failsafe_handover if leader is not None else None
     return report if report is not None and report.request == view.cluster.revision("failover") else HandoverReport()
@@ -192,9 +199,12 @@ def _leader_report(view: ReadView) -> HandoverReport:
 def _eligible_members(view: ReadView, request: FailoverRequest, assume: Assume = Assume.NOTHING) -> tuple[str, ...]:
     """Returns the members that could take over from the leader in failsafe mode on that request, best first."""
     statuses = _statuses(view)
-    return election.eligible(
-        election.from_answers(_cluster_with_failsafe_leader(view), statuses, request), statuses.values(), assume
-    )
+    return election.eligible(_election(view, statuses, request), statuses.values(), assume)
+
+
+def _election(view: ReadView, statuses: dict[str, PeerStatus], request: FailoverRequest) -> election.Election:
+    """Returns the election that the leader in failsafe mode would hold on that request."""
+    return election.from_answers(_cluster_with_failsafe_leader(view), statuses, request)
 
 
 def _cluster_with_failsafe_leader(view: ReadView) -> Cluster:

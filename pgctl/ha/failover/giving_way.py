@@ -22,12 +22,10 @@ from pgctl.primitives.units import show_duration
 def failover_is_better(view: ReadView) -> bool:
     """Returns whether a failover is quicker than the crash recovery here, and is known to do no harm."""
     cluster = view.cluster
-    if (
-        crash_recovery.time_until_failover_is_quicker(view) != 0
-        or cluster.upgrade.open
-        or cluster.upgrade.keeper
-        or cluster.alarms
-    ):
+    if crash_recovery.time_until_failover_is_quicker(view) != 0:
+        return False
+    upgrade_is_at_stake = cluster.upgrade.open or cluster.upgrade.keeper  # a failover would end it, or its rollback
+    if upgrade_is_at_stake or cluster.alarms:
         return False
     if not view.server.can_rewind:  # WAL that no standby has received would cost this member a clone
         return False
@@ -40,7 +38,7 @@ def failover_is_better(view: ReadView) -> bool:
 
 
 def is_recovery_overdue(view: ReadView) -> bool:
-    """Returns whether the server should be up by now."""
+    """Returns whether the server should be up by now, even with the longer time that it has if a failover does harm."""
     return crash_recovery.is_start_overdue(view) and view.since(view.recall(Downtime).since) >= _start_timeout(view)
 
 
@@ -76,8 +74,8 @@ def _start_timeout(view: ReadView) -> float:
 
 def _winner(view: ReadView) -> PeerStatus | None:
     """Returns the member that would win the election if this one released the leader lock."""
-    first = takeover.outcome(view).candidates[:1]
-    return next((peer for peer in view.peers or () if peer.name in first), None)
+    best_candidate = takeover.outcome(view).candidates[:1]
+    return next((peer for peer in view.peers or () if peer.name in best_candidate), None)
 
 
 def _failover_does_harm(view: ReadView) -> bool:
@@ -109,19 +107,21 @@ def _can_commit_without_this_member(view: ReadView, winner: PeerStatus) -> bool:
 
 def _former_primary_is_back(view: ReadView) -> bool:
     """Returns whether the member that this one replaced in a failover has followed it since, or has left the cluster."""
-    changes = (
-        event for event in reversed(view.cluster.event_history.events) if event.what in LEADER_CHANGES - {EventKind.LEAD}
-    )
-    last = next((event for event in changes if not event.failed), None)
-    if last is None or last.what != EventKind.FAILOVER or last.source in view.recall(LastPrimary).followers:
+    kinds = LEADER_CHANGES - {EventKind.LEAD}
+    newest_first = reversed(view.cluster.event_history.events)
+    last_change = next((event for event in newest_first if event.what in kinds and not event.failed), None)
+    if last_change is None or last_change.what != EventKind.FAILOVER:
         return True
-    return all(member.name != last.source for member in membership.with_silent(view.cluster))
+    former_primary = last_change.source
+    if former_primary in view.recall(LastPrimary).followers:
+        return True
+    return all(member.name != former_primary for member in membership.with_silent(view.cluster))
 
 
 def _crashes_follow_primary(view: ReadView) -> bool:
-    """Returns whether backends have lately crashed both here and on an earlier primary. Another move would not help."""
-    elsewhere = view.cluster.backend_crash_counts(view.wall).keys() - {view.me}
-    return bool(elsewhere) and view.recall(BackendCrashes).times > 0
+    """Returns whether backends have lately crashed both here and on an earlier primary. A failover would not help."""
+    other_crashed_members = view.cluster.backend_crash_counts(view.wall).keys() - {view.me}
+    return bool(other_crashed_members) and view.recall(BackendCrashes).times > 0
 
 
 def _should_stay_despite_crashes(view: ReadView) -> bool:

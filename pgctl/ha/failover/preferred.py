@@ -1,8 +1,8 @@
 """This module decides on the automatic switchover to the member that is tagged `preferred_leader`. It does no I/O.
 
-A switchover refuses writes for a moment, and this one is never urgent. So the member has been eligible for long, nothing
-runs on the leader that its stop would interrupt, and it happens a few times a day at most. The leader writes a request as an
-operator would; from there on it is a switchover like any other, with the same checks.
+A switchover causes a moment of write downtime, and this one is never urgent. So it happens only if the member has been
+eligible for long, only if the leader's stop would interrupt nothing, and a few times a day at most. The leader writes a
+request as an operator would. From there on it is a switchover like any other, with the same checks.
 """
 
 from typing import NamedTuple
@@ -23,7 +23,7 @@ from pgctl.primitives.units import Instant, show_bytes, show_duration
 REQUESTED_BY = "the tag preferred_leader"
 """The request names this as its author, and so does the event history."""
 ELIGIBLE_FOR_TTLS = 10
-"""How many `ttl` the member must have been eligible without a break."""
+"""The member must have been eligible without a break for this many TTLs."""
 MAX_REPLAY_LAG = 1024 * 1024
 """The member may have at most this many bytes of WAL left to replay."""
 MAX_ATTEMPTS_A_DAY = 3
@@ -45,12 +45,17 @@ def candidate(view: ReadView) -> Member | None:
     Of several preferred members, the one with the highest failover_priority wins.
     """
     members = view.cluster.members
-    tagged = [each for each in members if each.name != view.me and each.tags.preferred_leader and not each.tags.nofailover]
-    best = max(tagged, key=lambda each: (each.tags.failover_priority, each.name), default=None)
+    tagged = [
+        member
+        for member in members
+        if member.name != view.me and member.tags.preferred_leader and not member.tags.nofailover
+    ]
+    best = max(tagged, key=lambda member: (member.tags.failover_priority, member.name), default=None)
     own_tags = view.host.tags
-    if best is None or (own_tags.preferred_leader and own_tags.failover_priority >= best.tags.failover_priority):
+    if best is None:
         return None
-    return best
+    leader_is_as_preferred = own_tags.preferred_leader and own_tags.failover_priority >= best.tags.failover_priority
+    return None if leader_is_as_preferred else best
 
 
 def blocker(view: ReadView, member: Member) -> Blocker | None:
@@ -58,12 +63,15 @@ def blocker(view: ReadView, member: Member) -> Blocker | None:
 
     This runs in every cycle, so it judges by the member's key in the DCS, and does not ask the member.
     """
-    switchover = candidates.election_for(view, FailoverRequest(view.me, member.name))
-    switchover = switchover._replace(made_synchronous=sync_candidate.is_pending(switchover.cluster, switchover.request))
-    if found := election.blocker(switchover, election.stored_status(member)):
-        return found
+    switchover_election = candidates.election_for(view, FailoverRequest(view.me, member.name))
+    switchover_election = switchover_election._replace(
+        made_synchronous=sync_candidate.is_pending(switchover_election.cluster, switchover_election.request)
+    )
+    if election_blocker := election.blocker(switchover_election, election.stored_status(member)):
+        return election_blocker
     senders = own_data.status(view).senders_to(member.name)
-    replay_lag = lag(view.server.lsn or Lsn(0), max((each.replay_lsn or Lsn(0) for each in senders), default=Lsn(0)))
+    replayed_lsn = max((sender.replay_lsn or Lsn(0) for sender in senders), default=Lsn(0))
+    replay_lag = lag(view.server.lsn or Lsn(0), replayed_lsn)
     return Blocker(Reason.LAG, f"has {show_bytes(replay_lag)} to replay") if replay_lag > MAX_REPLAY_LAG else None
 
 
@@ -85,8 +93,8 @@ def why_not_now(view: ReadView) -> str | None:
     if member is None:
         return "no other member is preferred"
     if since is None:
-        found = blocker(view, member)
-        return f"{member.name} {found.text if found else 'has only just become eligible'}"
+        member_blocker = blocker(view, member)
+        return f"{member.name} {member_blocker.text if member_blocker else 'has only just become eligible'}"
     waited = view.now - since
     needed = ELIGIBLE_FOR_TTLS * view.settings.ttl
     if waited < needed:
@@ -97,21 +105,19 @@ def why_not_now(view: ReadView) -> str | None:
         return f"the cluster could not roll back to PostgreSQL {view.cluster.upgrade.former} then"
     if _was_chosen_by_operator(view):
         return f"an operator has chosen {view.me}"
-    return (
-        f"it was tried {MAX_ATTEMPTS_A_DAY} times within a day"
-        if _attempts_within_a_day(view) >= MAX_ATTEMPTS_A_DAY
-        else None
-    )
+    if _attempts_within_a_day(view) >= MAX_ATTEMPTS_A_DAY:
+        return f"it was tried {MAX_ATTEMPTS_A_DAY} times within a day"
+    return None
 
 
 def _was_chosen_by_operator(view: ReadView) -> bool:
     """Returns whether an operator requested the last switchover, to this member. That choice wins over the tag."""
     events = view.cluster.event_history.events
     leader_changes = (EventKind.SWITCHOVER, EventKind.FAILOVER, EventKind.PROMOTION)
-    last = next((event for event in reversed(events) if event.what in leader_changes), None)
-    if last is None or last.what != EventKind.SWITCHOVER or last.by == REQUESTED_BY:
+    last_change = next((event for event in reversed(events) if event.what in leader_changes), None)
+    if last_change is None or last_change.what != EventKind.SWITCHOVER or last_change.by == REQUESTED_BY:
         return False
-    return last.target == view.me and last.rule == _REQUESTED_TAKEOVER_RULE
+    return last_change.target == view.me and last_change.rule == _REQUESTED_TAKEOVER_RULE
 
 
 def _attempts_within_a_day(view: ReadView) -> int:

@@ -1,12 +1,18 @@
 """This module judges whether a new client could connect to the server and commit, and what helps if not. It does no I/O.
 
-Invariant: a server that makes progress has not failed, however slow it is. A disk fails only while no WAL at all is flushed,
-a postmaster only while it starts no process, and queries only while the server shows no other sign of work (`Phase.HUNG`).
-Waits for locks and for standbys are never measured. No other rule stops a server only because it is slow or silent.
+A server *serves* if such a client could. The agent finds out by probes, which log in and write to the disk.
 
-A failure is reported after a third of `primary_probe_timeout`, and the agent acts after all of it. Standbys are probed too,
-as often, so one that has the same trouble has withdrawn from the election by then. Trouble that only a primary has, as it
-comes with the load, cannot be seen on them: for that the number of failovers is limited.
+Invariant: a server that makes progress has not failed, however slow it is. There are three kinds of stall:
+
+* The disk has failed only while no WAL at all is flushed.
+* The postmaster has failed only while it starts no process.
+* Queries have failed only while the server shows no other sign of work (`Phase.HUNG`).
+
+Waits for locks and for standbys are never measured. No other rule stops a server only because it is slow or unresponsive.
+
+A failure is reported after a third of `primary_probe_timeout`, and the agent acts after all of it. Standbys are probed as
+often, so one with the same failure has withdrawn from the election by then. A failure that comes with the primary's load
+cannot be seen on a standby, and may follow each failover. So the number of failovers is limited.
 """
 
 from typing import NamedTuple
@@ -33,27 +39,27 @@ class Serving(NamedTuple):
 
     lsn: Lsn | None = None
     moved_at: Instant = Instant(0)
-    """When the WAL was first seen at that position."""
+    """The WAL was first seen at `lsn` at this time."""
     waiting_since: Instant | None = None
-    """Since when every reading has found a process that waits for a write of WAL."""
+    """Since this time every reading has found a process that waits for a write of WAL."""
     restarted_at: Instant | None = None
-    """When this member last killed its server to start it again."""
+    """At this time this member last killed its server to start it again."""
     silent_since: Instant | None = None
-    """Since when every reading has found the server hung."""
+    """Since this time every reading has found the server hung."""
 
 
 def observe(view: View) -> Serving:
     """Returns the memory of the server's progress for this cycle."""
-    last = view.recall(Serving)
+    serving = view.recall(Serving)
     server = view.server
-    if server.lsn not in (None, last.lsn):
-        last = last._replace(lsn=server.lsn, moved_at=view.now)
+    if server.lsn not in (None, serving.lsn):
+        serving = serving._replace(lsn=server.lsn, moved_at=view.now)
     waits_for_disk = server.waits_for_disk and not server.problem  # without a session it is only the last known value
     job_runs_server = view.busy and view.running is not None and not isinstance(view.running.job, Stop)
     is_silent = server.phase is Phase.HUNG and not server.lost_data and not job_runs_server
-    return last._replace(
-        waiting_since=view.began(last.waiting_since) if waits_for_disk else None,
-        silent_since=view.began(last.silent_since) if is_silent else None,
+    return serving._replace(
+        waiting_since=view.began(serving.waiting_since) if waits_for_disk else None,
+        silent_since=view.began(serving.silent_since) if is_silent else None,
     )
 
 
@@ -77,31 +83,35 @@ def failure(view: View) -> FailedProbe | None:
 
 def _disk_failure(view: View) -> FailedProbe | None:
     """Returns a failure if a write of the probe or of the server hangs, and the WAL has not advanced meanwhile."""
-    remembered = view.recall(Serving)
-    server_write = None if remembered.waiting_since is None else FailedProbe(Cause.DISK, remembered.waiting_since)
-    oldest = min(filter(None, (view.server.probe.write, server_write)), key=lambda write: write.since, default=None)
+    serving = view.recall(Serving)
+    server_write = None if serving.waiting_since is None else FailedProbe(Cause.DISK, serving.waiting_since)
+    hanging_writes = [write for write in (view.server.probe.write, server_write) if write is not None]
+    oldest = min(hanging_writes, key=lambda write: write.since, default=None)
     if oldest is None:
         return None
-    stalled_since = max(oldest.since, remembered.moved_at)
+    stalled_since = max(oldest.since, serving.moved_at)
     return oldest._replace(since=stalled_since) if view.since(stalled_since) >= WRITE_STALLED_AFTER else None
 
 
 def reported_failure(view: View) -> FailedProbe | None:
     """Returns the failure once it has lasted long enough to keep clients away and to tell people."""
-    found = failure(view)
-    return found if found is not None and view.since(found.since) >= view.settings.probe_interval else None
+    failed_probe = failure(view)
+    return (
+        failed_probe if failed_probe is not None and view.since(failed_probe.since) >= view.settings.probe_interval else None
+    )
 
 
 def problem(view: View) -> str | None:
     """Returns the reported failure as a message for the member key."""
-    return f"it does not serve: {found}" if (found := reported_failure(view)) else None
+    failed_probe = reported_failure(view)
+    return f"it does not serve: {failed_probe}" if failed_probe else None
 
 
 def time_left(view: View) -> float:
     """Returns the seconds until this member acts on the failure. After a restart the server has the whole time again."""
-    found = failure(view)
+    failed_probe = failure(view)
     restarted_at = view.recall(Serving).restarted_at
-    failing_since = None if found is None else max(found.since, restarted_at or found.since)
+    failing_since = None if failed_probe is None else max(failed_probe.since, restarted_at or failed_probe.since)
     return view.settings.primary_probe_timeout - view.since(failing_since)
 
 
@@ -120,8 +130,8 @@ def is_disk_stalled(view: View) -> bool:
 
     If it were stopped now it could not start again, and its start would hang where nothing can end it.
     """
-    found = failure(view)
-    return found is not None and found.cause is Cause.DISK
+    failed_probe = failure(view)
+    return failed_probe is not None and failed_probe.cause is Cause.DISK
 
 
 def was_restarted_recently(view: View) -> bool:
@@ -132,12 +142,12 @@ def was_restarted_recently(view: View) -> bool:
 
 def why_no_restart(view: View) -> str | None:
     """Returns why a restart cannot help, or None if it may. A useless restart would end the sessions that still work."""
-    found = failure(view)
-    if found is None or found.cause in (Cause.POSTMASTER, Cause.QUERIES):
+    failed_probe = failure(view)
+    if failed_probe is None or failed_probe.cause in (Cause.POSTMASTER, Cause.QUERIES):
         return None
-    if found.cause is Cause.DISK:
+    if failed_probe.cause is Cause.DISK:
         return "the server would hang on the same disk"
-    if also_failing := [peer.name for peer in view.peers or () if peer.probe_failure == found.cause]:
+    if also_failing := [peer.name for peer in view.peers or () if peer.probe_failure == failed_probe.cause]:
         return f"new sessions also fail on {', '.join(also_failing)}"
     return "it was tried a short while ago" if was_restarted_recently(view) else None
 

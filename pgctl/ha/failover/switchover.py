@@ -1,11 +1,16 @@
 """This module decides whether a leader that has stopped for a switchover may release the leader lock. It does no I/O.
 
-Invariant: a switchover loses nothing. A clean stop is not yet proof, for PostgreSQL sends its last record to the standbys
-that are connected, and one whose receiver broke a moment before is not. So the leader lock is released when a member that
-may take over says that it has all of the WAL. Where none does at once, `/status` says where that ends, which makes every
-member probe its server and answer again. When still none does, the primary starts again: nothing is lost, and there were
-seconds of write downtime, where the other members would wait for a candidate that cannot come. A failover accepts losses,
-and is carried out all the same.
+Invariant: a switchover loses nothing.
+
+A clean stop does not prove that. PostgreSQL sends its last record only to connected standbys, and a standby may have lost
+its connection a moment before. So the leader releases the lock only when an eligible member reports that it has all WAL:
+
+1. If no member does so at once, the leader writes the end of its WAL into `/status`. Every member then probes its server.
+2. If still none has all WAL after ANSWER_WITHIN, the primary starts again. That costs seconds of write downtime and no data.
+   With a free lock, the other members would wait for a candidate that cannot take over.
+
+A requested failover accepts losses, so it is carried out in either case.
+
 Source: PostgreSQL's documentation, 27.2 (log-shipping standby servers: a clean shutdown and its walsenders).
 """
 
@@ -26,7 +31,7 @@ def members_to_ask(view: ReadView) -> AskPeers:
     members = candidates.electorate(view)
     target = view.recall(Handover).target
     others = {name for name, _ in members if name != target}
-    return AskPeers(members, frozenset(others) if target else frozenset())
+    return AskPeers(members, optional=frozenset(others) if target else frozenset())
 
 
 def candidates_with_all_wal(view: ReadView) -> tuple[str, ...]:
@@ -42,10 +47,10 @@ def candidates_with_all_wal(view: ReadView) -> tuple[str, ...]:
     eligible = [peer for peer in view.peers or () if peer.name in eligible_names]
     is_point_in_time_recovery = request is not None and bool(request.restored_to)
     with_all_wal = [peer for peer in eligible if is_point_in_time_recovery or peer.position >= control.checkpoint_lsn]
-    chosen = next((peer for peer in eligible if peer.name == view.recall(Handover).target), None)
-    if chosen is not None and chosen not in with_all_wal and not is_wait_over(view):
-        # Wait a moment for the chosen member, if the others have more to replay.
-        with_all_wal = [peer for peer in with_all_wal if _replay_backlog(peer) <= _replay_backlog(chosen)]
+    intended = next((peer for peer in eligible if peer.name == view.recall(Handover).target), None)
+    if intended is not None and intended not in with_all_wal and not is_wait_over(view):
+        # Wait a moment for the intended candidate, rather than hand over to a member that has more to replay.
+        with_all_wal = [peer for peer in with_all_wal if _replay_backlog(peer) <= _replay_backlog(intended)]
     return tuple(peer.name for peer in with_all_wal)
 
 
@@ -62,7 +67,7 @@ def accepts_losses(view: ReadView) -> bool:
 
 def is_wait_over(view: View) -> bool:
     """Returns whether the members have had their time to report that they have all WAL."""
-    return view.since(view.recall(Handover).offered) >= ANSWER_WITHIN
+    return view.since(view.recall(Handover).awaiting_wal_since) >= ANSWER_WITHIN
 
 
 def is_candidate_expected(view: ReadView) -> bool:
@@ -71,7 +76,7 @@ def is_candidate_expected(view: ReadView) -> bool:
 
 
 def why_failed(view: View) -> str:
-    """Returns why the switchover is cancelled, for which this server was stopped."""
+    """Returns why the switchover has failed after this server was stopped for it."""
     control = view.server.control
     if control is None or not control.cleanly_stopped:
         return f"{view.me} did not stop cleanly in time"

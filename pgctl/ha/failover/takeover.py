@@ -1,17 +1,18 @@
 """This module says who could take over from this member, on a request or because its server fails. It does no I/O.
 
-In synchronous mode only members that `/sync` names are eligible. In three cases this member names others there:
+In synchronous mode only members that `/sync` names are eligible. In three cases this member lists others there, which
+are called *substitutes*:
 
-* Its promotion hangs. A leader that was not promoted has every acknowledged commit, and has acknowledged none itself. So a
-  member with all of its WAL has them, too.
-* Its data is stale, as after a snapshot of its host was put back. What no other member has is lost already, so a member
-  with more WAL than is left here has more of the acknowledged commits.
+* Its promotion hangs. A leader that was not promoted yet has every acknowledged commit, and has acknowledged none itself. So
+  a member with all of its WAL has every such commit too.
+* Its data is stale, as after a snapshot of its host was restored. Commits that no other member has are lost already, so a
+  member with more WAL than is left here has more of the acknowledged commits.
 * A backup was restored here by hand, and the others that `/sync` names do not come up. A member that runs has newer data.
 
-In the last two cases members may have more or less of the acknowledged commits, so only the most advanced are named: whoever
-`/sync` names may take over at once.
+In the last two cases the members may differ in how many acknowledged commits they have. Any member in `/sync` may take over
+at once, so only the most advanced are listed.
 
-Invariant. Such a member is named in `/sync` only while the server here is no primary, and acknowledges nothing.
+Invariant. A substitute is listed only while the server here is not a primary, and so acknowledges no commit.
 """
 
 from collections.abc import Mapping
@@ -49,7 +50,7 @@ def outcome(view: ReadView) -> Outcome:
 def explain_blockers(view: ReadView, request: FailoverRequest | None = None) -> str:
     """Returns why each member could not take over on that request, or in an automatic failover if there is none."""
     if request is None:
-        reasons = tuple(f"{name} {each.text}" for name, each in outcome(view).blockers.items() if each)
+        reasons = tuple(f"{name} {blocker.text}" for name, blocker in outcome(view).blockers.items() if blocker)
     else:
         reasons = election.explain(_election(view, request), view.peers or ())
     return "; ".join(reasons) or "there is no other candidate"
@@ -69,7 +70,9 @@ def _election(view: ReadView, request: FailoverRequest | None = None) -> Electio
 def chosen_candidate(view: ReadView) -> str:
     """Returns the member that the open request names, or else the best eligible one. It is empty if there is none."""
     request = view.cluster.failover_request
-    return (request.candidate if request else None) or next(iter(eligible_members(view, request)), "")
+    if request and request.candidate:
+        return request.candidate
+    return next(iter(eligible_members(view, request)), "")
 
 
 def request_with_candidate(view: ReadView) -> FailoverRequest | None:
@@ -78,8 +81,8 @@ def request_with_candidate(view: ReadView) -> FailoverRequest | None:
     if request is None or request.site is None or request.leader != view.me or not failover_requests.is_due(view):
         return None
     statuses = {peer.name: peer for peer in view.peers or ()} | {view.me: own_data.status(view)}
-    named = sites.with_candidate(view.cluster, request, statuses)
-    return named if named.candidate else None
+    completed_request = sites.with_candidate(view.cluster, request, statuses)
+    return completed_request if completed_request.candidate else None
 
 
 def is_candidate_catching_up(view: ReadView, request: FailoverRequest) -> bool:
@@ -91,21 +94,18 @@ def is_candidate_catching_up(view: ReadView, request: FailoverRequest) -> bool:
     """
     due_since = view.recall(DueRequest).since
     later_election = election.after_waiting(_election(view, request))
-    if (
-        due_since is None
-        or view.now - due_since > _catch_up_timeout(view, request, later_election)
-        or view.server.phase is not Phase.PRIMARY
-    ):
+    if due_since is None or view.now - due_since > _catch_up_timeout(view, request, later_election):
         return False
-    return not eligible_members(view, request) and bool(
-        election.eligible(later_election, view.peers or (), Assume.CATCHES_UP)
-    )
+    if view.server.phase is not Phase.PRIMARY or eligible_members(view, request):
+        return False
+    return bool(election.eligible(later_election, view.peers or (), Assume.CATCHES_UP))
 
 
 def _catch_up_timeout(view: ReadView, request: FailoverRequest, later_election: Election) -> float:
     """Returns the seconds for which the leader waits for a candidate.
 
-    A promise ends within a ttl, and so does the key of a lost member that keeps another from becoming synchronous.
+    An agent that exits waits up to a TTL longer, if that alone makes a member eligible (`later_election`). Within a TTL a
+    failsafe promise ends, and so does the key of a lost member that keeps another from becoming synchronous.
     """
     if _is_being_made_synchronous(view, request):
         return SYNCHRONOUS_WITHIN
@@ -122,7 +122,8 @@ def _is_being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool
 def is_too_late(view: View, request: FailoverRequest) -> bool:
     """Returns whether this agent first saw a scheduled request long after its time."""
     first_seen = view.wall - view.since(view.recall(DueRequest).since)
-    return request.scheduled_at is not None and first_seen - request.scheduled_at.timestamp() > 1.5 * view.settings.loop_wait
+    tolerated_delay = 1.5 * view.settings.loop_wait
+    return request.scheduled_at is not None and first_seen - request.scheduled_at.timestamp() > tolerated_delay
 
 
 def refusal(view: ReadView) -> str | None:
@@ -172,15 +173,15 @@ def _why_stop_was_refused(view: View, request: FailoverRequest) -> str | None:
 
 def substitutes(view: ReadView) -> tuple[str, ...]:
     """Returns the members that this one would name in `/sync`, because its data is stale or its promotion hangs."""
-    own_end = own_data.wal_end(view)
-    if own_end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
+    local_end = own_data.wal_end(view)
+    if local_end is None or not view.settings.synchronous or not view.cluster.sync.leads(view.me):
         return ()
-    ends = _eligible_but_for_sync(view)
+    wal_ends = _eligible_but_for_sync(view)
     if own_data.has_lost_own_wal(view):
-        return _most_advanced({name: theirs for name, theirs in ends.items() if theirs > own_end})
+        return _most_advanced({name: end for name, end in wal_ends.items() if end > local_end})
     if view.leads and _is_not_promoted_yet(view):
         return tuple(
-            name for name, theirs in ends.items() if theirs.timeline == own_end.timeline and theirs.lsn >= own_end.lsn
+            name for name, end in wal_ends.items() if end.timeline == local_end.timeline and end.lsn >= local_end.lsn
         )
     return ()
 

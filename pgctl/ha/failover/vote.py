@@ -1,8 +1,11 @@
 """This module decides when a synchronous standby stops streaming, so that its vote counts. It does no I/O.
 
-`model.failover.failover_outcome` says why that is needed. The standby gets an upstream again only from a reading of the DCS
-that has a leader, so it confirms nothing before it knows the result. A standby that cannot read the DCS learns of the
-election from a member that can.
+In quorum mode a candidate needs *votes*: reports of other synchronous standbys that they have no more WAL than it has. Such
+a report holds only if the standby can confirm no further commit of the former primary, so the standby *detaches* from its
+upstream first. `model.failover.failover_outcome` has the proof.
+
+The standby gets an upstream again only from a reading of the DCS that has a leader, so it confirms nothing before it knows
+the result. A standby that cannot read the DCS learns of the election from a member that can.
 """
 
 from pgctl.ha.failover import candidates, failsafe
@@ -24,7 +27,7 @@ def must_detach(view: View) -> bool:
     if cluster is None or not _may_confirm(view, cluster) or any(peer.primary for peer in peers):
         return False
     if not was_read(view):
-        # Patroni's positions are final whether there is a leader or not.
+        # A final position shows that its member has seen no leader. Patroni's does not, because it always counts as final.
         return _needs_votes(cluster) and any(peer.final and not peer.patroni for peer in peers)
     if (
         cluster.leader is not None
@@ -45,8 +48,11 @@ def members_to_ask(view: View) -> AskPeers | None:
         return None
     if not _needs_votes(last_cluster) or not _may_confirm(view, last_cluster):
         return None
-    others = tuple((each.name, each.api_url) for each in last_cluster.members if each.api_url and each.name != view.me)
-    return AskPeers(others, frozenset(name for name, _ in others if last_cluster.sync.leads(name)))
+    others = tuple(
+        (member.name, member.api_url) for member in last_cluster.members if member.api_url and member.name != view.me
+    )
+    leader = frozenset(name for name, _ in others if last_cluster.sync.leads(name))
+    return AskPeers(others, optional=leader)
 
 
 def _may_confirm(view: View, cluster: Cluster) -> bool:
@@ -54,8 +60,8 @@ def _may_confirm(view: View, cluster: Cluster) -> bool:
 
     It is not free under a leader in failsafe mode, which needs its standbys, or in a pause, which leaves the server alone.
     """
-    listed = cluster.synchronous and cluster.sync.is_standby(view.me) and view.server.phase is Phase.STANDBY
-    return listed and not cluster.settings.pause and not failsafe.is_any_member_bound(view)
+    is_sync_standby = cluster.synchronous and cluster.sync.is_standby(view.me) and view.server.phase is Phase.STANDBY
+    return is_sync_standby and not cluster.settings.pause and not failsafe.is_any_member_bound(view)
 
 
 def _needs_votes(cluster: Cluster) -> bool:
