@@ -41,7 +41,7 @@ from pgctl.model.stored.failsafe import HandoverReport
 
 Cycle = Generator[Request[Any], Any, "CycleResult"]
 _Reading = Generator[Request[Any], Any, View]
-"""Such a part of a cycle yields requests, and returns the view with their answers."""
+"""This is a phase of a cycle that yields requests for readings, and returns the view with their answers."""
 
 
 @dataclass(frozen=True, slots=True)

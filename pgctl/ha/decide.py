@@ -38,10 +38,10 @@ from pgctl.primitives.units import Instant
 PROBE_AFTER_CONF = 0.3
 """After this many seconds the server has read its new configuration, and can say which parameters need a restart."""
 
-SHOW_SLOT = 0.1
+CYCLE_AFTER_NEW_SLOT = 0.1
 """A cycle follows this many seconds after the leader has created a slot, to read its position and put it in `/status`."""
 
-SHOW_JOB = 0.1
+CYCLE_AFTER_JOB_START = 0.1
 """A cycle follows this many seconds after a job has started, so that the member key shows the job without delay."""
 
 
@@ -63,8 +63,8 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     memory = _remember_effects(plan.memory or view.memory, plan.effects)
     memory = memory.put(own_events.record_effects(view, rule.id, plan.effects, plan.reason or rule.sentence))
     callback_effects, memory = callbacks.changes(view, memory, plan.effects)
-    permitted = (irreversible.permit(view, effect) for effect in plan.effects)
-    rule_effects = (_with_origin(effect, rule.id, view.member_request) for effect in permitted)
+    permitted_effects = (irreversible.permit(view, effect) for effect in plan.effects)
+    rule_effects = (_with_origin(effect, rule.id, view.member_request) for effect in permitted_effects)
     return Decision(
         rule=rule.id,
         sentence=rule.sentence,
@@ -120,13 +120,14 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
     if (host_loss_confirmed_in := host_loss.wake_in(view)) is not None:
         waits.append(host_loss_confirmed_in)
     if (failover_quicker_in := crash_recovery.time_until_failover_is_quicker(view)) is not None:
+        # Once a failover counts as quicker (0), the leader keeps checking whether a standby is ready for it.
         waits.append(failover_quicker_in or crash_recovery.FAILOVER_DURATION)
     if any(isinstance(effect, WriteConf) for effect in plan.effects):
         waits.append(PROBE_AFTER_CONF)
     if view.leads and any(isinstance(effect, SetSlots) and effect.plan.create for effect in plan.effects):
-        waits.append(SHOW_SLOT)
+        waits.append(CYCLE_AFTER_NEW_SLOT)
     if _starts_job(plan):
-        waits.append(SHOW_JOB)
+        waits.append(CYCLE_AFTER_JOB_START)
     # If the lease is not renewed, a cycle must run as soon as it has only the time left that an orderly stop needs.
     must_stop_in = view.lease.left(view.now) - 2 * view.margin
     if must_stop_in > 0:

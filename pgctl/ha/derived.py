@@ -4,28 +4,28 @@ from collections.abc import Callable
 from functools import wraps
 from typing import TypeVar
 
-T = TypeVar("T")
-R = TypeVar("R")
+Argument = TypeVar("Argument")
+Result = TypeVar("Result")
 
-_REMEMBERED = 4
+_CACHE_SIZE = 4
 
 
-def derived(work_out: Callable[[T], R]) -> Callable[[T], R]:
-    """Caches the results of `work_out` for its last few arguments.
+def derived(compute: Callable[[Argument], Result]) -> Callable[[Argument], Result]:
+    """Caches the results of the decorated function for its last few arguments.
 
     Arguments are compared by identity, as comparing their contents would cost as much as the work. So callers must change
     neither an argument nor a result.
     """
-    cache: tuple[tuple[T, R], ...] = ()
+    cache: tuple[tuple[Argument, Result], ...] = ()
 
-    @wraps(work_out)
-    def find(value: T) -> R:
+    @wraps(compute)
+    def compute_once(argument: Argument) -> Result:
         nonlocal cache
-        for known, result in cache:
-            if known is value:
+        for cached_argument, result in cache:
+            if cached_argument is argument:
                 return result
-        result = work_out(value)
-        cache = ((value, result), *cache[: _REMEMBERED - 1])
+        result = compute(argument)
+        cache = ((argument, result), *cache[: _CACHE_SIZE - 1])
         return result
 
-    return find
+    return compute_once

@@ -9,8 +9,8 @@ So a standby asks the DCS now and then how long the leader's lease will last at 
 the lease may have been renewed until a moment ago, and no member is promoted for one TTL. The wait ends earlier if:
 
 * the former leader's agent answers;
-* its server is known to be stopped, as it is whenever the leader releases the lock itself; or
-* it cannot commit without this member, which is the proof of fast failover (`sync.host_loss`).
+* the former leader's server is known to be stopped, as it is whenever the leader releases the lock itself; or
+* the former leader cannot commit without this member, which is the proof of fast failover (`sync.host_loss`).
 """
 
 from typing import NamedTuple
@@ -34,6 +34,7 @@ class LeaderLease(NamedTuple):
 
     revision: Revision = Revision(0)
     lasts_until: Instant | None = None
+    """The DCS has said that the lease lasts at least until this time."""
     asked_at: Instant | None = None
     vanished_at: Instant | None = None
     """If the key vanished before `lasts_until`, this is when the standby noticed it."""
@@ -65,7 +66,7 @@ def has_lock_just_vanished(view: View) -> bool:
 
 
 def record_vanished_lock(view: View, now: Instant) -> LeaderLease:
-    """Returns the memory for a view in which the key has `has_lock_just_vanished`. `now` must be a time after that reading."""
+    """Returns the memory after the leader key has just vanished. `now` must be later than the reading that showed it."""
     lasts_until = view.recall(LeaderLease).lasts_until
     vanished_early = lasts_until is not None and now < lasts_until
     return LeaderLease(vanished_at=now if vanished_early else None)

@@ -1,12 +1,14 @@
 """This module supplies what members still know of `/sync` and `/status` after the DCS has lost all keys. It does no I/O.
 
 If no primary ran at that time, the DCS looks like that of a new cluster, in which any member may be promoted and each
-logical slot is new. So each member keeps the names in those keys beside its data. They count until a leader has written
-`/status` again.
+logical slot is new. So each member keeps a copy of the member names in `/sync` and the slot names in `/status` beside its
+data. These *kept names* apply until a leader has written `/status` again.
 
-Invariant. With synchronous replication a member is elected only with the vote of every member that the last `/sync` known
-to it named. Its copy may be old, so being named proves nothing. But the leader of that time has all that it acknowledged,
-and its successor was one of the others. If one of them is ahead, it goes first, and needs the votes of its own, later copy.
+Invariant. With synchronous replication a member is elected only with the vote of every member in its kept names.
+
+The copy may be old, so being named in it proves nothing. But the leader that it names has every commit that this leader
+acknowledged, and the next leader was one of the other named members. If any of them is ahead, that member goes first, and
+in turn needs the votes of the members in its own, later copy.
 """
 
 from pgctl.ha.types.view import ReadView
@@ -20,14 +22,16 @@ def names_to_keep(view: ReadView) -> KeptNames | None:
     members = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.synchronous else ()
     slots = view.settings.slots.keys() & {*status.slots, *status.lost_slots}
     names = KeptNames(tuple(sorted(members)), tuple(sorted(slots)))
-    return names if status.optime and any((*names, *view.server.kept_names)) else None
+    dcs_is_empty = not status.optime
+    has_names_to_write_or_clear = any(names) or any(view.server.kept_names)
+    return names if has_names_to_write_or_clear and not dcs_is_empty else None
 
 
 def lost_names(view: ReadView) -> KeptNames:
     """Returns the kept names if the DCS has lost them, and they belong to this cluster.
 
-    They do not if the data has no copy of the settings, because it was then copied to begin another cluster. Nor do they in
-    a standby cluster, which has the file of its remote primary.
+    Data without a copy of the settings was copied to begin a new cluster, so its names are those of the old one. The names
+    in a standby cluster are those of its remote primary.
     """
     dcs_is_empty = not view.cluster.status.optime
     names_are_own = view.server.kept_settings is not None and view.settings.standby_cluster is None
@@ -37,4 +41,6 @@ def lost_names(view: ReadView) -> KeptNames:
 def remembered_voters(view: ReadView) -> tuple[str, ...]:
     """Returns the other members whose votes take the place of the lost `/sync`."""
     sync_is_missing = view.settings.synchronous and not view.cluster.sync.active
-    return tuple(name for name in lost_names(view).synchronous if name.lower() != view.me.lower()) if sync_is_missing else ()
+    if not sync_is_missing:
+        return ()
+    return tuple(name for name in lost_names(view).synchronous if name.lower() != view.me.lower())

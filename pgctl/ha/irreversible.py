@@ -68,6 +68,8 @@ def objection(view: View, effect: Request[Answer]) -> str | None:
 
 @dataclass(frozen=True)
 class _Granted(Permission):
+    """This is the only kind of permission that can be created, and only `permit` creates it."""
+
     removal: Removal
 
     def covers(self, removal: Removal) -> bool:
@@ -125,9 +127,10 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
 
 def may_be_in_sync_names(sync_names: str | None, member: str) -> bool:
     """Returns whether this value of synchronous_standby_names has that member, or is unknown."""
-    return sync_names is None or truncated_name(member).lower() in {
-        name.lower() for name in parse_sync_names(sync_names).names
-    }
+    if sync_names is None:
+        return True
+    lowercase_names = {name.lower() for name in parse_sync_names(sync_names).names}
+    return truncated_name(member).lower() in lowercase_names
 
 
 def _is_listed_in_sync(view: ReadView) -> bool:
@@ -214,4 +217,4 @@ def copies_left_to_operator(view: View) -> list[KeptData]:
         return []
     if replaced is None or abandoned_data(view) is not None:
         return list(view.server.kept_data)
-    return [kept for kept in view.server.kept_data if not replaced.matches(kept)]
+    return [copy for copy in view.server.kept_data if not replaced.matches(copy)]

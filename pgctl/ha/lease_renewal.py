@@ -5,8 +5,11 @@ leader loses the leader lock within two. A follower's lease carries only its mem
 decides when to renew; the driver records the result.
 
 A renewal is due every quarter of the TTL, so three may be missed. An unanswered one is repeated: at once after a timeout,
-else in a moment. Some kinds of DCS need a reading to confirm a renewal (`after_readings`). There it follows the end of a
-cycle, or comes a little later if no cycle ends. With the usual settings that is once in a `loop_wait`.
+else in a moment.
+
+Some kinds of DCS confirm a renewal only by a read (`after_readings`). To save that read, the renewal is made right after a
+cycle, which has just read the DCS. If no cycle ends in time, it is made a little later all the same. With the usual settings
+that is one renewal per `loop_wait`.
 """
 
 from collections.abc import Generator
@@ -17,6 +20,7 @@ from pgctl.ha.types.effects import Answer, EffectOutcome, RenewLease, Request
 from pgctl.primitives.units import Instant, Seconds
 
 MIN_INTERVAL = 0.25
+"""No interval between two renewals is planned shorter than this many seconds."""
 
 RenewalLoop = Generator[Request[Any], Any, None]
 
@@ -30,25 +34,25 @@ class LeaseStatus:
     leading: bool = False
     deadline: Instant = Instant(0)
     """The leader's lease ends at this time. It has a meaning only if this member is `leading`."""
-    progress: Instant = Instant(0)
+    last_cycle_at: Instant = Instant(0)
     """The last cycle ended at this time."""
-    within: float = 0.0
-    """Seconds that a leader's renewed lease lasts, which a watchdog makes less than the ttl."""
+    leader_duration: float = 0.0
+    """A leader's renewed lease lasts this many seconds, which is less than the TTL with a watchdog. 0 means the TTL."""
     after_readings: bool = False
-    """Whether a renewal costs the DCS less right after a reading."""
-    took: float = 0.0
-    """Seconds that the last renewal took, answered or not. With a slow DCS the next one begins earlier, and gets longer."""
+    """A renewal costs the DCS less right after a cycle has read it."""
+    round_trip: float = 0.0
+    """The last renewal took this many seconds, answered or not. A slow DCS gets earlier and longer attempts."""
     term: int = 0
     """This changes when a cycle acquires, reclaims or extends leadership, which voids the reply to a renewal in flight."""
 
     @property
     def duration(self) -> float:
         """Returns the seconds that a renewed lease lasts."""
-        return self.within or self.ttl
+        return self.leader_duration or self.ttl
 
 
 class Wait(Request[LeaseStatus]):
-    """Waits so long, shows that the agent is alive, and reads the lease's status."""
+    """Waits for `seconds`, tells the fence that the agent is alive, and returns the lease's status."""
 
     seconds: float
 
@@ -63,7 +67,7 @@ def renew_lease() -> RenewalLoop:
         asked_at = status.now
         answer: Answer = yield RenewLease(status.ttl)
         if answer.outcome is EffectOutcome.UNKNOWN:
-            status = yield Wait(0.0)
+            status = yield Wait(0.0)  # this only reads the clock, as the renewal may have taken long
             status = yield Wait(max(0.0, asked_at + retry_interval(status.duration) - status.now))
         else:
             status = yield Wait(renewal_interval(status))
@@ -71,33 +75,34 @@ def renew_lease() -> RenewalLoop:
 
 def is_loop_stuck(status: LeaseStatus) -> bool:
     """Returns whether this leader's loop hangs, so that its lease must not be renewed."""
-    return status.leading and status.now - status.progress > status.ttl
+    return status.leading and status.now - status.last_cycle_at > status.ttl
 
 
 def renewal_interval(status: LeaseStatus) -> float:
     """Returns the seconds from an answered renewal to the next one. If the lease has ended, the cycle replaces it."""
+    # If a cycle is to trigger the renewal (`is_due_after_cycle`), this timer is only a fallback, and may run longer.
     if not status.after_readings:
-        share = 1 / 4
+        share_of_lease = 1 / 4
     elif status.leading:
-        share = 9 / 20
+        share_of_lease = 9 / 20
     else:
-        share = 1 / 2
-    usual = status.duration / 4 - status.took
-    # A renewal that is put off until a reading must leave time for two requests, and for a second attempt.
-    postponed = status.duration * share - 4 * status.took
-    return max(MIN_INTERVAL, usual, postponed)
+        share_of_lease = 1 / 2
+    usual_interval = status.duration / 4 - status.round_trip
+    # A postponed renewal must leave time for two attempts, each with two requests.
+    postponed_interval = status.duration * share_of_lease - 4 * status.round_trip
+    return max(MIN_INTERVAL, usual_interval, postponed_interval)
 
 
-def is_due_after_cycle(status: LeaseStatus, last: LeaseStatus) -> bool:
+def is_due_after_cycle(status: LeaseStatus, at_last_renewal: LeaseStatus) -> bool:
     """Returns whether to renew the lease now that a cycle has ended.
 
-    A lock that was acquired or reclaimed since the `last` renewal began may have the deadline of a much earlier one. The
-    usual pause could outlast that.
+    `at_last_renewal` is the status when the last renewal began. A lock that was acquired or reclaimed since then may have
+    the deadline of a much earlier renewal. The usual interval could outlast that deadline, so the lease is renewed at once.
     """
-    if status.leading and status.term != last.term:
+    if status.leading and status.term != at_last_renewal.term:
         return True
     min_interval = status.duration * (1 / 4 if status.leading else 3 / 10)
-    return status.after_readings and status.now - last.now >= min_interval
+    return status.after_readings and status.now - at_last_renewal.now >= min_interval
 
 
 def retry_interval(ttl: float) -> float:
@@ -106,12 +111,15 @@ def retry_interval(ttl: float) -> float:
 
 
 def renewal_timeout(status: LeaseStatus, margin: float) -> Seconds:
-    """Returns the seconds that one renewal may take. They shrink near the end, so the fence sees that the agent is alive.
+    """Returns the seconds that one renewal may take.
 
-    An unanswered renewal leaves time for another one before the shutdown, which begins two margins before the end.
+    The timeout shrinks near the end of a leader's lease, so that the fence keeps hearing from the agent. An unanswered
+    renewal leaves time for another one before the primary's shutdown, which begins two margins before the end.
     """
     longest = max(MIN_INTERVAL, status.duration / 5)
     if not status.leading or status.now >= status.deadline:
         return Seconds(longest)
-    shortest = max(margin / 2, min(3 * status.took, 0.9 * margin))
-    return Seconds(min(longest, max(shortest, (status.deadline - status.now - 2 * margin) / 2)))
+    needed_by_slow_dcs = min(3 * status.round_trip, 0.9 * margin)
+    shortest = max(margin / 2, needed_by_slow_dcs)
+    time_until_shutdown = status.deadline - status.now - 2 * margin
+    return Seconds(min(longest, max(shortest, time_until_shutdown / 2)))

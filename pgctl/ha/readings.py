@@ -45,75 +45,88 @@ even if it comes after all others, by up to these seconds."""
 def peers(view: View) -> AskPeers | None:
     """Returns the question for the other members' status, if it is needed. A host that seems to be lost is not asked."""
     question = _choose_peers(view)
-    return question and replace(question, silent=host_loss.suspected(view))
+    return None if question is None else replace(question, silent=host_loss.suspected(view))
 
 
 def _choose_peers(view: View) -> AskPeers | None:
     """Returns whom to ask in an election, before a handover, or when the leader's server is in trouble."""
-    where = situation(view)
+    situation_now = situation(view)
     if not was_read(view):
-        return vote.members_to_ask(view) if where is Situation.CUT else None
-    if _is_candidate_in_election(view, where):
+        return vote.members_to_ask(view) if situation_now is Situation.CUT else None
+    if _is_candidate_in_election(view, situation_now):
         return _election_question(view)
     if serving.must_act_on_failure(view):
         return AskPeers(candidates.electorate(view))
-    has_stopped = where in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
-    has_nearly_stopped = where is Situation.JOB and server_facts.holds_lock(view) and server_facts.nearly_stopped(view)
-    if server_facts.handing_over(view) and (has_stopped or has_nearly_stopped):
+    if _has_stopped_to_hand_over(view, situation_now):
         return switchover.members_to_ask(view)
-    restarts_in_pause = where in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
-    if (where is Situation.LAME or restarts_in_pause) and own_data.may_have_lost_wal(view):
+    restarts_in_pause = situation_now in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
+    is_about_to_start = situation_now is Situation.LAME or restarts_in_pause
+    if is_about_to_start and own_data.may_have_lost_wal(view):
         return AskPeers(candidates.electorate(view), current=True)
     if crash_recovery.time_until_failover_is_quicker(view) == 0:
-        # Against a short recovery, even the backlog that a standby got since its last cycle counts.
+        # If the crash recovery is short, even the WAL that a standby has got since its last cycle may decide.
         is_close_call = not crash_recovery.has_much_to_recover(view)
-        return AskPeers(candidates.electorate(view), _members_outside_sync(view), current=is_close_call)
+        return AskPeers(candidates.electorate(view), optional=_members_outside_sync(view), current=is_close_call)
     request = view.cluster.failover_request
-    if where in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
+    if situation_now in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
         return AskPeers(candidates.electorate(view)) if failover_requests.seconds_until_due(view) == 0 else None
-    return AskPeers(candidates.electorate(view)) if _may_have_to_give_way(view, where) else None
+    return AskPeers(candidates.electorate(view)) if _may_have_to_give_way(view, situation_now) else None
 
 
-def _is_candidate_in_election(view: ReadView, where: Situation) -> bool:
+def _has_stopped_to_hand_over(view: ReadView, situation_now: Situation) -> bool:
+    """Returns whether this leader hands over, and its server has written its last WAL."""
+    has_stopped = situation_now in (Situation.LAME, Situation.PAUSED) and server_facts.cleanly_stopped(view)
+    job_runs_on_leader = situation_now is Situation.JOB and server_facts.holds_lock(view)
+    has_nearly_stopped = job_runs_on_leader and server_facts.nearly_stopped(view)
+    return server_facts.handing_over(view) and (has_stopped or has_nearly_stopped)
+
+
+def _is_candidate_in_election(view: ReadView, situation_now: Situation) -> bool:
     """Returns whether there is an election, and the server here is a standby that may be promoted."""
     # A pause has no automatic election. But one on request needs the same votes.
-    on_request = where is Situation.RESTING and server_facts.leaderless(view) and leadership_facts.asked_to_lead(view)
-    return (where is Situation.RACE or on_request) and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover
+    on_request = (
+        situation_now is Situation.RESTING and server_facts.leaderless(view) and leadership_facts.asked_to_lead(view)
+    )
+    has_election = situation_now is Situation.RACE or on_request
+    return has_election and view.server.phase is Phase.STANDBY and not view.host.tags.nofailover
 
 
 def _election_question(view: ReadView) -> AskPeers:
     """Returns the question to the electorate. The former leader's answer is awaited only if it can matter."""
     former_leader = view.recall(Vacancy).former_leader
-    its_key = view.cluster.member(former_leader) if former_leader else None
-    # A former leader without a key, or whose key still says primary, may be gone: do not wait. Any other may recover.
-    may_recover = its_key is not None and not membership.is_leading(its_key)
+    former_leader_key = view.cluster.member(former_leader) if former_leader else None
+    # A former leader may be gone if it has no member key, or one that still says primary. Otherwise it may be recovering.
+    may_recover = former_leader_key is not None and not membership.is_leading(former_leader_key)
     may_write = (
         vacancy.former_leader_may_write(view)
         or vacancy.former_leader_may_be_unfenced(view)
         or early_loss.time_to_wait(view) > 0
     )
-    its_answer_matters = may_recover or may_write or failsafe.leader_to_ask(view)
-    if former_leader and not its_answer_matters:
+    answer_matters = may_recover or may_write or failsafe.leader_to_ask(view)
+    if former_leader and not answer_matters:
         grace = 0.0 if view.cluster.synchronous else _FORMER_LEADER_GRACE
-        return AskPeers(candidates.electorate(view), frozenset({former_leader}), grace=grace)
+        return AskPeers(candidates.electorate(view), optional=frozenset({former_leader}), grace=grace)
     return AskPeers(candidates.electorate(view))
 
 
-def _may_have_to_give_way(view: ReadView, where: Situation) -> bool:
+def _may_have_to_give_way(view: ReadView, situation_now: Situation) -> bool:
     """Returns whether the server here is slow to come up, or has a restored backup, so that another member may be better."""
     has_failed = view.recall(Retries).start_failures >= 1 or server_facts.recovery_failed(view)
-    stays_down = where is Situation.LAME and has_failed
-    starts_too_long = where is Situation.LEAD and server_facts.starting_too_long(view)
-    start_job_overdue = where is Situation.JOB and server_facts.holds_lock(view) and job_facts.primary_start_overdue(view)
-    promotion_overdue = where in (Situation.LEAD, Situation.JOB) and crash_recovery.is_promotion_overdue(view)
-    backup_may_yield = where is Situation.BACKUP and (view.cluster.leader is None or (view.leads and has_failed))
+    stays_down = situation_now is Situation.LAME and has_failed
+    starts_too_long = situation_now is Situation.LEAD and server_facts.starting_too_long(view)
+    job_runs_on_leader = situation_now is Situation.JOB and server_facts.holds_lock(view)
+    start_job_overdue = job_runs_on_leader and job_facts.primary_start_overdue(view)
+    promotion_overdue = situation_now in (Situation.LEAD, Situation.JOB) and crash_recovery.is_promotion_overdue(view)
+    fails_as_leader = view.leads and has_failed
+    backup_may_yield = situation_now is Situation.BACKUP and (view.cluster.leader is None or fails_as_leader)
     return stays_down or backup_may_yield or starts_too_long or start_job_overdue or promotion_overdue
 
 
 def _members_outside_sync(view: ReadView) -> frozenset[str]:
-    """Returns the members whose answers a lossless failover does not need. Once it is overdue, all are awaited.
+    """Returns the members that `/sync` does not list, if a crashed leader need not wait for their answers.
 
-    In strict mode the next primary needs one of them to confirm its commits.
+    A lossless failover does not need them. But all members are awaited once the leader has another reason to give way, and
+    in strict mode, where the next primary needs one of them to confirm its commits.
     """
     if view.settings.synchronous_mode_strict or giving_way.why_give_way(view) is not None:
         return frozenset()
@@ -127,23 +140,24 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     """
     if not was_read(view) or view.cluster.leader_name in host_loss.suspected(view):
         return None
-    where = situation(view)
+    situation_now = situation(view)
     if view.leads:
-        return _remote_history(view, where)
-    if where is Situation.RESTING and view.cluster.leader is None:
+        return _remote_history(view, situation_now)
+    if situation_now is Situation.RESTING and view.cluster.leader is None:
         former_upstream = reset_guard.upstream_without_lock(view)
         return None if former_upstream is None else ReadUpstreamHistory(former_upstream, view.server.replay_lsn)
     upstream = upstreams.leader_upstream(view)
     leader = view.cluster.leader_member
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
         return None
-    may_be_reinitialized = where in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
+    may_be_reinitialized = situation_now in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
     awaits_reinit = may_be_reinitialized and job_facts.reinit_requested(view)
-    awaits_start = where is Situation.RESTING and job_facts.restart_requested(view) and view.server.phase is Phase.DOWN
-    is_recovering = where is Situation.FOLLOW and _recovers_as_standby(view)
-    if awaits_reinit or awaits_start or is_recovering or where is Situation.DOWN:
+    restarts_in_pause = situation_now is Situation.RESTING and job_facts.restart_requested(view)
+    awaits_start = restarts_in_pause and view.server.phase is Phase.DOWN
+    is_recovering = situation_now is Situation.FOLLOW and _recovers_as_standby(view)
+    if awaits_reinit or awaits_start or is_recovering or situation_now is Situation.DOWN:
         return ReadUpstreamHistory(upstream)
-    is_standby = where in (Situation.FOLLOW, Situation.RESTING) and view.server.phase is Phase.STANDBY
+    is_standby = situation_now in (Situation.FOLLOW, Situation.RESTING) and view.server.phase is Phase.STANDBY
     lacks_stream = is_standby and not _replays_stream(view, leader.timeline)
     return ReadUpstreamHistory(upstream, view.server.replay_lsn) if lacks_stream else None
 
@@ -151,7 +165,8 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
 def _replays_stream(view: View, timeline: int | None) -> bool:
     """Returns whether this standby streams on that timeline, and replays what it receives.
 
-    A stream begins at the start of a segment. So a standby that has more WAL than the leader may stream too.
+    A stream begins at the start of a segment, so even a standby with more WAL than the leader may appear to stream. Its
+    replay position is then ahead of what it receives.
     """
     server = view.server
     is_ahead_of_stream = server.receive_lsn is not None and (server.replay_lsn or 0) > server.receive_lsn
@@ -166,10 +181,10 @@ def missing_wal(view: View) -> FindMissingWal | None:
     """
     if not was_read(view) or view.cluster.leader_name in host_loss.suspected(view):
         return None
-    where = situation(view)
+    situation_now = situation(view)
     lsn = view.server.lsn
-    leader = remote_primary.upstream(view) if where is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
-    follows = where in (Situation.FOLLOW, Situation.STANDBY_LEAD)
+    leader = remote_primary.upstream(view) if situation_now is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
+    follows = situation_now in (Situation.FOLLOW, Situation.STANDBY_LEAD)
     if not follows or divergence.has_diverged(view) is not False or view.host.tags.nostream:
         return None
     if leader is not None and _recovers_as_standby(view):
@@ -209,19 +224,19 @@ def activity(view: View) -> ReadActivity | None:
     return ReadActivity() if would_switch_over else None
 
 
-def _remote_history(view: ReadView, where: Situation) -> ReadUpstreamHistory | None:
+def _remote_history(view: ReadView, situation_now: Situation) -> ReadUpstreamHistory | None:
     """Returns the question for the remote primary's timeline history, if this leader's may differ from it.
 
     The leader of a standby cluster asks it before it starts a former primary, after a failed start, and without a stream.
     """
     upstream = remote_primary.upstream(view)
-    may_need_rewind = where is Situation.LAME and (
-        divergence.was_primary(view.server.control) or view.recall(Retries).start_failures
-    )
+    has_failed_to_start = view.recall(Retries).start_failures > 0
+    may_have_diverged = divergence.was_primary(view.server.control) or has_failed_to_start
+    may_need_rewind = situation_now is Situation.LAME and may_have_diverged
     # An emergency promotion must not wait for a host that is lost.
     is_being_promoted = view.settings.pair is not None and view.settings.pair.step is Step.FENCING
     misses_stream = remote_primary.is_stream_lost(view) and not is_being_promoted
-    needs_stream = where is Situation.STANDBY_LEAD and (misses_stream or _recovers_as_standby(view))
+    needs_stream = situation_now is Situation.STANDBY_LEAD and (misses_stream or _recovers_as_standby(view))
     if upstream is None or not (may_need_rewind or needs_stream):
         return None
     return ReadUpstreamHistory(upstream, view.server.replay_lsn)

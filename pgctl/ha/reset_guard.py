@@ -21,15 +21,15 @@ from pgctl.model.server.server_state import Phase
 
 
 def standby_conf(view: View) -> ServerConfig:
-    """Returns the configuration of the standby that runs here, without an upstream that has yet to be compared.
+    """Returns the configuration of the standby that runs here. It has no upstream while that must first be compared.
 
-    In a pause a primary may return without a leader lock, so the upstream is remembered. Otherwise only a reading of the
-    DCS that has a leader gives the standby one again, as `failover.vote` requires.
+    In a pause a primary may return without a leader lock, so the upstream is remembered as `withheld`. Otherwise the standby
+    gets an upstream again only from a reading of the DCS that has a leader, as `failover.vote` requires.
     """
-    wanted = upstreams.standby_conf(view)
-    if wanted.upstream is None or not was_read(view) or not _must_wait(view, wanted.upstream):
-        return wanted
-    return replace(wanted, upstream=None, withheld=wanted.upstream if view.settings.pause else None)
+    conf = upstreams.standby_conf(view)
+    if conf.upstream is None or not was_read(view) or not _must_wait(view, conf.upstream):
+        return conf
+    return replace(conf, upstream=None, withheld=conf.upstream if view.settings.pause else None)
 
 
 def upstream_without_lock(view: ReadView) -> Upstream | None:
@@ -42,10 +42,12 @@ def _must_wait(view: ReadView, upstream: Upstream) -> bool:
     """Returns whether the standby must not connect to `upstream` until its agent has compared the two servers."""
     leader = view.cluster.leader_name
     upstream_is_a_standby = leader not in (None, upstream.name)
-    if not _has_no_stream(view) or view.upstream_history is not None or upstream_is_a_standby:
+    was_compared = view.upstream_history is not None
+    if not _has_no_stream(view) or was_compared or upstream_is_a_standby:
         return False
     if view.server.detached:
-        return view.upstream_history_read or leader is None or _operator_may_be_at_work(view)
+        upstream_did_not_answer = view.upstream_history_read  # its history was asked for, and there is none
+        return upstream_did_not_answer or leader is None or _operator_may_be_at_work(view)
     return _operator_may_be_at_work(view) and not failover_requests.is_due(view)
 
 
@@ -56,7 +58,7 @@ def _has_no_stream(view: View) -> bool:
 
 
 def _operator_may_be_at_work(view: ReadView) -> bool:
-    """Returns whether no agent is about to start or to replace the primary."""
+    """Returns whether an operator may be repairing the primary, because no agent is about to start or replace it."""
     if view.settings.pause:
         return True
     if view.cluster.leader is None:

@@ -12,34 +12,35 @@ LONGEST_WAIT = 10.0
 LONGEST_WAIT_OF_STANDBY = 30.0
 """A standby can wait longer, because clients have a primary meanwhile."""
 NOT_BEGUN_WAIT = 2.0
-"""Seconds until a clone or a rewind that could not begin is tried again, at first."""
+"""A clone or a rewind that could not begin is first tried again after this many seconds."""
 MAX_LOCK_REFUSALS = 8
-"""Refusals after which a primary gives up: about 3 s of retries. One or two only mean that a key changed meanwhile."""
+"""A primary stops after this many refusals, which take about 3 s. One or two only mean that a key changed meanwhile."""
 
 
 class Retries(NamedTuple):
     """The agent remembers how its last jobs have ended. All counts are of attempts in a row."""
 
     start_failures: int = 0
+    """This many jobs have failed, such as starts, promotions and clones. The wait before the next one grows with it."""
     last_failure: str = ""
     not_begun: int = 0
-    """Clones and rewinds that failed before they touched the data."""
+    """This many clones and rewinds have failed before they touched the data."""
     retry_at: Instant = Instant(0)
-    """No new start, clone or rewind before this time."""
+    """No start, clone or rewind begins before this time."""
     rewind_failures: int = 0
     rewind_failed_at: Instant = Instant(0)
     rewinds: int = 0
-    """Rewinds that succeeded since this standby last streamed."""
+    """This many rewinds have succeeded since this standby last streamed."""
     rebuilds: int = 0
-    """Reinitializations that failed."""
+    """This many reinitializations have failed."""
     rebuild_failed_at: Instant | None = None
     clones: int = 0
-    """Clones that succeeded since this standby last streamed."""
+    """This many clones have succeeded since this standby last streamed."""
     cloned_at: Instant | None = None
 
 
 class LockRefusals(NamedTuple):
-    """How often in a row the running primary here was refused the leader lock, and the last reason."""
+    """The agent remembers how often in a row its running primary was refused the leader lock, and the last reason."""
 
     times: int = 0
     reason: str = ""
@@ -68,7 +69,7 @@ def observe(view: View) -> Retries:
         retries = retries._replace(clones=0, cloned_at=None)
     elif view.ended is not None and view.ended.ok and isinstance(view.ended.job, Clone | Rebuild):
         retries = retries._replace(clones=retries.clones + 1, cloned_at=view.now)
-    if view.ended is None or isinstance(view.ended.job, CopySlots):  # that has a pace of its own
+    if view.ended is None or isinstance(view.ended.job, CopySlots):  # `logical_slots` paces those jobs itself
         return retries
     return _after_success(retries, view.ended) if view.ended.ok else _after_failure(view, retries, view.ended)
 
@@ -80,7 +81,9 @@ def _after_success(retries: Retries, ended: JobState) -> Retries:
         retries = retries._replace(start_failures=0)
     if isinstance(ended.job, Rewind):
         return retries._replace(rewinds=retries.rewinds + 1, rewind_failures=0)
-    return retries._replace(rebuilds=0, rewinds=0, rewind_failures=0) if isinstance(ended.job, Clone | Rebuild) else retries
+    if isinstance(ended.job, Clone | Rebuild):
+        return retries._replace(rebuilds=0, rewinds=0, rewind_failures=0)
+    return retries
 
 
 def _after_failure(view: View, retries: Retries, ended: JobState) -> Retries:
@@ -90,25 +93,33 @@ def _after_failure(view: View, retries: Retries, ended: JobState) -> Retries:
         return retries
     if not job.backs_off:
         return retries._replace(last_failure=ended.message)
-    if ended.not_begun and (job.request_id or isinstance(job, Stop)) and not isinstance(job, Clone | Rebuild | Rewind):
-        return retries  # the request was refused with the reason, and nothing has changed here
-    if ended.not_begun and job.request_id and view.follows:  # the standby is sound, and nothing is tried again
-        return retries._replace(last_failure=ended.message)
-    if ended.not_begun:  # it says nothing of this member's data
-        retry_at = Instant(view.now + Backoff(NOT_BEGUN_WAIT, LONGEST_WAIT).after(retries.not_begun + 1))
-        return retries._replace(not_begun=retries.not_begun + 1, last_failure=ended.message, retry_at=retry_at)
+    if ended.not_begun:
+        return _after_failure_to_begin(view, retries, ended)
     failures = retries.start_failures + 1
     retry_at = Instant(view.now + _wait_after(view, job, failures))
     retries = retries._replace(not_begun=0, last_failure=ended.message, start_failures=failures, retry_at=retry_at)
     if isinstance(job, Rewind):
         return retries._replace(rewind_failures=retries.rewind_failures + 1, rewind_failed_at=view.now)
-    return (
-        retries._replace(rebuilds=retries.rebuilds + 1, rebuild_failed_at=view.now) if isinstance(job, Rebuild) else retries
-    )
+    if isinstance(job, Rebuild):
+        return retries._replace(rebuilds=retries.rebuilds + 1, rebuild_failed_at=view.now)
+    return retries
+
+
+def _after_failure_to_begin(view: View, retries: Retries, ended: JobState) -> Retries:
+    """Returns the counts after a job that failed before it changed anything. That says nothing about the data here."""
+    job = ended.job
+    was_requested = bool(job.request_id)
+    changes_data = isinstance(job, Clone | Rebuild | Rewind)
+    if (was_requested or isinstance(job, Stop)) and not changes_data:
+        return retries  # the request is refused with the reason
+    if was_requested and view.follows:  # the standby is healthy, so nothing is tried again
+        return retries._replace(last_failure=ended.message)
+    retry_at = Instant(view.now + Backoff(NOT_BEGUN_WAIT, LONGEST_WAIT).after(retries.not_begun + 1))
+    return retries._replace(not_begun=retries.not_begun + 1, last_failure=ended.message, retry_at=retry_at)
 
 
 def _wait_after(view: View, job: Job, failures: int) -> float:
     """Returns the seconds until the next attempt, which double with each failure."""
     longest = LONGEST_WAIT_OF_STANDBY if view.another_leads and isinstance(job, StartStandby) else LONGEST_WAIT
-    first_wait = 2.0 if isinstance(job, Rewind) else 0.5  # its few attempts should outlast a passing cause
+    first_wait = 2.0 if isinstance(job, Rewind) else 0.5  # a rewind has few attempts, which must outlast a brief outage
     return Backoff(first_wait, longest).after(failures)

@@ -1,12 +1,15 @@
-"""This guard keeps one cluster of a pair from accepting writes while the other one may. It does no I/O.
+"""This module keeps one cluster of a pair from accepting writes while the other one may. It does no I/O.
 
-A guard stops a primary whose cluster is `superseded`, and `decide` holds back every job that would open a server for
-writes while there is an `objection`. A cluster without a partner never has one. `pgctl.pair.rules.protocol` has the proof.
+A *pair* is a primary cluster and a standby cluster at another site, and each is the other's *partner*. A *term* is a
+numbered period in which one of them may accept writes. A cluster is *superseded* once the latest term is its partner's.
+
+A guard stops the primary of a superseded cluster. And `decide` holds back every job that would open a server for writes
+while there is an `objection`. A cluster without a partner never has one. `pgctl.pair.rules.protocol` has the proof.
 
 A cluster that was out of service cannot know whether its partner was promoted meanwhile. So a member opens its server only
 while it is *cleared*: it has lately had evidence that its cluster is the primary one. Evidence is kept in memory, by a
-monotonic clock, so none survives a power cut. An ordinary failover has it, and does not wait for the other site. Nor does
-a cluster whose partner has never existed, or was declared lost by an operator.
+monotonic clock, so none survives a power cut. An ordinary failover has recent evidence, and so does not wait for the other
+site. Nor does a cluster whose partner has never existed, or was declared lost by an operator.
 """
 
 from typing import NamedTuple
@@ -20,28 +23,31 @@ from pgctl.model.settings.pair_setting import Pair, Step, Term
 from pgctl.primitives.units import Instant
 
 CLEARED_FOR = 60.0
-"""Seconds, beyond two leases, for which a cluster may be without a leader until it has to ask its partner."""
+"""A cluster may be without a leader for two TTLs and this many seconds, before it has to ask its partner."""
 
 
 class Clearance(NamedTuple):
-    """When this member last had evidence that its cluster is the primary one."""
+    """The agent remembers when it last had evidence that its cluster is the primary one."""
 
     at: Instant | None = None
     keys_count_from: Instant | None = None
-    """From then on a key that shows a running primary is evidence. After a power cut an old key stays for a ttl."""
+    """From this time on, a member key that shows a running primary is evidence.
+
+    Before that it may be an old key, because one stays in the DCS for a TTL after a power cut.
+    """
 
 
 def observe(view: View) -> Clearance:
     """Returns the memory of the last evidence that this cluster is the primary one."""
     if view.settings.pair is None:
         return Clearance()
-    last = view.recall(Clearance)
+    clearance = view.recall(Clearance)
     leader = view.cluster.leader_member if view.cluster is not None else None
     shows_primary = leader is not None and leader.role == Role.PRIMARY and leader.state == State.RUNNING
     if view.cluster is None:
         keys_count_from = None
     elif shows_primary:
-        keys_count_from = last.keys_count_from or Instant(view.now + view.settings.ttl + 1)
+        keys_count_from = clearance.keys_count_from or Instant(view.now + view.settings.ttl + 1)
     else:
         keys_count_from = view.now
     sees_primary = shows_primary and keys_count_from is not None and view.now >= keys_count_from
@@ -49,7 +55,7 @@ def observe(view: View) -> Clearance:
     stays_in_service = is_cleared(view) and view.cluster is not None and view.cluster.leader is not None
     if view.server.phase is Phase.PRIMARY or sees_primary or stays_in_service:
         return Clearance(view.now, keys_count_from)
-    return Clearance(last.at, keys_count_from)
+    return Clearance(clearance.at, keys_count_from)
 
 
 def partner_contact(view: View) -> Contact:
@@ -63,7 +69,8 @@ def cleared_at(view: View) -> Instant | None:
     pair = view.settings.pair
     if pair is not None and not pair.partner_may_be_promoted:
         return view.now
-    return max((at for at in (view.recall(Clearance).at, partner_contact(view).vouched_at) if at is not None), default=None)
+    evidence_times = (view.recall(Clearance).at, partner_contact(view).vouched_at)
+    return max((time for time in evidence_times if time is not None), default=None)
 
 
 def is_cleared(view: View) -> bool:
@@ -74,8 +81,8 @@ def is_cleared(view: View) -> bool:
 
 def latest_term(view: View, pair: Pair) -> Term:
     """Returns the stored term, or a higher one that the partner has reported."""
-    heard = partner_contact(view).highest
-    return heard if heard is not None and heard.rank > pair.term.rank else pair.term
+    reported_term = partner_contact(view).highest
+    return reported_term if reported_term is not None and reported_term.rank > pair.term.rank else pair.term
 
 
 def is_superseded(view: View) -> bool:
@@ -85,12 +92,20 @@ def is_superseded(view: View) -> bool:
 
 
 def stays_primary(pair: Pair, term: Term) -> bool:
-    """Returns whether this is the primary cluster, and that term does not interrupt it."""
-    return pair.is_primary and (term == pair.term or (term.is_withdrawal and pair.is_named_by(term)))
+    """Returns whether this is the primary cluster, and stays that in `term`.
+
+    It does in its stored term, and in a later one by which the partner has withdrawn its emergency promotion.
+    """
+    if not pair.is_primary:
+        return False
+    return term == pair.term or (term.is_withdrawal and pair.is_named_by(term))
 
 
 def has_handed_over_wal(view: View, term: Term) -> bool:
-    """Returns whether the server here has replayed the shutdown checkpoint with which that term begins."""
+    """Returns whether the server here has replayed the partner's shutdown checkpoint, with which that term begins.
+
+    An emergency promotion (`forced`) does not wait for that checkpoint.
+    """
     server = view.server
     if term.forced or server.phase is Phase.PRIMARY:
         return True
@@ -124,14 +139,16 @@ def without_opening_for_writes(effects: tuple[Request[Answer], ...]) -> tuple[Re
 def may_have_abandoned_commits(view: View) -> bool:
     """Returns whether the data here may have commits that an emergency promotion of the partner has left behind.
 
-    Such data are set aside, and never rewound. Timelines that the partner has opened since hold no commit of this cluster.
-    The timeline that was handed over counts too: the servers may be in contact before the promotion is heard of.
+    Such data is set aside, and never rewound. Timelines that the partner has opened since hold no commit of this cluster.
+    After a planned switch, the timeline that was handed over counts too, because the servers may connect before this agent
+    hears of an emergency promotion.
     """
     pair = view.settings.pair
     if pair is None:
         return False
     control = view.server.control
-    timeline = view.server.timeline or (control.last_timeline if control is not None else 0)
+    timeline_on_disk = control.last_timeline if control is not None else 0
+    timeline = view.server.timeline or timeline_on_disk
     if 0 < timeline <= pair.abandoned_timeline:
         return True
     if pair.is_primary:

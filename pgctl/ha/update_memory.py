@@ -1,4 +1,8 @@
-"""This module updates the memory with the news of a view, before anything is decided. It does no I/O."""
+"""This module updates the memory from a new view, before anything is decided. It does no I/O.
+
+The *memory* is what the agent carries from one cycle to the next. Each module that remembers something has its own part of
+it, and an *observer* that updates this part.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -22,7 +26,7 @@ from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import View
 
 Observer = Callable[[View], tuple[Any, ...]]
-"""Gives a subject's part of the memory with the news of this view. All see the memory of the last cycle."""
+"""An observer returns its updated part of the memory. All see the last cycle's memory, so their order does not matter."""
 
 OBSERVERS: tuple[Observer, ...] = (
     vacancy.observe,
@@ -64,11 +68,11 @@ OBSERVERS: tuple[Observer, ...] = (
 
 
 def update(view: View, observers: Iterable[Observer] = OBSERVERS) -> Memory:
-    """Returns the memory with the news of the DCS, the server and the job."""
+    """Returns the memory, updated with what the view shows of the DCS, the server and the job."""
     memory = view.memory.put(*(observe(view) for observe in observers))
     return memory._replace(
         cluster=view.last_read,
         settings=view.settings,
-        conf=None if view.ended is not None else memory.conf,  # the job has written the configuration that it was given
+        conf=None if view.ended is not None else memory.conf,  # a job writes the server's configuration itself
         needs_operator="",
     )

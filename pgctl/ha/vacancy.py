@@ -1,11 +1,12 @@
 """This module tracks the time without a leader, and whether the former leader may still accept writes. It does no I/O.
 
-Invariant. A lease that ends takes the leader key with it, and leaves `/status`. If both are gone, the DCS has lost its keys,
-and the former leader accepts writes for a TTL more. No member is promoted in that time, unless the former leader says that
-its server is a standby. The same holds for a member whose promotion the DCS has lost.
+The end of a lease normally proves that the former leader's primary is stopped. There are two exceptions:
 
-A pause disarms the fence, and a leader that is cut off from the DCS does not hear that the pause is over. Then the end of
-its lease proves nothing, and only its answer shows that it still accepts writes.
+* The DCS has lost its data. A lease that ends deletes only the leader key, so if `/status` is gone too, all keys were lost.
+  The former leader may then accept writes for one TTL more. The same holds for a member whose promotion the DCS has lost.
+  Invariant: no member is promoted in that time, unless the former leader reports that its server is a standby.
+* A pause disarms the fence, and a leader that cannot reach the DCS does not hear that the pause is over. Then only its own
+  answer shows whether it still accepts writes.
 """
 
 from typing import NamedTuple
@@ -25,17 +26,17 @@ class Vacancy(NamedTuple):
     since: Instant | None = None
     former_leader: str | None = None
     known_members: tuple[Member, ...] = ()
-    """Members of the last view that had a leader: who must be heard in an election."""
+    """These are the members of the last view that had a leader. An election asks them, even if their keys are gone."""
     former_lease_until: Instant | None = None
-    """Until when the former leader may believe in its lease, as the DCS has lost all keys and not that one alone."""
+    """If the DCS has lost all keys, the former leader may believe in its lease until this time."""
     awaiting_since: Instant | None = None
-    """Since when this member waits for one whose server recovers."""
+    """Since this time this member waits for another whose server still recovers."""
     others_unready_at: Instant | None = None
-    """When this member, with a restored backup, last saw another that could not take over yet."""
+    """This member has a restored backup, and at this time it last saw another that could not take over yet."""
     fetching_since: Instant | None = None
-    """Since when this member fetches WAL from one that may not be promoted."""
+    """Since this time this member fetches WAL from one that may not be promoted."""
     paused_at: Instant | None = None
-    """Until when the cluster was last seen in a pause."""
+    """The cluster was last known to be paused at this time."""
 
 
 def observe(view: View) -> Vacancy:
@@ -71,11 +72,16 @@ def former_leader_may_write(view: View) -> bool:
         former_leader = view.lost_promotion
     if lease_end is None or view.now >= lease_end or former_leader == view.me:
         return False
-    return not any(peer.name == former_leader and peer.reachable and not peer.primary for peer in view.peers or ())
+    peers = view.peers or ()
+    says_it_is_no_primary = any(peer.name == former_leader and peer.reachable and not peer.primary for peer in peers)
+    return not says_it_is_no_primary
 
 
 def former_leader_may_be_unfenced(view: View) -> bool:
-    """Returns whether the former leader may have lost the DCS during a pause. Its key lasts at most two TTLs after that."""
+    """Returns whether the former leader may have lost the DCS during a pause, so that its fence was never armed again.
+
+    Its leader key would then have vanished within two TTLs of the pause.
+    """
     vacancy = view.recall(Vacancy)
     return vacancy.paused_at is not None and view.began(vacancy.since) - vacancy.paused_at < 2 * view.settings.ttl
 
@@ -90,6 +96,6 @@ def former_leader_lsn(view: ReadView) -> Lsn | None:
     former_leader = vacancy.former_leader
     if former_leader in (None, view.me):
         return None
-    keys = [member for member in (*cluster.members, *vacancy.known_members) if member.name == former_leader]
-    reported = [key.xlog_location or 0 for key in keys if key.timeline in (None, view.server.timeline)]
-    return Lsn(max(cluster.status.optime, *reported, 0)) or None
+    member_keys = [member for member in (*cluster.members, *vacancy.known_members) if member.name == former_leader]
+    reported_lsns = [key.xlog_location or 0 for key in member_keys if key.timeline in (None, view.server.timeline)]
+    return Lsn(max(cluster.status.optime, *reported_lsns, 0)) or None

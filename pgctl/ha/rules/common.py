@@ -1,4 +1,4 @@
-"""Rules that several tables have in common, each with an id of its own there."""
+"""Several tables have these rules in common. Each function returns its rule under the id that it has in one table."""
 
 from pgctl.ha.actions import bootstrap, data, lead, server_jobs, switchover, sync, waiting
 from pgctl.ha.facts import backup, cluster, creation, jobs, leadership, server

@@ -9,7 +9,7 @@ from pgctl.ha.facts import backup, cluster, failsafe_handover, jobs, leadership,
 from pgctl.ha.types.rule import local_rule
 
 CUT = (
-    # Only a standby: a primary's restart waits for the DCS, which knows whether there is another leader.
+    # Only a standby is restarted. A primary's restart waits for the DCS, which knows whether there is another leader.
     local_rule(
         "cut.05",
         "a restart of the standby here is requested: restart the server",

@@ -26,7 +26,7 @@ DOWN = (
         [cluster.newer_settings_here],
         reconcile.restore_settings,
     ),
-    # Before the wait: an operator's request does not sit out the back-off.
+    # This comes before down.25, so that the back-off after a failure does not delay an operator's request.
     common.reinitialize("down.22"),
     common.wait_after_failure("down.25"),
     # Without a leader there is no timeline to compare with, and no upstream.
@@ -36,7 +36,7 @@ DOWN = (
         [server.handed_over_recently],
         waiting.wait_soon,
     ),
-    # The cheapest repair first: rewind, then find out whether any is needed, then a new clone.
+    # The cheapest repair is tried first: a rewind, then a start that shows whether any repair is needed, then a new clone.
     common.rewind("down.50"),
     rule(
         "down.55",

@@ -10,7 +10,7 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 EMPTY = (
-    # Before the wait, so that the other members need not sit out this one's back-off.
+    # This comes before empty.20, so that this member's back-off does not delay the other members.
     rule(
         "empty.15",
         "this member failed to create the cluster: let any member try again",

@@ -15,7 +15,7 @@ FOLLOW = (
     common.release_from_commits("follow.18"),
     common.reinitialize("follow.20"),
     common.restart("follow.30"),
-    # After the requests, which do not sit out the back-off, and before the agent's own repairs, which do.
+    # The back-off after a failure delays the agent's own repairs below, but not the operator's requests above.
     common.wait_after_failure("follow.35"),
     common.rewind("follow.40"),
     rule(

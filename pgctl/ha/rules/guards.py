@@ -35,7 +35,7 @@ def accepts_writes(view: View) -> bool:
 
 @fact("this member is known not to be the leader", "this member may be the leader", server.show_leader)
 def deposed(view: View) -> bool:
-    """Data at a recovery target never belongs to the leader. Otherwise this needs a reading of the DCS, and no pause."""
+    """A member whose data is at a recovery target is never the leader. Any other is judged by the DCS, outside a pause."""
     if cluster.detached(view):
         return True
     if view.cluster is None or cluster.paused(view):  # in a pause, the operator is in charge of the servers
@@ -94,10 +94,11 @@ def stop_refused(view: View) -> Plan:
 
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
 def lock_to_reclaim(view: View) -> bool:
-    """The lock may be an earlier agent's, or this member may have been the leader in failsafe mode meanwhile."""
+    """The lock may be on the lease of an earlier agent. Or the DCS is back, and this member still leads by failsafe mode."""
     promises_stand = view.lease.failsafe and view.lease.left(view.now) > 0
     if view.busy or (promises_stand and server.handing_over(view)):
-        # Failsafe mode has carried that through an outage of the DCS. A job that has lost its lease is cancelled instead.
+        # A job or a handover keeps the lock only if the members' promises have bridged an outage of the DCS. A job that has
+        # lost its lease is cancelled instead.
         return promises_stand and (view.leads or server.leaderless(view))
     if not server.lease_unconfirmed(view):
         return False
@@ -138,7 +139,7 @@ GUARDS = (
         [accepts_writes, deposed, ~jobs.busy],
         stop_deposed,
     ),
-    # Also in a pause, and without the DCS.
+    # This applies even in a pause, and without the DCS.
     local_rule(
         "lead.05",
         "the server accepts writes, and the partner has become the primary cluster: shut it down",

@@ -16,7 +16,7 @@ from pgctl.ha.facts import creation, jobs, leadership, server
 from pgctl.ha.types.rule import local_rule, rule
 
 JOB = (
-    # First: no other row extends the lease by the members' promises while a job owns the server.
+    # This comes first, because no other rule extends the lease by the members' promises while a job owns the server.
     local_rule(
         "job.05",
         "failsafe mode allows this member to stay the leader: let the job continue",
@@ -59,7 +59,7 @@ JOB = (
         [leadership.promotion_overdue],
         lead.cancel_to_give_way,
     ),
-    # The stop may still wait for the archiver. The next leader need not.
+    # The stopping server may still wait for its archiver, but that need not delay the next leader.
     rule(
         "job.27",
         "the server is shut down to hand over: release the leader lock once another member has all WAL",
@@ -102,7 +102,7 @@ JOB = (
 INTERRUPTION = local_rule(
     "job.40", "another rule needs to start a job: interrupt the one under way", [], server_jobs.interrupt
 )
-"""In the place of a rule that would start a job while another one runs. That rule applies again afterwards."""
+"""`decide` uses this in place of a rule that would start a job while another runs. That rule applies again afterwards."""
 
 WITHHOLDING = local_rule(
     "job.45",
@@ -110,9 +110,9 @@ WITHHOLDING = local_rule(
     [],
     waiting.wait_soon,
 )
-"""In the place of a rule whose effects the gate `irreversible` objects to. `decide` makes the plan from the objection."""
+"""`decide` uses this in place of a rule to whose effects `irreversible` objects, and makes the plan from the objection."""
 
 KEEPING_CLOSED = local_rule(
     "job.47", "another rule would open the server for writes, and the partner may accept them: wait", [], waiting.wait_soon
 )
-"""In the place of a rule to whose effects `ha.superseded` objects. `decide` makes the plan from the objection."""
+"""`decide` uses this in place of a rule to whose effects `superseded` objects, and makes the plan from the objection."""

@@ -11,7 +11,7 @@ from pgctl.ha.rules import common
 from pgctl.ha.types.rule import rule
 
 LAME = (
-    # First: the server is down on purpose, and every row below would start it or give up.
+    # This comes first, because the server is down on purpose. Every rule below would start it or release the lock.
     common.hand_over("lame.10"),
     rule(
         "lame.17",
@@ -26,7 +26,7 @@ LAME = (
         [leadership.recovering_member_awaited],
         lead.release_to_newer_data,
     ),
-    # Before the wait: a failover does not sit out the back-off.
+    # This comes before lame.25, so that the back-off after a failed start does not delay a failover.
     rule(
         "lame.20",
         "the server does not come up, or not for long, and another member can take over: release the leader lock",

@@ -59,7 +59,7 @@ LEAD = (
     ),
     rule("lead.80", "a restart is requested: restart the server", [jobs.restart_requested], server_jobs.restart),
     serving.REPORT,
-    # Last: it is never urgent.
+    # This comes last, because it is never urgent.
     rule(
         "lead.85",
         "the preferred leader has been eligible for long, and nothing here would be interrupted: request a switchover to it",

@@ -1,7 +1,8 @@
-"""The data here is of a major version that the cluster has left in an upgrade, or has not taken up yet.
+"""The data here is of another major version than the cluster's, because an upgrade is under way or has passed it by.
 
-One write to the DCS makes the upgraded data the cluster's. Standbys with a clone of it change over to that; all others clone
-the leader, also a member that was down during the upgrade. All rules here but the last are those of `pgctl.upgrade`.
+One write to the DCS commits an upgrade, and from then on the upgraded data is authoritative. A standby that has a clone of
+that data switches to it. Every other member clones the leader, including one that was down during the upgrade. All rules
+here but the last come from `pgctl.upgrade`.
 """
 
 from pgctl.ha.actions import waiting

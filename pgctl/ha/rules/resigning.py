@@ -51,4 +51,4 @@ GUARDS = (
         failsafe.request_switchover,
     ),
 )
-"""The other members act for that leader in the DCS, whatever their own situation."""
+"""With these guards the other members act in the DCS for a leader in failsafe mode, whatever their own situation."""

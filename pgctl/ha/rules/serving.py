@@ -1,4 +1,4 @@
-"""These rules deal with a server that runs and does not serve. `failover.serving` says when that is so.
+"""These rules deal with a server that runs but does not *serve*: no new client can connect and commit (`failover.serving`).
 
 Such a server may not react to a signal, and its files may be unreadable, so no job stops it: it is killed. A process that
 hangs in the kernel may stay, but it never runs again, and acknowledges nothing. So the leader lock can be released at once.
@@ -79,8 +79,11 @@ def lead_and_report(view: ReadView) -> Plan:
         outlook = f"it has {show_duration(time_left)} to recover"
         wake_in = min(time_left, 1.0, plan.wake_in or 1.0)
     else:
-        no_failover = failovers_in_vain.sentence if failovers_in_vain(view) else leadership.candidate_available.why_not(view)
-        outlook = f"{restart_can_help.why_not(view)}; {no_failover}"
+        if failovers_in_vain(view):
+            why_no_failover = failovers_in_vain.sentence
+        else:
+            why_no_failover = leadership.candidate_available.why_not(view)
+        outlook = f"{restart_can_help.why_not(view)}; {why_no_failover}"
         wake_in = plan.wake_in or view.settings.probe_interval
     return replace(plan, wake_in=wake_in, reason=f"{serving.failure(view)}; {outlook}", alarm=True)
 

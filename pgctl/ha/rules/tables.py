@@ -1,4 +1,7 @@
-"""The rulebook: the guards, and a table for each situation."""
+"""The rulebook has the guards, which are tried in every cycle, and a table of rules for each situation.
+
+`CORE` is the rulebook without features. Each feature adds its own rules to it as an `Extension`.
+"""
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
@@ -31,16 +34,18 @@ from pgctl.ha.update_memory import OBSERVERS, Observer
 Table = tuple[Rule, ...]
 
 RETIRED = {"job.85": "job.80"}
-"""Ids that no rule has any more, and that none may get, with the rule that decides their case now."""
+"""This maps each id that must not be used again to the rule that decides its case now."""
 
 
 class Extension(NamedTuple):
-    """A feature's rules, each of which joins a table at the place of its number, and what updates its part of the memory."""
+    """A feature adds this to the rulebook."""
 
     rules: Table
+    """Each rule joins the table that its id names, in the order of the ids."""
     observers: tuple[Observer, ...] = ()
+    """These functions update the feature's parts of the memory."""
     guards: Table = ()
-    """They come before the core's."""
+    """These guards are tried before those of the core."""
 
 
 @dataclass(frozen=True)
@@ -53,39 +58,39 @@ class Rulebook:
 
     def extended(self, extensions: Collection[Extension]) -> "Rulebook":
         """Returns the rulebook with the features' rules, guards and observers."""
-        added = [row for extension in extensions for row in extension.rules]
-        tables = {
-            where: tuple(sorted((*table, *(row for row in added if _situation_of(row) is where)), key=lambda row: row.id))
-            for where, table in self.tables.items()
-        }
+        added_rules = [rule for extension in extensions for rule in extension.rules]
+        tables = {}
+        for table_situation, table in self.tables.items():
+            added_here = [rule for rule in added_rules if _situation_of(rule) is table_situation]
+            tables[table_situation] = tuple(sorted((*table, *added_here), key=lambda rule: rule.id))
         observers = (observer for extension in extensions for observer in extension.observers)
         guards = (guard for extension in extensions for guard in extension.guards)
         return Rulebook((*guards, *self.guards), tables, (*self.observers, *observers))
 
     def rows_for(self, view: View) -> Table:
         """Returns the rules to try for this view, in order. The last one always holds."""
-        where: Situation = situation(view)
-        return self._rows[where, view.running is not None]
+        job_runs = view.running is not None
+        return self._rows[situation(view), job_runs]
 
     @cached_property
     def _rows(self) -> dict[tuple[Situation, bool], Table]:
         """Returns the rules to try, by situation and by whether a job runs.
 
-        A job that owns nothing adds the rules about jobs, except the last, so that the situation's rules still apply.
+        A job that owns nothing leaves the member in its situation. The rules about jobs are then tried before that
+        situation's table, except the last one, which always holds.
         """
         job_rules = self.tables[Situation.JOB][:-1]
-        return {
-            (where, job_runs): (
-                *(guard.within(where) for guard in self.guards),
-                *(job_rules if job_runs and where is not Situation.JOB else ()),
-                *table,
-            )
-            for where, table in self.tables.items()
-            for job_runs in (False, True)
-        }
+        rows: dict[tuple[Situation, bool], Table] = {}
+        for table_situation, table in self.tables.items():
+            guards = tuple(guard.within(table_situation) for guard in self.guards)
+            rules_for_running_job = () if table_situation is Situation.JOB else job_rules
+            rows[table_situation, False] = (*guards, *table)
+            rows[table_situation, True] = (*guards, *rules_for_running_job, *table)
+        return rows
 
     @cached_property
     def by_id(self) -> Mapping[str, Rule]:
+        """Returns all rules by their ids, including those that `decide` puts in the place of another."""
         rows = (
             *self.guards,
             INTERRUPTION,
@@ -111,4 +116,4 @@ _IN_ORDER = (
     LAME, DOWN, UNRECORDED, RACE, LEAD, STANDBY_LEAD, FOLLOW,
 )  # fmt: skip
 CORE = Rulebook(GUARDS, {_situation_of(rows[0]): rows for rows in _IN_ORDER}, OBSERVERS)
-"""Without any feature."""
+"""This is the rulebook without any feature."""

@@ -289,7 +289,7 @@ def test_a_renewal_pings_the_watchdog_and_the_leader_lock_ends_before_the_reset(
 
 def test_after_a_slow_renewal_the_next_one_begins_earlier_and_gets_longer():
     quick = LeaseStatus(Instant(100), 9, True, Instant(104.5), Instant(100), after_readings=True)
-    slow = replace(quick, took=0.45)
+    slow = replace(quick, round_trip=0.45)
     assert lease_renewal.renewal_interval(quick) - lease_renewal.renewal_interval(slow) == pytest.approx(4 * 0.45)
     assert lease_renewal.renewal_timeout(quick, 1.5) < 0.9 < lease_renewal.renewal_timeout(slow, 1.5) < 1.5, (
         "the fence needs a tick in each margin"

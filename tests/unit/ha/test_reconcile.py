@@ -34,5 +34,5 @@ def test_a_slot_that_the_leader_creates_is_in_status_before_a_loop_wait_has_pass
         settled = replace(view, memory=decide.decide(view, CORE).memory)
         return decide.decide(settled, CORE).wake_at - view.now
 
-    assert wait("") == pytest.approx(decide.SHOW_SLOT)
+    assert wait("") == pytest.approx(decide.CYCLE_AFTER_NEW_SLOT)
     assert wait("|slot b at 0/5000060 active") == 10
