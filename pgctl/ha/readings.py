@@ -1,6 +1,7 @@
 """This module decides which further readings a view needs, beyond the DCS and the server. It does no I/O.
 
-Each public function returns a question for the cycle to ask, or None if this view does not need the answer.
+Each public function returns a *question*, which is a request for a reading that the cycle then yields. It returns None if
+this view does not need the answer. The *electorate* are the other members that an election asks (`failover.candidates`).
 """
 
 from dataclasses import replace
@@ -38,8 +39,10 @@ STALLED_FOR = 15.0
 """Seconds without any WAL, after which a standby checks whether its next WAL still exists."""
 
 _FORMER_LEADER_GRACE = 0.1
-"""Without a synchronous standby, the former leader may have the only copy of a commit. If it is alive, its answer must count
-even if it comes after all others, by up to these seconds."""
+"""An election without synchronous replication waits this many seconds more for the former leader than for the others.
+
+That member may have the only copy of a commit, so its answer must count if it is alive.
+"""
 
 
 def peers(view: View) -> AskPeers | None:
@@ -95,7 +98,7 @@ def _election_question(view: ReadView) -> AskPeers:
     """Returns the question to the electorate. The former leader's answer is awaited only if it can matter."""
     former_leader = view.recall(Vacancy).former_leader
     former_leader_key = view.cluster.member(former_leader) if former_leader else None
-    # A former leader may be gone if it has no member key, or one that still says primary. Otherwise it may be recovering.
+    # A former leader may be gone if its member key is missing, or still says primary. Otherwise it may be recovering.
     may_recover = former_leader_key is not None and not membership.is_leading(former_leader_key)
     may_write = (
         vacancy.former_leader_may_write(view)
@@ -185,7 +188,8 @@ def missing_wal(view: View) -> FindMissingWal | None:
     lsn = view.server.lsn
     leader = remote_primary.upstream(view) if situation_now is Situation.STANDBY_LEAD else upstreams.leader_upstream(view)
     follows = situation_now in (Situation.FOLLOW, Situation.STANDBY_LEAD)
-    if not follows or divergence.has_diverged(view) is not False or view.host.tags.nostream:
+    may_have_diverged = follows and divergence.has_diverged(view) is not False  # None means unknown
+    if not follows or may_have_diverged or view.host.tags.nostream:
         return None
     if leader is not None and _recovers_as_standby(view):
         return FindMissingWal(leader, Lsn(0))

@@ -25,7 +25,7 @@ _DEFAULT_START_TIMEOUT = 300
 """A job may take this many seconds to start the server if `primary_start_timeout` is 0."""
 
 
-def start_timeout(view: View) -> float:
+def start_job_timeout(view: View) -> float:
     """Returns the seconds that a job may take to start the server."""
     return view.settings.primary_start_timeout or _DEFAULT_START_TIMEOUT
 
@@ -97,7 +97,7 @@ def start_primary(view: View) -> Plan:
     if was_read(view) and failover_requests.is_handing_over(view):
         close_request = failover_requests.close(view, f"{switchover.why_failed(view)}, so {view.me} stays the primary")
     preparation = (*reconcile.set_fence(view, armed=True), *next_step.rewrite_sync(view), *close_request)
-    job = StartPrimary(conf=upstreams.primary_conf(view), timeout=start_timeout(view))
+    job = StartPrimary(conf=upstreams.primary_conf(view), timeout=start_job_timeout(view))
     return Plan((*preparation, StartJob(job)), view.memory.put(Handover()))
 
 
@@ -114,7 +114,7 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     request = view.member_request
     requested_timeout = request.timeout if isinstance(request, RestartRequest) else None
     conf = upstreams.primary_conf(view) if primary else reset_guard.standby_conf(view)
-    timeout = requested_timeout or start_timeout(view)
+    timeout = requested_timeout or start_job_timeout(view)
     operator_set_timeout = bool(requested_timeout or (primary and view.settings.primary_stop_timeout))
     sync_standbys = view.cluster.sync.standbys if primary and not requested_timeout and was_read(view) else ()
     job = Restart(

@@ -24,7 +24,7 @@ from pgctl.model.wal import lsns
 ASK_AGAIN_AFTER = 0.03
 """Seconds until the members are asked again: enough for them to see the change in the DCS, and probe their server."""
 POLL_AFTERWARDS = 0.5
-"""Seconds until the next poll for who acquired the leader lock."""
+"""A leader that has handed over runs its next cycle after this many seconds, to see who has acquired the leader lock."""
 
 
 def step_aside(view: ReadView) -> Plan:
@@ -111,9 +111,8 @@ def _await_last_wal(view: ReadView) -> Plan:
     """Publishes where the WAL ends, which makes every member probe its server again."""
     final_status = member_key.final_status(view)
     handover = view.recall(Handover)
-    reason = (
-        f"{switchover.candidate_name(view)} has not reported yet that it has the WAL up to {lsns.show(final_status.optime)}"
-    )
+    candidate = switchover.candidate_name(view)
+    reason = f"{candidate} has not reported yet that it has the WAL up to {lsns.show(final_status.optime)}"
     memory = view.memory.put(Handover(handover.target or "", awaiting_wal_since=view.began(handover.awaiting_wal_since)))
     return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
 

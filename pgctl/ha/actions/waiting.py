@@ -13,9 +13,8 @@ from pgctl.primitives.units import show_duration
 SOON = 0.5
 """Seconds until the next cycle while the agent waits for something that sends no event."""
 
-
 WHILE_WRITES_WAIT = 0.1
-"""Seconds until the next cycle while clients cannot write until then, as when WAL is fetched from another standby."""
+"""Seconds until the next cycle if each delay adds to the write downtime, as when a candidate fetches WAL."""
 
 
 def wait_soon(view: View) -> Plan:
@@ -27,10 +26,9 @@ def wait_for_retry(view: View) -> Plan:
     """Waits until the job that has failed may be tried again."""
     retries = view.recall(Retries)
     time_left = max(0.05, retries.retry_at - view.now)
-    failure = Failure.parse(retries.last_failure).message  # the hint is among the member's problems
-    return replace(
-        reconcile.publish_only(view), wake_in=time_left, reason=f"{failure}; next try in {show_duration(time_left)}"
-    )
+    failure = Failure.parse(retries.last_failure).message  # without its hint, which the member key shows
+    reason = f"{failure}; next try in {show_duration(time_left)}"
+    return replace(reconcile.publish_only(view), wake_in=time_left, reason=reason)
 
 
 def wait_for_server(view: View) -> Plan:
