@@ -1,4 +1,7 @@
-"""Writes and reads an access file: a configuration for the command line with the section `access`. Pure."""
+"""Writes and reads an access file, with which the command line reaches a cluster from outside its hosts. Pure.
+
+It is a configuration file whose section `access` has the agents' URLs, the CA's certificate and a token.
+"""
 
 import json
 import re
@@ -9,11 +12,11 @@ from pgctl.config.sections import CtlSection
 from pgctl.model.stored import access_grants
 
 _URL = r"https?://(\[[\w:.%]+\]|[\w.-]+)(:\d+)?(/\S*)?"
-_DAMAGED = "Copy the whole file again, or get a new one on a member: `pgctl access new NAME`."
+_DAMAGED_FILE_HINT = "Copy the whole file again, or get a new one on a member: `pgctl access new NAME`."
 
 
 def write(scope: str, section: CtlSection, comment: str) -> str:
-    """Returns the file. Of the section it takes the agents, the token, and how the agents are verified."""
+    """Returns the text of an access file with the section's agents, its token and its way of verifying the agents."""
     lines = [f"# {line}" for line in comment.splitlines()]
     lines.append(f"scope: {json.dumps(scope, ensure_ascii=False)}")
     if section.insecure:
@@ -28,13 +31,13 @@ def write(scope: str, section: CtlSection, comment: str) -> str:
 
 
 def read(reader: Reader, section: CtlSection) -> CtlSection:
-    """Returns the section with the values of `access`, if there is one. Problems are added to the reader."""
+    """Returns `section` with the values of the document's section `access`, if any. Problems are added to the reader."""
     if "access" not in reader.document:
         return section
     token = reader.text("access.token").strip()
     if not access_grants.is_token(token):
-        reader.report("access.token", "is missing or incomplete", _DAMAGED)
+        reader.report("access.token", "is missing or incomplete", _DAMAGED_FILE_HINT)
     agents = reader.texts("access.agents")
     if not agents or not all(re.fullmatch(_URL, url) for url in agents):
-        reader.report("access.agents", "must be a list of URLs, such as https://192.0.2.1:8008", _DAMAGED)
+        reader.report("access.agents", "must be a list of URLs, such as https://192.0.2.1:8008", _DAMAGED_FILE_HINT)
     return section._replace(agents=agents, token=token, cacert_text=reader.text("access.ca"))

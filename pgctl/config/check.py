@@ -1,4 +1,4 @@
-"""Finds all problems of a configuration, each with its place. Only `machine` does I/O.
+"""Finds all problems of a configuration, each with its key path, such as `postgresql.listen`. Only `machine` does I/O.
 
 An error keeps the agent from working as configured. A warning is about a key without effect, usually a misspelt one.
 """
@@ -9,21 +9,21 @@ from typing import Any
 from pgctl.config import build, sample, table
 from pgctl.config.machine import ThisMachine
 from pgctl.config.reader import Problem, Reader
-from pgctl.config.sections import Configuration, Credentials, StoreSection
+from pgctl.config.sections import Configuration, Credentials, PostgresSection, StoreSection
 from pgctl.model.settings import postgresql_section, settings_document, settings_table
 from pgctl.model.stored import sync
 from pgctl.model.values import addresses
 from pgctl.primitives import spelling
 
-_MANY = 3
+_MAX_SECTIONS_IN_HINT = 3
 """The most sections that a hint names for a misplaced key."""
 _LOCAL_HOSTS = frozenset({"127.0.0.1", "0.0.0.0", "*", "::1", "localhost", ""})
-_NEEDED = (
+_REQUIRED_KEYS = (
     "restapi.connect_address",
     "postgresql.listen",
     "postgresql.connect_address",
 )
-_FILES = (
+_FILE_KEYS = (
     "restapi.certfile",
     "restapi.keyfile",
     "restapi.cafile",
@@ -32,52 +32,64 @@ _FILES = (
     "ctl.cacert",
     "postgresql.custom_conf",
 )
-_IN_CONNINFO = (
+_SSLPASSWORD_WARNING = (
     "is readable in primary_conninfo, for members of pg_monitor and in the server's log: use a key without a password"
 )
-"""PostgreSQL logs a setting that a reload changes, and a standby cannot read this password from a file."""
+"""The warning for a standby's `sslpassword`.
+
+A standby cannot read that password from a file, and PostgreSQL logs every setting that a reload changes.
+"""
+_SYNONYMS = (
+    ("cafile", "cacert", "sslrootcert"),
+    ("certfile", "cert", "sslcert"),
+    ("keyfile", "key", "sslkey"),
+)
+"""The names that different sections have for the same TLS file. A hint by spelling would suggest another file."""
+_FREE_FORM_KEYS = frozenset({"tags", "bootstrap", "raft", "postgresql"}) | {
+    key.key_path for key in table.TABLE if key.shape in ("mapping", "any", "options", "list")
+}
+"""The key paths below which any name is allowed, or whose keys are checked elsewhere."""
 
 
 def problems(
     document: Mapping[str, Any],
-    known: Sequence[Problem] = (),
+    load_problems: Sequence[Problem] = (),
     *,
     machine: ThisMachine | None = None,
     listen_ports: bool = True,
 ) -> tuple[Problem, ...]:
-    """Returns the `known` problems and those of `document`, errors before warnings.
+    """Returns the problems of `document` together with `load_problems`, errors before warnings.
 
     Without `machine` the host is not examined. With `listen_ports` False the ports may be in use, as by a running member.
     """
-    reader = Reader(document, list(known))
-    configuration = build.configuration(reader, source="", run_dir=lambda named, _: named, home="")
-    _needed(reader, configuration)
-    _store_addresses(reader, configuration.store)
-    _shapes(reader)
-    _unknown(reader, reader.document, "")
-    _out_of_place(reader)
+    reader = Reader(document, list(load_problems))
+    configuration = build.configuration(reader, source="", run_dir=lambda configured, _: configured, home="")
+    _check_required_keys(reader, configuration)
+    _check_dcs_addresses(reader, configuration.store)
+    _check_types(reader)
+    _check_unknown_keys(reader, reader.document, "")
+    _check_settings(reader)
     reader.problems.extend(access_problems(configuration))
     if machine is not None:
-        _on_machine(reader, configuration, machine, listen_ports)
+        _check_on_machine(reader, configuration, machine, listen_ports)
     all_problems = list(dict.fromkeys(reader.problems))
-    return (
-        *(problem for problem in all_problems if problem.error),
-        *(problem for problem in all_problems if not problem.error),
-    )
+    errors = [problem for problem in all_problems if problem.error]
+    warnings = [problem for problem in all_problems if not problem.error]
+    return (*errors, *warnings)
 
 
 def name_problem(name: str, data_dir: str, machine: ThisMachine) -> Problem | None:
-    """Checks that PostgreSQL can identify a standby by this name. It is an error only for a new member."""
-    why = sync.name_error(name)
-    if not why:
+    """Returns a problem if PostgreSQL cannot identify a standby by this name. It is an error only for a member without data."""
+    reason = sync.name_error(name)
+    if not reason:
         return None
     if not machine.entries(data_dir):
-        return Problem("name", why, "Choose a name of ASCII letters without a comma.")
-    return Problem("name", why, "To rename it, stop this agent, change `name`, and start it again.", error=False)
+        return Problem("name", reason, "Choose a name of ASCII letters without a comma.")
+    return Problem("name", reason, "To rename it, stop this agent, change `name`, and start it again.", error=False)
 
 
 def access_problems(configuration: Configuration, *, has_data: bool = False) -> Iterator[Problem]:
-    """Checks passwords and access control. A bad password is an error unless the member already `has_data`."""
+    """Yields the problems of passwords and access control. A bad password is only a warning if the member `has_data`."""
     rest = configuration.rest
     ctl = configuration.ctl
     postgres = configuration.postgres
@@ -88,10 +100,10 @@ def access_problems(configuration: Configuration, *, has_data: bool = False) -> 
         passwords |= {f"{key_path}.password": role.password, f"{key_path}.previous_password": role.previous_password}
         passwords[f"{key_path}.sslpassword"] = role.options.get("sslpassword", "")
     for key_path, password in passwords.items():
-        if (why := password_problem(password)) is not None:
-            yield Problem(key_path, why, error=not has_data)
+        if (reason := password_problem(password)) is not None:
+            yield Problem(key_path, reason, error=not has_data)
     if postgres.replication.options.get("sslpassword"):
-        yield Problem("postgresql.authentication.replication.sslpassword", _IN_CONNINFO, error=False)
+        yield Problem("postgresql.authentication.replication.sslpassword", _SSLPASSWORD_WARNING, error=False)
     if rest.certfile and not ctl.members_verify:
         yield Problem("ctl.cacert", "is missing: members do not verify each other's certificates", error=False)
     if rest.warning is not None:
@@ -99,7 +111,7 @@ def access_problems(configuration: Configuration, *, has_data: bool = False) -> 
 
 
 def password_problem(password: str) -> str | None:
-    """Describes what is wrong with a password, without showing it; None if nothing is."""
+    """Returns what is wrong with a password, without showing the password, or None if nothing is."""
     if password == sample.PLACEHOLDER:
         return f"is still {sample.PLACEHOLDER}: choose a password"
     if password != password.rstrip("\r\n"):
@@ -107,131 +119,154 @@ def password_problem(password: str) -> str | None:
     return None if password.isprintable() else "has a character that cannot be printed"
 
 
-def _needed(reader: Reader, configuration: Configuration) -> None:
-    """Checks the keys that other members and tools need. Local addresses are allowed only with the embedded DCS."""
-    for key_path in _NEEDED:
+def _check_required_keys(reader: Reader, configuration: Configuration) -> None:
+    """Checks the keys that other members and tools need. A local connect address is allowed only with SQLite as the DCS."""
+    for key_path in _REQUIRED_KEYS:
         reader.required_text(key_path)
     for role in ("replication", "superuser"):
         if not getattr(configuration.postgres, role).username:
             reader.report(f"postgresql.authentication.{role}.username", "is missing")
-    connect = (configuration.rest.connect_address, configuration.postgres.connect_address)
-    for key_path, address in zip(("restapi.connect_address", "postgresql.connect_address"), connect, strict=True):
-        pair = addresses.split(address, 0) if reader.text(key_path) else None
-        if pair and pair[0] in _LOCAL_HOSTS and configuration.store.kind != "sqlite":
-            reader.report(key_path, f'must not be "{pair[0]}"', "Name an address where other members reach this host.")
+    connect_addresses = {
+        "restapi.connect_address": configuration.rest.connect_address,
+        "postgresql.connect_address": configuration.postgres.connect_address,
+    }
+    for key_path, address in connect_addresses.items():
+        host_and_port = addresses.split(address, 0) if reader.text(key_path) else None
+        if host_and_port and host_and_port[0] in _LOCAL_HOSTS and configuration.store.kind != "sqlite":
+            reader.report(
+                key_path, f'must not be "{host_and_port[0]}"', "Name an address where other members reach this host."
+            )
 
 
-def _store_addresses(reader: Reader, store: StoreSection) -> None:
+def _check_dcs_addresses(reader: Reader, store: StoreSection) -> None:
     for key in ("host", "hosts", "url", "proxy"):
         value = store.options.get(key)
-        written = value if isinstance(value, list) else str(value or "").split(",")
-        for address in written:
-            key_path = str(address).rpartition("://")[2].partition("/")[0].rpartition("@")[2]
-            if key_path and addresses.split(key_path, 1) is None:
-                reader.report(f"{store.kind}.{key}", f'must be host:port, not "{key_path}"')
-            elif key_path.strip() == sample.STORE_ADDRESS:
-                reader.report(f"{store.kind}.{key}", f"is still the sample's {key_path}", "Name the address of your DCS.")
+        urls = value if isinstance(value, list) else str(value or "").split(",")
+        for url in urls:
+            host_and_port = str(url).rpartition("://")[2].partition("/")[0].rpartition("@")[2]
+            if host_and_port and addresses.split(host_and_port, 1) is None:
+                reader.report(f"{store.kind}.{key}", f'must be host:port, not "{host_and_port}"')
+            elif host_and_port.strip() == sample.STORE_ADDRESS:
+                reader.report(
+                    f"{store.kind}.{key}", f"is still the sample's {host_and_port}", "Name the address of your DCS."
+                )
 
 
-def _shapes(reader: Reader) -> None:
+def _check_types(reader: Reader) -> None:
     """Reads every key to find values of a wrong type. `postgresql_section` checks the keys of `postgresql`."""
     for key in table.TABLE:
         if key.key_path.rpartition(".")[0] != "postgresql":
             reader.by_shape(key.key_path, key.shape)
 
 
-_SYNONYMS = (
-    ("cafile", "cacert", "sslrootcert"),
-    ("certfile", "cert", "sslcert"),
-    ("keyfile", "key", "sslkey"),
-)
-"""Sections name the same TLS file differently, and the nearest spelling would be another file."""
-
-
-def _unknown(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
-    """Warns of unknown keys at any depth, except below keys whose content is free."""
-    known = {key.key_path[len(prefix) :].split(".")[0] for key in table.TABLE if key.key_path.startswith(prefix)}
-    dynamic = set(settings_table.BY_NAME) | {name for row in settings_table.TABLE for name in row.older}
+def _check_unknown_keys(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
+    """Warns of unknown keys in a section and below it. `prefix` is the section's key path with a dot, or empty at the top."""
+    known_keys = {key.key_path[len(prefix) :].split(".")[0] for key in table.TABLE if key.key_path.startswith(prefix)}
+    dynamic_settings = _dynamic_setting_names()
     for key, value in section.items():
         key_path = f"{prefix}{key}"
-        if key not in known and not (prefix == "" and (key in dynamic or key == "raft")):
-            synonym = next((name for names in _SYNONYMS if key in names for name in names if name in known), None)
-            home = None if synonym else _home(str(key), prefix)
-            hint = f": it belongs to {home}" if home is not None else spelling.hint_in_brackets(synonym or str(key), known)
-            reader.report(key_path, f"is no known key{hint}", error=False)
-        elif isinstance(value, Mapping) and key_path not in _FREE:
-            _unknown(reader, value, f"{key_path}.")
+        is_checked_by_build = prefix == "" and (key in dynamic_settings or key == "raft")
+        if key not in known_keys and not is_checked_by_build:
+            reader.report(key_path, f"is no known key{_unknown_key_hint(str(key), prefix, known_keys)}", error=False)
+        elif isinstance(value, Mapping) and key_path not in _FREE_FORM_KEYS:
+            _check_unknown_keys(reader, value, f"{key_path}.")
 
 
-def _home(key: str, prefix: str) -> str | None:
-    """The section that a misplaced key belongs to; None if it is not known."""
-    places = [each.key_path.rpartition(".")[0] for each in table.TABLE if each.key_path.endswith(f".{key}")]
-    homes = [
-        key_path for key_path in places if key_path.startswith(prefix) and key_path.split(".")[0] not in table.DCS_SECTIONS
-    ]
-    return homes[0] if homes and prefix else " or ".join(homes[:_MANY]) or None
+def _dynamic_setting_names() -> set[str]:
+    """Returns the names of the cluster-wide settings, including their older names."""
+    return {name for row in settings_table.TABLE for name in (row.name, *row.older)}
 
 
-def _out_of_place(reader: Reader) -> None:
-    dynamic = {name for row in settings_table.TABLE for name in (row.name, *row.older)}
+def _unknown_key_hint(key: str, prefix: str, known_keys: set[str]) -> str:
+    """Suggests a synonym of the key, or else the section that it belongs to, or else the nearest spelling."""
+    synonyms = [name for names in _SYNONYMS if key in names for name in names if name in known_keys]
+    if synonyms:
+        return spelling.hint_in_brackets(synonyms[0], known_keys)
+    if proper_section := _proper_section(key, prefix):
+        return f": it belongs to {proper_section}"
+    return spelling.hint_in_brackets(key, known_keys)
+
+
+def _proper_section(key: str, prefix: str) -> str | None:
+    """Returns the section below `prefix` that has this key, if any. For a key at the top it may be several: `a or b`."""
+    parents = [known.key_path.rpartition(".")[0] for known in table.TABLE if known.key_path.endswith(f".{key}")]
+    sections = [name for name in parents if name.startswith(prefix) and name.split(".")[0] not in table.DCS_SECTIONS]
+    if not sections:
+        return None
+    return sections[0] if prefix else " or ".join(sections[:_MAX_SECTIONS_IN_HINT])
+
+
+def _check_settings(reader: Reader) -> None:
+    """Checks the section `postgresql` and the settings in `bootstrap.dcs`, and warns of settings directly in `bootstrap`."""
+    dynamic_settings = _dynamic_setting_names()
     for name in reader.section("bootstrap"):
-        if name in dynamic:
+        if name in dynamic_settings:
             reader.report(f"bootstrap.{name}", "has no effect here: it belongs to bootstrap.dcs", error=False)
     section = reader.section("postgresql")
-    for name, why in postgresql_section.errors(section, local=True, settings=dynamic):
-        reader.report(f"postgresql.{name}", why, error=postgresql_section.has_wrong_shape(name, section[name]))
+    for name, reason in postgresql_section.errors(section, local=True, settings=dynamic_settings):
+        reader.report(f"postgresql.{name}", reason, error=postgresql_section.has_wrong_shape(name, section[name]))
     for sentence in settings_document.errors(settings_document.plain_numbers(reader.section("bootstrap.dcs"))):
         reader.report("bootstrap.dcs", sentence, error=False)
 
 
-def _on_machine(reader: Reader, configuration: Configuration, machine: ThisMachine, listen_ports: bool) -> None:
-    rest = configuration.rest
+def _check_on_machine(reader: Reader, configuration: Configuration, machine: ThisMachine, listen_ports: bool) -> None:
+    """Checks the configuration against this host's ports, sockets, files, directories and binaries."""
     postgres = configuration.postgres
     if listen_ports:
-        listened = [("restapi.listen", rest.listen_host, rest.listen_port)]
-        listened += [("postgresql.listen", host, postgres.port) for host in postgres.listen_hosts]
-        for key_path, host, port in listened:
-            if not machine.is_port_free("" if host == "*" else host, port):
-                reader.report(key_path, f"cannot be used: port {port} is in use, or this host does not have the address")
+        _check_ports_are_free(reader, configuration, machine)
     for directory in _socket_directories(reader, machine):
         if other := machine.other_server(directory, postgres.port, postgres.data_dir):
             reader.report("postgresql.listen", f"has the port {postgres.port} of another server's socket: that of {other}")
-    for key_path in _FILES:
+    for key_path in _FILE_KEYS:
         if (path := reader.text(key_path)) and not machine.is_readable(path):
             reader.report(key_path, f"cannot be read: {path}")
     if (path := reader.text("log.dir")) and machine.entries(path) is None:
         reader.report("log.dir", f"must be an existing directory, not {path}")
     if (problem := name_problem(configuration.agent.name, postgres.data_dir, machine)) is not None:
         reader.problems.append(problem)
-    _data_directory(reader, postgres.data_dir, machine)
+    _check_data_directory(reader, postgres.data_dir, machine)
+    _check_binaries(reader, postgres, machine)
+
+
+def _check_ports_are_free(reader: Reader, configuration: Configuration, machine: ThisMachine) -> None:
+    rest = configuration.rest
+    postgres = configuration.postgres
+    listeners = [("restapi.listen", rest.listen_host, rest.listen_port)]
+    listeners += [("postgresql.listen", host, postgres.port) for host in postgres.listen_hosts]
+    for key_path, host, port in listeners:
+        if not machine.is_port_free("" if host == "*" else host, port):
+            reader.report(key_path, f"cannot be used: port {port} is in use, or this host does not have the address")
+
+
+def _check_binaries(reader: Reader, postgres: PostgresSection, machine: ThisMachine) -> None:
+    """Checks that PostgreSQL's binaries exist. pg_rewind is required only if `bin_name` names it."""
     for name in table.BINARIES:
-        called = postgres.bin_names.get(name, name)
-        wanted = name != "pg_rewind" or name in postgres.bin_names
-        if wanted and machine.find_binary(called, postgres.bin_dir) is None:
-            where = postgres.bin_dir or "the search path"
-            reader.report("postgresql.bin_dir", f"has no binary {called} in {where}")
+        file_name = postgres.bin_names.get(name, name)
+        is_required = name != "pg_rewind" or name in postgres.bin_names
+        if is_required and machine.find_binary(file_name, postgres.bin_dir) is None:
+            location = postgres.bin_dir or "the search path"
+            reader.report("postgresql.bin_dir", f"has no binary {file_name} in {location}")
 
 
 def _socket_directories(reader: Reader, machine: ThisMachine) -> list[str]:
-    """The configured directories, else the one of distributions, else PostgreSQL's default."""
-    places = ("postgresql.parameters", "bootstrap.dcs.postgresql.parameters")
-    written = next(filter(None, (reader.text(f"{key_path}.unix_socket_directories") for key_path in places)), "")
-    usual = "/tmp" if machine.entries("/var/run/postgresql") is None else "/var/run/postgresql"
-    return [each.strip() for each in (written or usual).split(",")]
+    """Returns the directories of the server's Unix sockets: as configured, else the distribution's, else PostgreSQL's
+    default.
+    """
+    sections = ("postgresql.parameters", "bootstrap.dcs.postgresql.parameters")
+    configured = next(filter(None, (reader.text(f"{section}.unix_socket_directories") for section in sections)), "")
+    default = "/tmp" if machine.entries("/var/run/postgresql") is None else "/var/run/postgresql"
+    return [directory.strip() for directory in (configured or default).split(",")]
 
 
-def _data_directory(reader: Reader, path: str, machine: ThisMachine) -> None:
+def _check_data_directory(reader: Reader, path: str, machine: ThisMachine) -> None:
     """Checks that the data directory is absent, empty, or PostgreSQL's."""
     entries = machine.entries(path) if path else None
-    if entries and not ({"PG_VERSION"} <= entries and entries & {"pg_wal", "pg_xlog"}):
+    if not entries:
+        return
+    has_wal_directory = "pg_wal" in entries or "pg_xlog" in entries
+    if "PG_VERSION" not in entries or not has_wal_directory:
         reader.report(
             "postgresql.data_dir",
             f"is neither empty nor a data directory of PostgreSQL: {path}",
             "It must hold PG_VERSION and pg_wal, or nothing.",
         )
-
-
-_FREE = frozenset({"tags", "bootstrap", "raft", "postgresql"}) | {
-    key.key_path for key in table.TABLE if key.shape in ("mapping", "any", "options", "list")
-}
-"""Places whose keys may have any name, or are checked elsewhere."""

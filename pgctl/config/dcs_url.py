@@ -14,114 +14,131 @@ from pgctl.model.values import addresses
 from pgctl.primitives.errors import ConfigError
 
 PORTS = {"etcd3": 2379, "etcd": 2379, "consul": 8500, "zookeeper": 2181}
-_GUESSES = {2181: "zookeeper", 8500: "consul", 2379: "etcd3"}
-_PLACES = table.ADDRESS_OPTIONS | {"port", "use_proxies", "srv_suffix"}
-_FAMILY = {"etcd": ("etcd", "etcd3"), "etcd3": ("etcd3", "etcd")}
+_KIND_BY_PORT = {2181: "zookeeper", 8500: "consul", 2379: "etcd3"}
+_LOCATION_OPTIONS = table.ADDRESS_OPTIONS | {"port", "use_proxies", "srv_suffix"}
+"""The options that say where a DCS is. The URL replaces them all."""
+_INHERITED_SECTIONS = {"etcd": ("etcd", "etcd3"), "etcd3": ("etcd3", "etcd")}
+"""The sections whose options a kind of DCS inherits, in order of preference."""
 
 
 def section(url: str, document: Mapping[str, object]) -> StoreSection:
-    """The DCS at `url`; TLS files and credentials come from the section of its kind in `document`.
+    """Returns the section for the DCS at `url`. Raises ConfigError.
 
-    Raises ConfigError. The namespace is the URL's, else the document's.
+    TLS files and credentials come from the document's section for that kind of DCS. The namespace is the URL's, or else the
+    document's.
     """
-    scheme, separator, rest = url.partition("://")
+    scheme, separator, after_scheme = url.partition("://")
     kind = scheme.lower() if separator else ""
     scope = str(document.get("scope") or "")
     namespace = str(document.get("namespace") or "service")
     if kind == "sqlite":
-        return StoreSection("sqlite", {"path": _sqlite_path(rest, url)}, namespace, scope)
+        return StoreSection("sqlite", {"path": _sqlite_path(after_scheme, url)}, namespace, scope)
     try:
-        parts = urlsplit(f"//{rest if separator else url}")
+        parts = urlsplit(f"//{after_scheme if separator else url}")
         user, password = parts.username, parts.password
     except ValueError as error:
-        raise _wrong(url) from error
+        raise _invalid_url_error(url) from error
     if kind == "kubernetes":
-        return StoreSection(kind, _kubernetes(parts.netloc, parts.query, document), namespace, scope)
-    hosts = _hosts(parts.netloc.rpartition("@")[2], url)
-    kind = kind or next((_GUESSES[port] for _, port in hosts if port in _GUESSES), "etcd3")
+        return StoreSection(kind, _kubernetes_options(parts.netloc, parts.query, document), namespace, scope)
+    hosts = _parse_hosts(parts.netloc.rpartition("@")[2], url)
+    kind = kind or next((_KIND_BY_PORT[port] for _, port in hosts if port in _KIND_BY_PORT), "etcd3")
     if kind not in PORTS:
         known = ", ".join((*PORTS, "sqlite", "kubernetes"))
         raise ConfigError(f'"{kind}" is not a kind of DCS', hint=f"Use one of {known}.")
-    options = _kept(kind, document) | _addresses(kind, [(host, port or PORTS[kind]) for host, port in hosts])
+    options = _inherited_options(kind, document) | _address_option(
+        kind, [(host, port or PORTS[kind]) for host, port in hosts]
+    )
     if user:
         options |= {"username": unquote(user), "password": unquote(password or "")}
     options |= {name: values[-1] for name, values in parse_qs(parts.query).items()}
     path = parts.path.strip("/")
     if kind == "zookeeper":
-        return StoreSection(kind, options, _in_zookeeper(path, namespace, document), scope)
+        return StoreSection(kind, options, _zookeeper_namespace(path, namespace, document), scope)
     return StoreSection(kind, options, path or namespace, scope)
 
 
-def _in_zookeeper(path: str, namespace: str, document: Mapping[str, object]) -> str:
-    """Returns the namespace as a full path.
+def _zookeeper_namespace(url_path: str, namespace: str, document: Mapping[str, object]) -> str:
+    """Returns the namespace in ZooKeeper as a full path, including any chroot.
 
-    If `path` is the chroot of the document's `hosts`, the namespace is appended. So a connect string copied from there finds
-    the same cluster.
+    If the URL's path is the chroot of the document's `zookeeper.hosts`, the namespace is appended. So a connect string that
+    was copied from there finds the same cluster.
     """
-    written = document.get("zookeeper")
-    chroot = addresses.split_connect_string(written.get("hosts"))[1].strip("/") if isinstance(written, Mapping) else ""
-    return f"{chroot}/{namespace}".strip("/") if path in ("", chroot) and chroot else path or namespace
+    options = document.get("zookeeper")
+    chroot = ""
+    if isinstance(options, Mapping):
+        _, chroot = addresses.split_connect_string(options.get("hosts"))
+        chroot = chroot.strip("/")
+    if chroot and url_path in ("", chroot):
+        return f"{chroot}/{namespace}".strip("/")
+    return url_path or namespace
 
 
-def _wrong(url: str) -> ConfigError:
-    shown = url.rpartition("@")[2].partition("?")[0]
-    return ConfigError(f'"{shown}" is not the address of a DCS', hint="Write it like etcd3://host:2379/namespace.")
+def _invalid_url_error(url: str) -> ConfigError:
+    without_secrets = url.rpartition("@")[2].partition("?")[0]
+    return ConfigError(f'"{without_secrets}" is not the address of a DCS', hint="Write it like etcd3://host:2379/namespace.")
 
 
-def _sqlite_path(rest: str, url: str) -> str:
-    path = unquote(rest.partition("?")[0])
+def _sqlite_path(after_scheme: str, url: str) -> str:
+    path = unquote(after_scheme.partition("?")[0])
     if not path.startswith("/") or path == "/":
         raise ConfigError(f'"{url}" names no file', hint="Write it like sqlite:///absolute/path.db.")
     return path
 
 
-def _hosts(netloc: str, url: str) -> list[tuple[str, int | None]]:
-    """(host, port or None) of a comma list; `:2379` alone means localhost."""
+def _parse_hosts(netloc: str, url: str) -> list[tuple[str, int | None]]:
+    """Returns the host and the port, if any, of each item in a list with commas. `:2379` alone means localhost."""
     hosts: list[tuple[str, int | None]] = []
     for item in netloc.split(","):
-        text = f"localhost{item}" if not item or item.startswith(":") and item.count(":") == 1 else item
-        pair = addresses.split(text, 1)
-        bare = addresses.split(text, 2)
-        if pair is None or bare is None:
-            raise _wrong(url)
-        hosts.append((pair[0], pair[1] if pair == bare else None))
+        is_port_only = item.startswith(":") and item.count(":") == 1
+        address = f"localhost{item}" if not item or is_port_only else item
+        # The address names its port if two different default ports give the same result.
+        parsed = addresses.split(address, 1)
+        with_other_default = addresses.split(address, 2)
+        if parsed is None or with_other_default is None:
+            raise _invalid_url_error(url)
+        host, port = parsed
+        hosts.append((host, port if parsed == with_other_default else None))
     return hosts
 
 
-def _kept(kind: str, document: Mapping[str, object]) -> dict[str, object]:
-    """The options of the document's section of this kind, without its addresses."""
-    for name in _FAMILY.get(kind, (kind,)):
+def _inherited_options(kind: str, document: Mapping[str, object]) -> dict[str, object]:
+    """Returns the options of the document's section for this kind of DCS, without its addresses."""
+    for name in _INHERITED_SECTIONS.get(kind, (kind,)):
         options = document.get(name)
         if isinstance(options, Mapping):
-            kept = {key: value for key, value in options.items() if key not in _PLACES}
-            return _from_urls(kind, options) | kept
+            other_options = {key: value for key, value in options.items() if key not in _LOCATION_OPTIONS}
+            return _options_in_urls(kind, options) | other_options
     return {}
 
 
-def _from_urls(kind: str, options: Mapping[str, object]) -> dict[str, object]:
-    """The options that the section's URLs imply: TLS, user and password."""
-    options_from_urls: dict[str, object] = {}
-    written = [options.get(name) for name in ("url", "proxy", "hosts", "host")]
-    for text in (str(place) for value in written for place in (value if isinstance(value, list) else [value])):
-        scheme, separator, rest = text.partition("://")
+def _options_in_urls(kind: str, options: Mapping[str, object]) -> dict[str, object]:
+    """Returns the options that the section's URLs imply: TLS, user name and password."""
+    urls: list[object] = []
+    for name in ("url", "proxy", "hosts", "host"):
+        value = options.get(name)
+        urls += value if isinstance(value, list) else [value]
+
+    implied_options: dict[str, object] = {}
+    for url in urls:
+        scheme, separator, after_scheme = str(url).partition("://")
         if separator and scheme == "https":
-            options_from_urls["scheme" if kind == "consul" else "protocol"] = "https"
-        user, at, _ = rest.partition("/")[0].rpartition("@")
-        if at and kind.startswith("etcd"):
-            name, _, password = user.partition(":")
-            options_from_urls |= {"username": unquote(name), "password": unquote(password)}
-    return options_from_urls
+            implied_options["scheme" if kind == "consul" else "protocol"] = "https"
+        login, at_sign, _ = after_scheme.partition("/")[0].rpartition("@")
+        if at_sign and kind.startswith("etcd"):
+            username, _, password = login.partition(":")
+            implied_options |= {"username": unquote(username), "password": unquote(password)}
+    return implied_options
 
 
-def _addresses(kind: str, hosts: list[tuple[str, int]]) -> dict[str, object]:
+def _address_option(kind: str, hosts: list[tuple[str, int]]) -> dict[str, object]:
     texts = [addresses.join(host, port) for host, port in hosts]
-    several = kind == "zookeeper" or kind.startswith("etcd") and len(texts) > 1
-    return {"hosts": texts} if several else {"host": texts[0]}
+    needs_list = kind == "zookeeper" or (kind.startswith("etcd") and len(texts) > 1)
+    return {"hosts": texts} if needs_list else {"host": texts[0]}
 
 
-def _kubernetes(netloc: str, query: str, document: Mapping[str, object]) -> dict[str, object]:
-    written = document.get("kubernetes")
-    options = dict(written) if isinstance(written, Mapping) else {}
+def _kubernetes_options(netloc: str, query: str, document: Mapping[str, object]) -> dict[str, object]:
+    configured = document.get("kubernetes")
+    options = dict(configured) if isinstance(configured, Mapping) else {}
     if netloc:
         options["namespace"] = netloc
     for name, values in parse_qs(query).items():

@@ -1,4 +1,7 @@
-"""What differs between the families of Linux systems. Red Hat's is taken with the packages of postgresql.org."""
+"""Recognizes this host's Linux distribution, and knows its data directory and how it installs packages.
+
+On Red Hat's family, PostgreSQL is taken from the repositories of postgresql.org (PGDG).
+"""
 
 import os
 import re
@@ -6,14 +9,16 @@ from enum import Enum
 from pathlib import Path
 from typing import NamedTuple
 
-_POSTGRESQL = "18"
+_ADVISED_VERSION = "18"
 """The version to advise where packages have no default one."""
-_REPOSITORY = "https://download.postgresql.org/pub/repos/yum/reporpms/EL-{}-{}/pgdg-redhat-repo-latest.noarch.rpm"
-_EPEL = "https://dl.fedoraproject.org/pub/epel/epel-release-latest-{}.noarch.rpm"
+_PGDG_REPOSITORY = "https://download.postgresql.org/pub/repos/yum/reporpms/EL-{}-{}/pgdg-redhat-repo-latest.noarch.rpm"
+_EPEL_REPOSITORY = "https://dl.fedoraproject.org/pub/epel/epel-release-latest-{}.noarch.rpm"
+_OS_RELEASE_LINE = r"""(?m)^(\w+)=["']?([^"'\n]*?)["']?[ \t]*$"""
+"""A name and its value, such as `ID="rocky"` or `ID=debian`."""
 
 
 class Family(Enum):
-    """The values are those of ID and ID_LIKE in os-release(5). The first one that a system names counts."""
+    """A family of distributions, by the values of ID and ID_LIKE in os-release(5). The first known one is used."""
 
     DEBIAN = "debian"
     RED_HAT = "rhel"
@@ -42,23 +47,27 @@ class System(NamedTuple):
         """Returns the command that installs the packages, or words to that effect if the system is unknown."""
         if self.family is Family.DEBIAN:
             return f"apt install {' '.join(packages)}"
-        names = " ".join(map(self._package, packages))
+        names = " ".join(map(self._rpm_names, packages))
         if self.family is Family.UNKNOWN:
             return f"(install {names} with this system's package manager)"
         if self.family is not Family.RED_HAT:
             return f"{'zypper' if self.family is Family.SUSE else 'dnf'} install {names}"
         release = self.version.partition(".")[0]
         # The system's own HAProxy is too old before 9.7, and it has no etcd.
-        extras = f"--enablerepo=pgdg-rhel{release}-extras " if {"etcd-server", "haproxy"} & set(packages) else ""
-        lacks_repository = not self.has_pgdg and not set(packages) <= {"keepalived", "iproute2"}
-        first = f"dnf install {_REPOSITORY.format(release, self.architecture)} && " if lacks_repository else ""
+        needs_extras = "etcd-server" in packages or "haproxy" in packages
+        extras_option = f"--enablerepo=pgdg-rhel{release}-extras " if needs_extras else ""
+        needs_pgdg = any(package not in ("keepalived", "iproute2") for package in packages)
+        add_repositories = ""
+        if needs_pgdg and not self.has_pgdg:
+            add_repositories += f"dnf install {_PGDG_REPOSITORY.format(release, self.architecture)} && "
         if "pgbackrest" in packages:  # it needs libssh2, which only EPEL has
-            first += f"dnf install {_EPEL.format(release)} && "
-        return f"{first}dnf {extras}install {names}"
+            add_repositories += f"dnf install {_EPEL_REPOSITORY.format(release)} && "
+        return f"{add_repositories}dnf {extras_option}install {names}"
 
-    def _package(self, package: str) -> str:
+    def _rpm_names(self, package: str) -> str:
+        """Translates the name of a Debian package to the names of its RPM packages."""
         if server := re.fullmatch(r"postgresql-?(\d*)", package):
-            major = server[1] or {Family.RED_HAT: _POSTGRESQL, Family.AMAZON: "17"}.get(self.family, "")
+            major = server[1] or {Family.RED_HAT: _ADVISED_VERSION, Family.AMAZON: "17"}.get(self.family, "")
             return f"postgresql{major}-server postgresql{major}-contrib"
         if package == "iproute2" and self.family is not Family.SUSE:
             return "iproute"
@@ -67,21 +76,23 @@ class System(NamedTuple):
 
 def read(etc: Path = Path("/etc")) -> System:
     """Returns the system of this host."""
-    fields = dict(re.findall(r"""(?m)^(\w+)=["']?([^"'\n]*?)["']?[ \t]*$""", _text(etc / "os-release")))
+    fields = dict(re.findall(_OS_RELEASE_LINE, _read_or_empty(etc / "os-release")))
     name = fields.get("ID", "linux")
     version = fields.get("VERSION_ID", "")
-    families = {family.value: family for family in Family} | {"ubuntu": Family.DEBIAN}
-    family = next(
-        (families[each] for each in (name, *fields.get("ID_LIKE", "").split()) if each in families), Family.UNKNOWN
-    )
-    # Some derivatives, such as Oracle Linux, name only Fedora as their relative.
-    if name not in ("fedora", "amzn") and (release := re.search(r"release ([\d.]+)", _text(etc / "redhat-release"))):
-        family = Family.RED_HAT
-        version = release[1]
-    return System(family, name, version, os.uname().machine, os.path.exists(etc / "yum.repos.d/pgdg-redhat-all.repo"))
+    family_by_id = {family.value: family for family in Family} | {"ubuntu": Family.DEBIAN}
+    ids = (name, *fields.get("ID_LIKE", "").split())
+    family = next((family_by_id[os_id] for os_id in ids if os_id in family_by_id), Family.UNKNOWN)
+    # Some derivatives of Red Hat, such as Oracle Linux, name only Fedora as their relative.
+    if name not in ("fedora", "amzn"):
+        release = re.search(r"release ([\d.]+)", _read_or_empty(etc / "redhat-release"))
+        if release:
+            family = Family.RED_HAT
+            version = release[1]
+    has_pgdg = os.path.exists(etc / "yum.repos.d/pgdg-redhat-all.repo")
+    return System(family, name, version, architecture=os.uname().machine, has_pgdg=has_pgdg)
 
 
-def _text(path: Path) -> str:
+def _read_or_empty(path: Path) -> str:
     try:
         return path.read_text("utf-8-sig", "replace")
     except OSError:

@@ -6,12 +6,20 @@ from typing import Any
 
 from pgctl.config import table
 
-_CREATED = frozenset({"postgresql.data_dir", "postgresql.config_dir", "postgresql.pgpass", "pgctl.run_dir", "log.dir"})
-"""What an agent creates if it is missing. A directory of that name beside the file may be another server's."""
+_CREATED_BY_AGENT = frozenset(
+    {"postgresql.data_dir", "postgresql.config_dir", "postgresql.pgpass", "pgctl.run_dir", "log.dir"}
+)
+"""The paths that an agent creates if they are missing.
+
+They are never looked up relative to the configuration file, where a directory of that name may be another server's.
+"""
 
 
 def resolve(section: Mapping[str, Any], directory: str, prefix: str = "") -> dict[str, Any]:
-    """Returns the document of a file in that directory, with its paths resolved. A path that exists as written stays."""
+    """Returns the section with its paths resolved. A path that exists as written stays.
+
+    `directory` holds the configuration file. `prefix` is the section's key path with a dot, or empty for the whole document.
+    """
     resolved = dict(section)
     for name, value in section.items():
         key_path = f"{prefix}{name}"
@@ -25,5 +33,7 @@ def resolve(section: Mapping[str, Any], directory: str, prefix: str = "") -> dic
 def _resolve_path(key_path: str, path: str, directory: str) -> str:
     if os.path.lexists(path) or "\0" in path:
         return path
-    beside = os.path.join(directory, path)
-    return os.path.abspath(beside) if key_path not in _CREATED and os.path.exists(beside) else os.path.expanduser(path)
+    in_directory = os.path.join(directory, path)
+    if key_path not in _CREATED_BY_AGENT and os.path.exists(in_directory):
+        return os.path.abspath(in_directory)
+    return os.path.expanduser(path)

@@ -1,10 +1,10 @@
-"""Where a host keeps what `pgctl setup` and `pgctl join` write. Pure."""
+"""Names the files that `pgctl setup` and `pgctl join` write on a host. Pure."""
 
 from typing import NamedTuple
 
 
 class Layout(NamedTuple):
-    """`directory` holds configuration, certificates and keys; `etcd_data` belongs to etcd."""
+    """The paths of those files. `directory` holds configuration, certificates and keys, and `etcd_data` is etcd's data."""
 
     directory: str = "/etc/pgctl"
     etcd_data: str = "/var/lib/pgctl/etcd"

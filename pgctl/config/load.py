@@ -1,7 +1,8 @@
 """Reads the configuration from files and the environment. No other module reads them.
 
-The environment overrides the file. For a directory, its .yml and .yaml files are read in the order of their names. Mappings
-merge, lists and scalars replace, and null deletes. Without a file only the environment counts.
+The result is a *document*, the parsed YAML as a nested mapping, from which `build` makes typed sections. The environment
+overrides the file. For a directory, its .yml and .yaml files are read in the order of their names. Mappings merge, lists and
+scalars replace, and null deletes. Without a file only the environment is used.
 """
 
 import os
@@ -23,20 +24,32 @@ CTL_DEFAULTS = (
     "/etc/pgctl/pgctl.yaml",
     "/etc/patroni/patroni.yml",
 )
-"""The command line's configuration files; the first that exists counts, unless one is named. See also `_defaults`."""
+"""The command line's default configuration files. The first readable one is used. See also `_default_files`."""
 CTL_VARIABLES = ("PGCTL_CONFIG_FILE", "PATRONICTL_CONFIG_FILE")
 DCS_VARIABLES = ("PGCTL_DCS_URL", "DCS_URL")
 
-_PLATFORM = {
+_KUBERNETES_VARIABLES = {
     "KUBERNETES_SERVICE_HOST": "service_host",
     "KUBERNETES_SERVICE_PORT": "service_port",
     "KUBECONFIG": "kubeconfig",
 }
-"""Variable → option of the section `kubernetes`."""
+"""The variables that locate the Kubernetes API server, each with its option in the section `kubernetes`."""
 _ACCOUNTS = {"restapi": ("authentication", "operator", "reader"), "ctl": ("authentication",)}
-"""Section → its accounts. They survive a repetition of the section, which would otherwise leave the REST API open."""
-_QUOTE = "Quote it. If a server has the converted password by now, quote that one, or change it on the server too."
-_FOR_PEOPLE = ("EDITOR", "VISUAL", "PAGER", "HOME", "SHELL", "TERM", "COLUMNS", "LINES", "NO_COLOR", "TZ", "LOGLEVEL")
+"""The keys of the accounts in each section. They survive a repetition of the section, which would open the REST API."""
+_QUOTE_HINT = "Quote it. If a server has the converted password by now, quote that one, or change it on the server too."
+_PREFERENCE_VARIABLES = (
+    "EDITOR",
+    "VISUAL",
+    "PAGER",
+    "HOME",
+    "SHELL",
+    "TERM",
+    "COLUMNS",
+    "LINES",
+    "NO_COLOR",
+    "TZ",
+    "LOGLEVEL",
+)
 
 
 def load_ctl(
@@ -51,32 +64,33 @@ def load_ctl(
     A URL replaces the DCS's address, and keeps the TLS files and credentials of that kind of DCS. Raises ConfigError.
     """
     environment = dict(os.environ) if environment is None else environment
-    text, source, _ = ctl_document(path, environment)
-    if "access" in text and not dcs_url_text and path not in (None, "", _default_path()):
-        _refuse_dcs_of_variables(source, environment)
+    document, source, _ = ctl_document(path, environment)
+    names_access_file = "access" in document and not dcs_url_text and path not in (None, "", _default_path())
+    if names_access_file:
+        _refuse_dcs_in_variables(source, environment)
     url = dcs_url_text or next((environment[name] for name in DCS_VARIABLES if environment.get(name)), None)
     if url:
-        store = dcs_url.section(url, text)
-        text = {key: value for key, value in text.items() if key not in table.DCS_SECTIONS}
-        text |= {store.kind: dict(store.options), "namespace": store.namespace}
-    text = with_platform_settings(text, environment, agent=False)
+        store = dcs_url.section(url, document)
+        document = {key: value for key, value in document.items() if key not in table.DCS_SECTIONS}
+        document |= {store.kind: dict(store.options), "namespace": store.namespace}
+    document = with_platform_settings(document, environment, agent=False)
     if insecure:
-        text = merge.merge_patch(text, {"ctl": {"insecure": True}})[0]
-    act_for_files(text, agent=False)
-    reader = Reader(text)
+        document = merge.merge_patch(document, {"ctl": {"insecure": True}})[0]
+    act_for_files(document, agent=False)
+    reader = Reader(document)
     configuration = build.ctl_configuration(reader, source=source)
     raise_errors(reader.problems, source)
     return configuration
 
 
 def load_agent_file(path: str, *, insecure: bool = False) -> CtlConfiguration:
-    """Reads the file of this host's agent for a command. Like the agent, it ignores a variable with the URL of a DCS."""
+    """Loads the file of this host's agent for a command. Like the agent, it ignores a variable with the URL of a DCS."""
     environment = {name: value for name, value in os.environ.items() if name not in DCS_VARIABLES}
     return load_ctl(path, insecure=insecure, environment=environment)
 
 
-def _refuse_dcs_of_variables(access_file: str, environment: Mapping[str, str]) -> None:
-    """Raises ConfigError if a variable names a DCS, which would be read in place of the named file's agents."""
+def _refuse_dcs_in_variables(access_file: str, environment: Mapping[str, str]) -> None:
+    """Raises ConfigError if a variable names a DCS, which would be read instead of the access file's agents."""
     for name, value in environment.items():
         sections = variables.document({name: value})[0] if variables.is_recognised(name) else {}
         if value and (name in DCS_VARIABLES or any(kind in sections for kind in table.DCS_SECTIONS)):
@@ -89,7 +103,7 @@ def _refuse_dcs_of_variables(access_file: str, environment: Mapping[str, str]) -
 def ctl_document(
     path: str | None, environment: Mapping[str, str] | None = None
 ) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
-    """As `document`, for the command line: reads `path`, or else the first default file that exists."""
+    """Returns what `document` does, for the file that `ctl_path` chooses. The variables of that file's unit apply too."""
     environment = dict(os.environ) if environment is None else environment
     path = ctl_path(path, environment)
     _require_file(path)  # a variable in its place could be another cluster's configuration
@@ -97,21 +111,24 @@ def ctl_document(
 
 
 def ctl_path(path: str | None, environment: Mapping[str, str] = os.environ) -> str | None:
-    """The command line's configuration file: `path`, else that of a variable, else the first default that exists."""
-    named = path or next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
-    return os.path.expanduser(named) if named else _default_path()
+    """Returns the command line's configuration file: `path`, else that of a variable, else the first readable default."""
+    named_path = path or next((environment[name] for name in CTL_VARIABLES if environment.get(name)), None)
+    return os.path.expanduser(named_path) if named_path else _default_path()
 
 
-def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
-    """Has root become the user who controls the files that an agent, or else the command line, uses. Raises ConfigError.
+def act_for_files(document: Mapping[str, Any], *, agent: bool) -> None:
+    """If root runs this process, becomes the user who controls the files that the document names. Raises ConfigError.
 
-    The owner of the data directory comes first: the agent runs as that user, and uses all of them, whoever owns them.
+    `agent` includes the files that only an agent uses. The owner of the data directory is tried first, because the agent
+    runs as that user, and uses all of these files, whoever owns them.
     """
     if not privileges.is_root():
         return
-    sections = (*table.DCS_SECTIONS, "ctl", "restapi", *(("postgresql", "log", "pgctl") if agent else ()))
-    paths = [privileges.nearest_existing(path) for name in sections for path in table.named_files(text.get(name))]
-    data_dir = Reader(text).text("postgresql.data_dir")
+    sections = [*table.DCS_SECTIONS, "ctl", "restapi"]
+    if agent:
+        sections += ["postgresql", "log", "pgctl"]
+    paths = [privileges.nearest_existing(path) for name in sections for path in table.named_files(document.get(name))]
+    data_dir = Reader(document).text("postgresql.data_dir")
     if data_dir and any(map(privileges.controllers, paths)):
         with suppress(ConfigError):
             privileges.act_for(privileges.nearest_existing(data_dir))
@@ -119,18 +136,18 @@ def act_for_files(text: Mapping[str, Any], *, agent: bool) -> None:
 
 
 def document(path: str | None, environment: Mapping[str, str]) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
-    """Returns the merged document, which may be empty, its source, and the problems of the files and variables themselves.
+    """Returns the merged document, its source, and the problems of the files and variables themselves.
 
-    Raises ConfigError.
+    The document may be empty. Raises ConfigError.
     """
     problems: list[Problem] = []
     if path is None or not os.path.exists(path):  # an agent's unit or image may name a file that the variable replaces
         name = next((name for name in variables.WHOLE_DOCUMENT if environment.get(name)), None)
         if name is not None:
-            return _mapping(environment[name], name, problems), name, tuple(problems)
+            return _parse_document(environment[name], name, problems), name, tuple(problems)
     _require_file(path)
-    patch, unusable = variables.document(environment)
-    merged = table.merge_documents(_from_path(path, problems) if path else {}, patch)
+    from_variables, unusable = variables.document(environment)
+    merged = table.merge_documents(_read_file_or_directory(path, problems) if path else {}, from_variables)
     problems += [Problem("environment", sentence) for sentence in unusable]
     return merged, path or "environment", tuple(problems)
 
@@ -143,17 +160,17 @@ def _require_file(path: str | None) -> None:
         )
 
 
-def with_platform_settings(text: dict[str, Any], environment: Mapping[str, str], *, agent: bool) -> dict[str, Any]:
-    """Adds the location of the Kubernetes API server, from a pod's variables or from KUBECONFIG.
+def with_platform_settings(document: dict[str, Any], environment: Mapping[str, str], *, agent: bool) -> dict[str, Any]:
+    """Returns the document with the location of the Kubernetes API server, from a pod's variables or from KUBECONFIG.
 
-    Only agents keep `bypass_api_service`: a command asks the API service, once.
+    Only an agent keeps `bypass_api_service`. A command is short-lived, so it simply asks the API service.
     """
-    section = text.get("kubernetes")
+    section = document.get("kubernetes")
     if not isinstance(section, Mapping):
-        return text
-    platform = {key: environment[name] for name, key in _PLATFORM.items() if environment.get(name)}
+        return document
+    platform = {key: environment[name] for name, key in _KUBERNETES_VARIABLES.items() if environment.get(name)}
     options = {key: value for key, value in section.items() if agent or key != "bypass_api_service"}
-    return {**text, "kubernetes": {**platform, **options}}
+    return {**document, "kubernetes": {**platform, **options}}
 
 
 def take_environment() -> Mapping[str, str]:
@@ -165,62 +182,66 @@ def take_environment() -> Mapping[str, str]:
     return inherited
 
 
-def child_environment(**more: str) -> Mapping[str, str]:
-    """The environment for a program that replaces this one: without pgctl's variables, and with `more`."""
+def child_environment(**extra_variables: str) -> Mapping[str, str]:
+    """Returns the environment for a program that replaces this one: without pgctl's variables, and with `extra_variables`."""
     take_environment()
-    return {**os.environ, **more}
+    return {**os.environ, **extra_variables}
 
 
 def environment() -> Mapping[str, str]:
-    """The variables that the command line may read: libpq's, those of the clouds, and the user's preferences."""
+    """Returns the variables that the command line may read: libpq's, those of the clouds, and the user's preferences."""
     return {
         name: value
         for name, value in os.environ.items()
-        if name in _FOR_PEOPLE or name.startswith(("PG", "LC_", "LANG", "XDG_", "AWS_", "AZURE_", "GOOGLE_"))
+        if name in _PREFERENCE_VARIABLES or name.startswith(("PG", "LC_", "LANG", "XDG_", "AWS_", "AZURE_", "GOOGLE_"))
     }
 
 
 def unreadable_defaults() -> list[str]:
-    """The command line's configuration files that exist and that this user may not read."""
-    return [path for path in _defaults() if os.path.exists(path) and not os.access(path, os.R_OK)]
+    """Returns the command line's default configuration files that exist and that this user may not read."""
+    return [path for path in _default_files() if os.path.exists(path) and not os.access(path, os.R_OK)]
 
 
 def _default_path() -> str | None:
-    return next((path for path in _defaults() if os.access(path, os.R_OK)), None)
+    return next((path for path in _default_files() if os.access(path, os.R_OK)), None)
 
 
-def _defaults() -> list[str]:
+def _default_files() -> list[str]:
     """Returns CTL_DEFAULTS, and the file of this host's unit of Patroni if there is only one.
 
     That file precedes the host's other files if the unit runs the agent. Otherwise it comes last.
     """
-    of_user = [os.path.expanduser(path) for path in CTL_DEFAULTS if path.startswith("~")]
-    of_host = [path for path in CTL_DEFAULTS if not path.startswith("~")]
+    user_files = [os.path.expanduser(path) for path in CTL_DEFAULTS if path.startswith("~")]
+    host_files = [path for path in CTL_DEFAULTS if not path.startswith("~")]
     if len(patroni_units()) != 1:
-        return [*of_user, *of_host]
-    ((path, (unit, _)),) = patroni_units().items()
-    return [*of_user, path, *of_host] if unit.runs_agent else [*of_user, *of_host, path]
+        return [*user_files, *host_files]
+    (path,) = patroni_units()
+    unit, _ = patroni_units()[path]
+    return [*user_files, path, *host_files] if unit.runs_agent else [*user_files, *host_files, path]
 
 
 @cache
 def patroni_units() -> Mapping[str, tuple[units.Unit, Mapping[str, str]]]:
-    """Returns this host's units of Patroni and their variables, by their configuration files.
+    """Returns this host's systemd units of Patroni, each with its variables, by their configuration files.
 
-    They are read once, because root may become a user who cannot read them.
+    They are read once, because root may later become a user who cannot read them.
     """
     return {path: (unit, units.variables(unit)) for path, unit in units.patroni_units_by_file().items()}
 
 
 def _unit_variables(path: str | None) -> Mapping[str, str]:
-    """Returns the variables with which a unit completes this file, such as a password."""
-    return patroni_units()[path][1] if path and path in patroni_units() else {}
+    """Returns the variables that the systemd unit of this configuration file sets, such as a password."""
+    if not path or path not in patroni_units():
+        return {}
+    _, unit_variables = patroni_units()[path]
+    return unit_variables
 
 
-def _from_path(path: str, problems: list[Problem]) -> dict[str, Any]:
+def _read_file_or_directory(path: str, problems: list[Problem]) -> dict[str, Any]:
     """Reads a file, or merges a directory's .yml and .yaml files; later names win."""
     privileges.act_for(path)
     if not os.path.isdir(path):
-        return _from_file(path, problems)
+        return _read_file(path, problems)
     try:
         names = sorted(name for name in os.listdir(path) if name.endswith((".yml", ".yaml")))
         files = [f"{path}/{name}" for name in names if stat.S_ISREG(os.stat(f"{path}/{name}").st_mode)]
@@ -229,76 +250,74 @@ def _from_path(path: str, problems: list[Problem]) -> dict[str, Any]:
     if not files:
         raise ConfigError(f"no .yml or .yaml file in {path}")
     privileges.act_for(*files)
-    first, *others = (_from_file(name, problems) for name in files)
-    for later in others:
-        first = table.merge_documents(first, later)
-    return first
+    merged, *later_documents = (_read_file(name, problems) for name in files)
+    for later in later_documents:
+        merged = table.merge_documents(merged, later)
+    return merged
 
 
-def _from_file(path: str, problems: list[Problem]) -> dict[str, Any]:
+def _read_file(path: str, problems: list[Problem]) -> dict[str, Any]:
+    """Returns the document in one file, with its paths resolved. Unsafe permissions of the file are added to `problems`."""
     with explained(f"cannot read {path}", kind=ConfigError), open(path, "rb") as file:
         data = file.read(text_files.MAX_BYTES + 1)
-        mode, read_only = os.fstat(file.fileno()).st_mode, os.fstatvfs(file.fileno()).f_flag & os.ST_RDONLY
+        mode = os.fstat(file.fileno()).st_mode
+        is_mounted_read_only = os.fstatvfs(file.fileno()).f_flag & os.ST_RDONLY
     try:
-        document = _mapping(text_files.decode(data), path, problems)
+        document = _parse_document(text_files.decode(data), path, problems)
     except ValueError as error:
         raise ConfigError(f"cannot read {path}", detail=str(error)) from error
-    if mode & stat.S_IWOTH and not read_only:
-        problems.append(
-            Problem(
-                path,
-                "may be written by every user of this host, and names commands that run here",
-                f"Run `chmod o-w {path}`.",
-            )
-        )
+    if mode & stat.S_IWOTH and not is_mounted_read_only:
+        message = "may be written by every user of this host, and names commands that run here"
+        problems.append(Problem(path, message, f"Run `chmod o-w {path}`."))
     elif mode & stat.S_IROTH and _has_secret(document):
-        problems.append(
-            Problem(
-                path, "has passwords, and may be read by every user of this host", f"Run `chmod o-r {path}`.", error=False
-            )
-        )
+        message = "has passwords, and may be read by every user of this host"
+        problems.append(Problem(path, message, f"Run `chmod o-r {path}`.", error=False))
     return file_paths.resolve(document, os.path.dirname(path))
 
 
-def _mapping(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:
-    """The YAML mapping in `text`. Raises ConfigError."""
-    repeated: list[yaml_text.Repeated] = []
+def _parse_document(text: str, source: str, problems: list[Problem]) -> dict[str, Any]:
+    """Parses the YAML mapping in `text`, and warns of repeated keys and of values that YAML changes. Raises ConfigError."""
+    repetitions: list[yaml_text.Repeated] = []
     try:
-        value = yaml_text.load(text, repeated)
+        parsed = yaml_text.load(text, repetitions)
     except ValueError as error:
         raise ConfigError(f"{source} is not valid YAML", detail=str(error)) from error
-    if not isinstance(value, dict):
-        raise ConfigError(f"{source} is {'empty' if value is None else 'not a mapping of names to values'}")
-    sections = {str(key): _with_account(inner) if key in _ACCOUNTS else inner for key, inner in value.items()}
-    for each in repeated:
-        more = ", except for accounts that it lacks" if each.key_path in _ACCOUNTS else ""
-        problems.append(Problem(each.key_path, each.warning(source) + more, error=False))
-    problems += [
-        Problem(each.key_path, each.warning(source), _QUOTE, error=False)
-        for each in yaml_text.retyped(text)
-        if _is_text(each)
-    ]
-    for key_path, _, dropped in reversed(repeated):
-        earlier = _with_account(dropped)
-        last = sections.get(key_path)
-        if key_path in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
-            sections[key_path] = last | {
-                key: earlier[key] for key in _ACCOUNTS[key_path] if key in earlier and key not in last
-            }
+    if not isinstance(parsed, dict):
+        raise ConfigError(f"{source} is {'empty' if parsed is None else 'not a mapping of names to values'}")
+    sections = {str(key): _convert_legacy_auth(value) if key in _ACCOUNTS else value for key, value in parsed.items()}
+    for repetition in repetitions:
+        exception = ", except for accounts that it lacks" if repetition.key_path in _ACCOUNTS else ""
+        problems.append(Problem(repetition.key_path, repetition.warning(source) + exception, error=False))
+    for retyped in yaml_text.retyped(text):
+        if _is_meant_as_text(retyped):
+            problems.append(Problem(retyped.key_path, retyped.warning(source), _QUOTE_HINT, error=False))
+    _restore_dropped_accounts(sections, repetitions)
     return sections
 
 
-def _is_text(found: yaml_text.Retyped) -> bool:
-    """Whether the value was meant as text. `mode: 0644` and `mode: off` are what they seem."""
-    shape = next((key.shape for key in table.TABLE if key.key_path == found.key_path), "")
-    if shape == "secret" or found.key_path.endswith("password"):
+def _restore_dropped_accounts(sections: dict[str, Any], repetitions: list[yaml_text.Repeated]) -> None:
+    """Adds to a repeated section the accounts that only its earlier occurrences have, so that the REST API stays closed."""
+    for name, _, dropped in reversed(repetitions):
+        earlier = _convert_legacy_auth(dropped)
+        last = sections.get(name)
+        if name in _ACCOUNTS and isinstance(earlier, dict) and isinstance(last, dict):
+            sections[name] = last | {key: earlier[key] for key in _ACCOUNTS[name] if key in earlier and key not in last}
+
+
+def _is_meant_as_text(retyped: yaml_text.Retyped) -> bool:
+    """Returns whether a value that YAML has converted was meant as text. `mode: 0644` and `mode: off` were not."""
+    shape = next((key.shape for key in table.TABLE if key.key_path == retyped.key_path), "")
+    if shape == "secret" or retyped.key_path.endswith("password"):
         return True
-    custom = "." in found.key_path.partition(".parameters.")[2]
-    return not isinstance(found.value, bool) and (shape == "text" or custom or (found.surprising and ":" in found.typed))
+    if isinstance(retyped.value, bool):
+        return False
+    is_custom_parameter = "." in retyped.key_path.partition(".parameters.")[2]
+    is_base_60 = retyped.is_octal_or_base_60 and ":" in retyped.typed
+    return shape == "text" or is_custom_parameter or is_base_60
 
 
-def _with_account(section: Any) -> Any:
-    """Converts the older form `auth: name:password` to `authentication`."""
+def _convert_legacy_auth(section: Any) -> Any:
+    """Returns the section with the older form `auth: name:password` converted to `authentication`."""
     if not isinstance(section, dict) or not section.get("auth"):
         return section
     username, _, password = str(section["auth"]).partition(":")
@@ -307,10 +326,13 @@ def _with_account(section: Any) -> Any:
 
 
 def _has_secret(document: Mapping[str, Any]) -> bool:
-    return any(
-        _has_secret(value) if isinstance(value, Mapping) else value and str(key).endswith(("password", "token"))
-        for key, value in document.items()
-    )
+    for key, value in document.items():
+        if isinstance(value, Mapping):
+            if _has_secret(value):
+                return True
+        elif value and str(key).endswith(("password", "token")):
+            return True
+    return False
 
 
 def raise_errors(problems: list[Problem], source: str) -> None:

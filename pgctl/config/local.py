@@ -14,10 +14,10 @@ from pgctl.primitives.errors import ConfigError
 
 
 def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool = False) -> Configuration:
-    """Reads this host's configuration. Raises ConfigError, whose detail lists every problem with its place.
+    """Reads this host's configuration. Raises ConfigError, whose detail lists every error with its key path.
 
-    `environment` is what `load.take_environment` returned at start. With `only_for_dcs`, errors in the sections that
-    do not lead to the cluster are ignored.
+    `environment` is what `load.take_environment` returned at start. With `only_for_dcs`, errors are ignored in the sections
+    that are not needed to find the cluster in the DCS.
     """
     document, source, problems = load.document(path, environment)
     if not document:
@@ -29,34 +29,41 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
     reader = Reader(document, list(problems))
     home = os.path.expanduser("~")
     configuration = build.configuration(
-        reader, source=source, run_dir=lambda named, data_dir: run_dir(named, data_dir, environment), home=home
+        reader, source=source, run_dir=lambda configured, data_dir: run_dir(configured, data_dir, environment), home=home
     )
-    ignored = ("postgresql", "restapi", "ctl", "bootstrap", "watchdog", "log", "tags", "pgctl") if only_for_dcs else ()
-    load.raise_errors([problem for problem in reader.problems if not problem.key_path.startswith(ignored)], source)
-    # What is merely started from within a service, such as cron, inherits that variable.
+    ignored_sections = (
+        ("postgresql", "restapi", "ctl", "bootstrap", "watchdog", "log", "tags", "pgctl") if only_for_dcs else ()
+    )
+    load.raise_errors([problem for problem in reader.problems if not problem.key_path.startswith(ignored_sections)], source)
+    # The pid is compared because a program that a service starts, such as a job of cron, inherits this variable.
     is_service = environment.get("SYSTEMD_EXEC_PID") == str(os.getpid())
     return configuration._replace(unit=units.service_of_process(os.getpid())) if is_service else configuration
 
 
-def run_dir(named: str, data_dir: str, environment: Mapping[str, str]) -> str:
-    """Returns the run directory of a data directory. Creates nothing.
+def run_dir(configured: str, data_dir: str, environment: Mapping[str, str]) -> str:
+    """Returns the run directory that belongs to a data directory. Creates nothing.
 
-    It does not depend on the names of cluster and member, because the fence's records guard the server. It is below `named`,
-    systemd's directory or /run/pgctl. Otherwise it is beside the data directory, which no program cleans up as it does /tmp.
+    It is below the `configured` directory, else below systemd's RuntimeDirectory, else below /run/pgctl. Otherwise it is next
+    to the data directory, where no program cleans up as in /tmp, which is the last resort.
+
+    The path does not depend on the names of cluster and member, because the fence's records in it guard the server even if
+    those names change.
     """
-    real = os.path.realpath(data_dir)
-    of_unit = environment.get("RUNTIME_DIRECTORY", "").split(":")  # a unit of Patroni may have one of its own too
-    base = named or ("/run/pgctl" if "/run/pgctl" in of_unit else of_unit[0])
-    if not base and os.access("/run/pgctl", os.W_OK):
-        base = "/run/pgctl"
-    if not base and _may_create(os.path.dirname(real)):
-        return f"{real}.run"
-    base = base or f"/tmp/pgctl-{os.getuid()}"  # private: its creator makes it 0700 and checks its owner
-    return f"{base.rstrip('/')}/{os.path.basename(real)}-{hashlib.sha256(os.fsencode(real)).hexdigest()[:8]}"
+    real_data_dir = os.path.realpath(data_dir)
+    unit_directories = environment.get("RUNTIME_DIRECTORY", "").split(":")  # a unit of Patroni may have its own too
+    unit_directory = "/run/pgctl" if "/run/pgctl" in unit_directories else unit_directories[0]
+    parent = configured or unit_directory
+    if not parent and os.access("/run/pgctl", os.W_OK):
+        parent = "/run/pgctl"
+    if not parent and _can_create(os.path.dirname(real_data_dir)):
+        return f"{real_data_dir}.run"
+    parent = parent or f"/tmp/pgctl-{os.getuid()}"  # private: its creator makes it 0700 and checks its owner
+    digest = hashlib.sha256(os.fsencode(real_data_dir)).hexdigest()[:8]
+    return f"{parent.rstrip('/')}/{os.path.basename(real_data_dir)}-{digest}"
 
 
-def _may_create(directory: str) -> bool:
-    """Whether the directory can be created, with any missing parents."""
+def _can_create(directory: str) -> bool:
+    """Returns whether this user can write the directory, or create it with any missing parents."""
     while not os.path.exists(directory):
         directory = os.path.dirname(directory)
     return os.access(directory, os.W_OK)

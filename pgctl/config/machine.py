@@ -1,4 +1,4 @@
-"""Examines this host for `check`: ports, binaries and directories. Changes nothing."""
+"""Examines this host: its ports, memory, directories and PostgreSQL's binaries. Changes nothing."""
 
 import os
 import re
@@ -12,38 +12,43 @@ from pgctl.primitives.errors import ConfigError
 
 
 def versioned_directories(usr: Path = Path("/usr")) -> dict[str, int]:
-    """The directories where distributions install each major version of PostgreSQL's server, newest first.
+    """Returns the distribution's directory of binaries for each installed major version of the server, newest first.
 
-    The package of the clients alone makes such a directory too.
+    It looks for `postgres` itself, because the package with only the clients creates such a directory too.
     """
-    places = ("lib/postgresql/*", "pgsql-*", "lib/postgresql[0-9]*")  # of Debian, of Red Hat, and of SUSE
-    found = [server.parent for place in places for server in usr.glob(f"{place}/bin/postgres")]
-    versions = {str(path): int(number.group()) for path in found if (number := re.search(r"\d+", path.parent.name))}
-    return dict(sorted(versions.items(), key=lambda each: each[1], reverse=True))
+    versions = {}
+    for pattern in ("lib/postgresql/*", "pgsql-*", "lib/postgresql[0-9]*"):  # of Debian, of Red Hat, and of SUSE
+        for binary in usr.glob(f"{pattern}/bin/postgres"):
+            bin_dir = binary.parent
+            if major := re.search(r"\d+", bin_dir.parent.name):
+                versions[str(bin_dir)] = int(major.group())
+    return dict(sorted(versions.items(), key=lambda item: item[1], reverse=True))
 
 
 def missing_bin_dir() -> str:
-    """The value that `postgresql.bin_dir` needs here; empty if the search path is enough or nothing is installed."""
+    """Returns the value that `postgresql.bin_dir` needs. It is empty if the search path is enough or nothing is installed."""
     return "" if shutil.which("postgres") else next(iter(versioned_directories()), "")
 
 
 def memory() -> int:
-    """The bytes of memory that this process may use: the host's, or the limit of a control group around it."""
+    """Returns the bytes of memory that this process may use: the host's, or the limit of a control group around it."""
     limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")]
     with suppress(OSError):
-        own = Path(Path("/proc/self/cgroup").read_text("utf-8", "replace").rpartition("0::/")[2].strip())
-        files = (Path("memory/memory.limit_in_bytes"), *(group / "memory.max" for group in (own, *own.parents)))
-        for file in files:
+        memberships = Path("/proc/self/cgroup").read_text("utf-8", "replace")
+        cgroup = Path(memberships.rpartition("0::/")[2].strip())  # the line of cgroup v2 is `0::/PATH`
+        v1_limit_file = Path("memory/memory.limit_in_bytes")
+        v2_limit_files = [group / "memory.max" for group in (cgroup, *cgroup.parents)]
+        for file in (v1_limit_file, *v2_limit_files):
             with suppress(OSError, ValueError):
                 limits.append(int(Path("/sys/fs/cgroup", file).read_text("ascii")))
     return min(limits)
 
 
 class ThisMachine:
-    """The questions that `check` asks about this host."""
+    """Answers the questions that `check` asks about this host. It is a class so that a caller can replace the answers."""
 
     def is_port_free(self, host: str, port: int) -> bool:
-        """Whether a program could listen there now; False if the address cannot be resolved."""
+        """Returns whether a program could listen on this address now. It is False if the host cannot be resolved."""
         try:
             addresses = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
             family, kind, protocol, _, address = addresses[0]
@@ -55,22 +60,26 @@ class ThisMachine:
         return True
 
     def other_server(self, directory: str, port: int, data_dir: str) -> str:
-        """The data directory of another running server that owns this port's socket; empty if there is none."""
+        """Returns the data directory of another running server that owns this port's socket in `directory`, or an empty
+        text.
+        """
         try:
             path = f"{directory}/.s.PGSQL.{port}.lock"
             with privileges.acting_for(path), open(path, encoding="utf-8", errors="replace") as lock:
-                process, theirs, *_ = lock.read().split("\n")
+                pid, other_data_dir, *_ = lock.read().split("\n")
         except (OSError, ValueError, ConfigError):
             return ""
-        same = os.path.realpath(theirs) == os.path.realpath(data_dir)
-        return theirs if not same and os.path.exists(f"/proc/{process.lstrip('-')}") else ""
+        if os.path.realpath(other_data_dir) == os.path.realpath(data_dir):
+            return ""
+        is_running = os.path.exists(f"/proc/{pid.lstrip('-')}")  # a single-user server writes a negative pid
+        return other_data_dir if is_running else ""
 
     def find_binary(self, name: str, directory: str) -> str | None:
-        """The program's path, in `directory` or else in the search path."""
+        """Returns the binary's path in `directory`, or in the search path if no directory is given."""
         return shutil.which(name, path=directory or None)
 
     def entries(self, path: str) -> frozenset[str] | None:
-        """The names in a directory; None if it does not exist. An unreadable directory counts as empty."""
+        """Returns the names in a directory, or None if it does not exist. An unreadable directory counts as empty."""
         try:
             return frozenset(os.listdir(path))
         except PermissionError:

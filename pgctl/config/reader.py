@@ -1,4 +1,7 @@
-"""Reads typed values from a document by their dotted place, and collects problems instead of raising them. Pure."""
+"""Reads typed values from a configuration document, and collects problems instead of raising them. Pure.
+
+A *document* is the parsed YAML, a nested mapping. A *key path* names a value in it, such as `postgresql.listen`.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -9,17 +12,20 @@ from pgctl.primitives.units import parse_bool, parse_bytes, parse_int
 
 
 class Problem(NamedTuple):
-    """What is wrong at a place such as `postgresql.listen`; an error keeps the agent from starting."""
+    """An error or a warning about the configuration."""
 
     key_path: str
+    """The key that is wrong, such as `postgresql.listen`. For a problem of a whole file, it is the file's path."""
     message: str
+    """The rest of a sentence that begins with the key path, such as "is missing"."""
     hint: str = ""
     error: bool = True
+    """An error keeps the agent from starting. Otherwise the problem is a warning."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """Reads `document`. For an unusable value it adds a Problem and returns the default."""
+    """Reads values from `document`. For an unusable value a method adds a Problem, and returns the default."""
 
     document: Mapping[str, Any]
     problems: list[Problem] = field(default_factory=list)
@@ -31,14 +37,14 @@ class Reader:
         return any(problem.key_path == key_path for problem in self.problems)
 
     def raw(self, key_path: str) -> Any:
-        """The value at a dotted place; None if it is absent or a section above it is not a mapping."""
+        """Returns the value unconverted, or None if it is absent or a section above it is not a mapping."""
         value: Any = self.document
         for name in key_path.split("."):
             value = value.get(name) if isinstance(value, Mapping) else None
         return value
 
     def by_shape(self, key_path: str, shape: str) -> Any:
-        """The value at a place, read by its shape in the table."""
+        """Reads a value with the method for its shape, which is its type in `table.TABLE`."""
         readers: Mapping[str, Callable[[str], Any]] = {
             "text": self.text,
             "secret": self.text,
@@ -68,8 +74,8 @@ class Reader:
             self.report(key_path, "is missing")
         return value
 
-    def number(self, key_path: str, default: int = 0, least: int = 0, parse: Callable[[str], float] = parse_bytes) -> int:
-        """A whole number; `parse` reads a text, which may have a unit."""
+    def number(self, key_path: str, default: int = 0, minimum: int = 0, parse: Callable[[str], float] = parse_bytes) -> int:
+        """Reads a whole number. `parse` converts a text, which may have a unit."""
         value = self.raw(key_path)
         if value is None or value == "":
             return default
@@ -78,8 +84,8 @@ class Reader:
         except (ValueError, OverflowError):
             self.report(key_path, f'must be a number, not "{value}"')
             return default
-        if number < least:
-            self.report(key_path, f"must be at least {least}, not {number}")
+        if number < minimum:
+            self.report(key_path, f"must be at least {minimum}, not {number}")
             return default
         return number
 
@@ -91,7 +97,7 @@ class Reader:
         return parsed is True
 
     def texts(self, key_path: str) -> tuple[str, ...]:
-        """A list of strings, which may also be written with commas."""
+        """Reads a list of strings, which may also be written as one text with commas."""
         value = self.raw(key_path)
         if isinstance(value, Mapping):
             self.report(key_path, "must be a list")
@@ -99,7 +105,7 @@ class Reader:
         return json_values.listed(value)
 
     def items(self, key_path: str) -> tuple[Any, ...]:
-        """The items of a list as they are."""
+        """Reads a list, and leaves its items unconverted."""
         value = self.raw(key_path)
         if value and not isinstance(value, list):
             self.report(key_path, "must be a list")
@@ -107,23 +113,27 @@ class Reader:
         return tuple(value or ())
 
     def text_mapping(self, key_path: str) -> dict[str, str]:
-        """A mapping of texts to texts."""
+        """Reads a section, and converts each of its values to text."""
         return {key: "" if value is None else str(value) for key, value in self.section(key_path).items()}
 
-    def address(self, key_path: str, port: int) -> tuple[str, int] | None:
-        """Returns host and port; `*` and no host both give an empty host. A bad address is a problem, and gives None."""
+    def address(self, key_path: str, default_port: int) -> tuple[str, int] | None:
+        """Reads `host:port`, or returns None if it is absent or invalid. Both `*:8008` and `:8008` give an empty host."""
         text = self.text(key_path)
-        pair = addresses.split(f"*{text}" if text.startswith(":") and text.count(":") == 1 else text, port)
-        if text and pair is None:
-            self.report(key_path, f'must be host:port, not "{text}"')
-        return pair and ("" if pair[0] == "*" else pair[0], pair[1])
+        is_port_only = text.startswith(":") and text.count(":") == 1
+        host_and_port = addresses.split(f"*{text}" if is_port_only else text, default_port)
+        if host_and_port is None:
+            if text:
+                self.report(key_path, f'must be host:port, not "{text}"')
+            return None
+        host, port = host_and_port
+        return "" if host == "*" else host, port
 
     def username_and_password(self, key_path: str) -> tuple[str, str]:
-        """Returns the username and password of an `authentication`. It is a problem if only one is set."""
+        """Reads an account, such as `restapi.authentication`. It is a problem if only one of the two is set."""
         self.section(key_path)
         username = self.text(f"{key_path}.username")
         password = self.text(f"{key_path}.password")
         if bool(username) != bool(password):
-            given, other = ("username", "password") if username else ("password", "username")
-            self.report(f"{key_path}.{other}", f"is missing, and {given} is given", "Give both or none.")
+            present, missing = ("username", "password") if username else ("password", "username")
+            self.report(f"{key_path}.{missing}", f"is missing, and {present} is given", "Give both or none.")
         return username, password

@@ -1,4 +1,4 @@
-"""The sample configuration, `sample.yaml`. Required keys are set, and all others are comments."""
+"""Provides the sample configuration, `sample.yaml`. Its required keys are set, and all others are comments."""
 
 import re
 from collections.abc import Callable

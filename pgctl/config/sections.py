@@ -1,6 +1,6 @@
-"""The typed sections of the configuration, for the agent and the command line.
+"""Defines the typed sections of the configuration, for the agent and the command line.
 
-Names and defaults are those of the file. `repr` omits secrets.
+Most fields have the name and the default of their key in the file, which `sample.yaml` explains. `repr` omits secrets.
 """
 
 from collections.abc import Mapping
@@ -12,13 +12,13 @@ from pgctl.model.values import addresses
 
 
 class Credentials(NamedTuple):
-    """An account or a database role, which has libpq options (sslmode, sslcert, ...)."""
+    """The login of an account of the REST API, or of a database role. A role also has libpq `options`, such as sslmode."""
 
     username: str = ""
     password: str = ""
     options: Mapping[str, str] = {}
     previous_password: str = ""
-    """Accepted too, so that a password can be changed on one side after the other."""
+    """This password is accepted too, so that a password can be changed on one host after the other."""
 
     def __repr__(self) -> str:
         return f"Credentials({self.username})"
@@ -49,11 +49,11 @@ class RestSection:
     listen_port: int = 8008
     connect_address: str = ""
     administrator: Credentials = Credentials()
-    """May change anything. Members log in to each other with it."""
+    """This account may change anything. Members log in to each other with it."""
     operator: Credentials = Credentials()
-    """May send requests such as a switchover, but not change settings."""
+    """This account may send requests such as a switchover, but may not change settings."""
     reader: Credentials = Credentials()
-    """May read. Without this account reading needs no login."""
+    """This account may only read. If it is not configured, reading needs no login."""
     certfile: str = ""
     keyfile: str = ""
     keyfile_password: str = field(default="", repr=False)
@@ -74,22 +74,22 @@ class RestSection:
 
     @property
     def asks_for_certificate(self) -> bool:
-        """Whether changes require a certificate."""
+        """Whether a request that changes something needs a client certificate."""
         return bool(self.certfile) and self.verify_client.lower() in ("required", "optional")
 
     @property
     def knows_requesters(self) -> bool:
-        """Whether changes require a login."""
+        """Whether a request that changes something must identify its sender, by a password or a certificate."""
         return self.asks_for_certificate or bool(self.administrator.username)
 
     @property
     def warning(self) -> str | None:
         """The warning for an API without access control; None if there is some."""
-        closed = self.knows_requesters or self.allowlist or self.allowlist_include_members
-        if closed or self.listen_host in ("127.0.0.1", "::1", "localhost"):
+        is_restricted = self.knows_requesters or self.allowlist or self.allowlist_include_members
+        if is_restricted or self.listen_host in ("127.0.0.1", "::1", "localhost"):
             return None
-        place = addresses.join(self.listen_host or "*", self.listen_port)
-        return f"every host that reaches its REST API ({place}) may change the cluster: set restapi.authentication"
+        address = addresses.join(self.listen_host or "*", self.listen_port)
+        return f"every host that reaches its REST API ({address}) may change the cluster: set restapi.authentication"
 
 
 class CtlSection(NamedTuple):
@@ -102,16 +102,20 @@ class CtlSection(NamedTuple):
     insecure: bool = False
     cacert: str = ""
     cacert_of_clients: bool = False
-    """Whether `cacert` comes from `restapi`. Members do not verify each other by it: it may be for clients only."""
+    """Whether `cacert` was taken from `restapi.cafile`. That CA may sign only clients, so it does not make `members_verify`
+    true.
+    """
     certfile: str = ""
     keyfile: str = ""
     keyfile_password: str = ""
     verify: str = ""
-    """`ca` verifies the issuer of members' certificates, `full` also host names. Empty: only commands verify names."""
+    """`ca` verifies the issuer of members' certificates, and `full` also host names. If empty, only commands verify names.
+    """
     agents: tuple[str, ...] = ()
     """The URLs through which the DCS is read. This field and the next two come from an access file."""
     token: str = ""
     cacert_text: str = ""
+    """The CA's certificate itself, in PEM."""
     exclude_clusters: tuple[str, ...] = ()
     """The patterns of the clusters that `--all` and `--match` leave out."""
 
@@ -132,7 +136,8 @@ class StoreSection(NamedTuple):
     namespace: str = "service"
     scope: str = ""
     member: str = ""
-    """The member that the store acts as. No configuration sets it: only the running agent does, for its own store."""
+    """The member in whose name the DCS is used. No configuration sets it: only the running agent does, for its own client.
+    """
 
     def __repr__(self) -> str:
         return f"StoreSection({self.kind})"
@@ -140,7 +145,7 @@ class StoreSection(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PostgresSection:
-    """The local server. `local` is the section as written, for keys that may also be dynamic."""
+    """The local server. `local` is the section as written, for the keys that the cluster's dynamic settings may have too."""
 
     data_dir: str
     listen_hosts: tuple[str, ...] = ("localhost",)
@@ -163,8 +168,10 @@ class BootstrapSection(NamedTuple):
     """How to create a new cluster. A member without this section never does."""
 
     dcs: Mapping[str, object] = {}
+    """The dynamic settings with which the cluster starts."""
     method: str = "initdb"
     methods: Mapping[str, Mapping[str, object]] = {}
+    """The custom methods, by their names. `method` is one of them, or `initdb`."""
     initdb: tuple[object, ...] = ()
     pg_hba: tuple[str, ...] = ()
     post_bootstrap: str = ""
@@ -204,9 +211,9 @@ class Configuration(NamedTuple):
     warnings: tuple[str, ...] = ()
     """One sentence for each value that is not used as written."""
     secrets: Mapping[str, str] = {}
-    """Place → password or token, except for those of database roles."""
+    """The passwords and tokens by their key paths, such as `etcd3.password`. Those of database roles are not included."""
     unit: str = ""
-    """The service of systemd whose main process this is."""
+    """The systemd service whose main process this is, if any."""
 
     def __repr__(self) -> str:
         return f"Configuration({self.source})"
@@ -224,7 +231,7 @@ class CtlConfiguration(NamedTuple):
     superuser: tuple[str, str] = ("", "")
     """The name and password with which that agent logs in to PostgreSQL."""
     superuser_certificate: tuple[str, str] = ("", "")
-    """The files of its certificate and key for that."""
+    """The files of the client certificate and the key for that login."""
 
     @property
     def is_relayed(self) -> bool:

@@ -1,7 +1,7 @@
-"""The keys of the local file: place, shape, environment variable, and how two documents merge.
+"""Lists the keys of the local configuration file with their types and variables, and merges two documents.
 
-`sample.yaml` explains them. The keys of `postgresql` are in `model.postgresql_section`, because the checks of the cluster's
-settings need them too.
+`sample.yaml` explains the keys. Those of `postgresql` come from `model.settings.postgresql_section`, because the checks of
+the cluster's settings need them too.
 """
 
 from collections.abc import Iterator, Mapping
@@ -11,7 +11,7 @@ from pgctl.model.settings import postgresql_section
 from pgctl.model.values import merge
 
 DCS_SECTIONS = ("consul", "etcd", "etcd3", "exhibitor", "kubernetes", "raft", "zookeeper", "sqlite")
-"""Sections that name a DCS; of several the first one counts."""
+"""The sections that configure a DCS. If a document has several, the first one in this order is used."""
 ADDRESS_OPTIONS = frozenset({"host", "hosts", "url", "proxy", "srv", "discovery_srv", "srv_domain"})
 """Options that each give a DCS's address."""
 
@@ -27,28 +27,54 @@ ROLE_OPTIONS = (
     "channel_binding",
     "sslnegotiation",
 )
+"""The connection options of libpq that a database role may have."""
 BINARIES = ("pg_ctl", "initdb", "pg_controldata", "pg_basebackup", "postgres", "pg_isready", "pg_rewind")
 ROLES = ("superuser", "replication", "rewind", "pooler")
 
 
 class ConfigKey(NamedTuple):
-    """`key_path` is dotted. `variable` is the environment variable without its prefix, or empty."""
+    """One key of the configuration file."""
 
     key_path: str
+    """The names that lead to the key, with dots, such as `restapi.listen`."""
     shape: str
+    """The type of its value, such as `text`, `secret`, `number`, `boolean`, `list`, `mapping` or `any`."""
     variable: str = ""
+    """The environment variable that sets it, without the prefix PGCTL_ or PATRONI_. It is empty if there is none."""
     ignored: str = ""
-    """Why the key is accepted but has no effect."""
+    """Why the key is accepted but has no effect. It is empty for a key that has one."""
 
 
-def _keys(section: str, variables: str | None = None, **names: str) -> list[ConfigKey]:
-    """Lists a section's keys by shape. `variables` is the variables' prefix: by default the section's name, "" for none."""
-    prefix = f"{section}_".replace(".", "_").upper() if variables is None else variables
-    return [
-        ConfigKey(f"{section}.{name}", shape, f"{prefix}{name.upper()}" if prefix else "")
-        for shape, listed in names.items()
-        for name in listed.split()
-    ]
+def _keys(section: str, variable_prefix: str | None = None, **names_by_shape: str) -> list[ConfigKey]:
+    """Returns keys of a section. Each keyword is a shape, and lists the names of that shape: `text="host port"`.
+
+    By default a key's variable begins with the section's name. With an empty `variable_prefix` the keys have no variables.
+    """
+    if variable_prefix is None:
+        variable_prefix = f"{section}_".replace(".", "_").upper()
+    keys = []
+    for shape, names in names_by_shape.items():
+        for name in names.split():
+            variable = f"{variable_prefix}{name.upper()}" if variable_prefix else ""
+            keys.append(ConfigKey(f"{section}.{name}", shape, variable))
+    return keys
+
+
+def _postgresql_keys() -> Iterator[ConfigKey]:
+    """Yields the keys of the section `postgresql`, including those of its binaries and its roles."""
+    for key in postgresql_section.TABLE:
+        if key.name not in ("bin_name", "authentication"):
+            variable = f"POSTGRESQL_{key.name.upper()}" if key.name in _POSTGRESQL_KEYS_WITH_VARIABLE else ""
+            yield ConfigKey(f"postgresql.{key.name}", key.shape, variable)
+    yield from _keys("postgresql.bin_name", "POSTGRESQL_BIN_", text=" ".join(BINARIES))
+    public_options = [option for option in ROLE_OPTIONS if option != "sslpassword"]
+    for role in ROLES:
+        yield from _keys(
+            f"postgresql.authentication.{role}",
+            f"{role}_".upper(),
+            text=" ".join(("username", *public_options)),
+            secret="password previous_password sslpassword",
+        )
 
 
 _ACCOUNT = {"text": "username", "secret": "password previous_password"}
@@ -58,7 +84,15 @@ _ETCD = {
     "boolean": "use_proxies",
     "secret": "password",
 }
-_SERVER_VARIABLES = ("listen", "connect_address", "proxy_address", "data_dir", "config_dir", "bin_dir", "pgpass")
+_POSTGRESQL_KEYS_WITH_VARIABLE = (
+    "listen",
+    "connect_address",
+    "proxy_address",
+    "data_dir",
+    "config_dir",
+    "bin_dir",
+    "pgpass",
+)
 
 TABLE: tuple[ConfigKey, ...] = (
     *(ConfigKey(name, "text", name.upper()) for name in ("scope", "namespace", "name", "site")),
@@ -116,24 +150,7 @@ TABLE: tuple[ConfigKey, ...] = (
         mapping="labels bootstrap_labels",
     ),
     *_keys("sqlite", text="path"),
-    *(
-        ConfigKey(
-            f"postgresql.{key.name}", key.shape, f"POSTGRESQL_{key.name.upper()}" if key.name in _SERVER_VARIABLES else ""
-        )
-        for key in postgresql_section.TABLE
-        if key.name not in ("bin_name", "authentication")
-    ),
-    *_keys("postgresql.bin_name", "POSTGRESQL_BIN_", text=" ".join(BINARIES)),
-    *(
-        key
-        for role in ROLES
-        for key in _keys(
-            f"postgresql.authentication.{role}",
-            f"{role}_".upper(),
-            text=" ".join(("username", *(option for option in ROLE_OPTIONS if option != "sslpassword"))),
-            secret="password previous_password sslpassword",
-        )
-    ),
+    *_postgresql_keys(),
     *_keys("bootstrap", "", mapping="dcs", text="method post_bootstrap post_init", options="initdb", list="pg_hba"),
     ConfigKey("bootstrap.users", "mapping", ignored="create users in post_bootstrap instead"),
     *_keys("watchdog", "", text="mode device driver", any="safety_margin"),
@@ -142,30 +159,41 @@ TABLE: tuple[ConfigKey, ...] = (
     *_keys("pgctl", text="run_dir"),
 )
 OLDER_VARIABLES = {"LOGLEVEL": "log.level", "LOGFORMAT": "log.format", "LOG_DATEFMT": "log.dateformat"}
+"""The older names of variables, each with the key path that it sets."""
 
-_FILES = frozenset({
+_PATH_NAMES = frozenset({
     "cacert", "cert", "key", "cafile", "certfile", "keyfile", "sslcert", "sslkey", "sslrootcert", "sslcrl", "sslcrldir",
     "path", "kubeconfig", "dir", "bin_dir", "data_dir", "config_dir", "run_dir",
 })  # fmt: skip
-PATH_KEYS = frozenset({"postgresql.pgpass", *(key.key_path for key in TABLE if key.key_path.rpartition(".")[2] in _FILES)})
-"""The places whose value is a path."""
+PATH_KEYS = frozenset(
+    {"postgresql.pgpass", *(key.key_path for key in TABLE if key.key_path.rpartition(".")[2] in _PATH_NAMES)}
+)
+"""The key paths whose value is the path of a file or a directory."""
 
 
 def named_files(section: object) -> Iterator[str]:
     """Yields the paths of the files and directories that a section names, at any depth."""
-    for key, value in section.items() if isinstance(section, Mapping) else ():
-        if key in _FILES and value and isinstance(value, str):
-            yield from filter(None, value.split(":")) if key == "kubeconfig" else (value,)
-        else:
+    if not isinstance(section, Mapping):
+        return
+    for key, value in section.items():
+        is_path = key in _PATH_NAMES and value and isinstance(value, str)
+        if not is_path:
             yield from named_files(value)
+        elif key == "kubeconfig":  # a list with colons, like KUBECONFIG
+            yield from filter(None, value.split(":"))
+        else:
+            yield value
 
 
-def merge_documents(below: Mapping[str, Any], above: Mapping[str, Any]) -> dict[str, Any]:
-    """Mappings merge, lists and scalars replace, null deletes. A DCS's address replaces all its address options."""
-    kept = dict(below)
+def merge_documents(base: Mapping[str, Any], override: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns `base` with `override` applied: mappings merge, lists and scalars replace, and null deletes.
+
+    If `override` gives a DCS's address in any form, it replaces all address options of that section in `base`.
+    """
+    reduced_base = dict(base)
     for name in DCS_SECTIONS:
-        options = below.get(name)
-        given = above.get(name)
-        if isinstance(options, Mapping) and isinstance(given, Mapping) and not ADDRESS_OPTIONS.isdisjoint(given):
-            kept[name] = {key: value for key, value in options.items() if key not in ADDRESS_OPTIONS}
-    return merge.merge_patch(kept, above)[0]
+        options = base.get(name)
+        new_options = override.get(name)
+        if isinstance(options, Mapping) and isinstance(new_options, Mapping) and not ADDRESS_OPTIONS.isdisjoint(new_options):
+            reduced_base[name] = {key: value for key, value in options.items() if key not in ADDRESS_OPTIONS}
+    return merge.merge_patch(reduced_base, override)[0]

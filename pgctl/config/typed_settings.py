@@ -16,11 +16,14 @@ Path = tuple[str, ...]
 """The names that lead from the top of the settings to a value."""
 
 _QUOTED = r"""(?s)"([^"\\]|\\.)*"|'([^']|'')*'"""
+"""A whole value in YAML's double or single quotes."""
 _WORD_OR_NUMBER = r"[\w.~-]{0,30}"
 _GROUPED_DIGITS = r"-?[1-9]\d{0,2}(_\d{3})+"
+"""A number such as `1_000_000`."""
 _LARGEST_NUMBER = 2**63
 _NUMERIC_SETTINGS = frozenset(name for row in settings_table.TABLE if row.kind in MAXIMUM for name in (row.name, *row.older))
 _NAMES_IN_SLOTS = ("name", "database", "plugin")
+"""The fields of a replication slot whose values are names, even if one looks like a boolean."""
 
 
 def read(text: str, path: Path = (), repeated: list[yaml_text.Repeated] | None = None) -> object:
@@ -29,7 +32,7 @@ def read(text: str, path: Path = (), repeated: list[yaml_text.Repeated] | None =
 
 
 def is_parameter(path: Path) -> bool:
-    """Whether the path leads to a parameter of PostgreSQL."""
+    """Returns whether the path leads to a parameter of PostgreSQL, as `postgresql.parameters.work_mem` does."""
     return len(path) > 2 and path[0] == "postgresql" and path[1] in postgresql_section.PARAMETERS
 
 
@@ -39,41 +42,42 @@ def read_parameter(text: str, path: Path) -> object:
     The value is text, with its trailing blanks. Only null, booleans, numbers and quotes around the whole value are read
     as YAML. So is `[app, public]`, if the parameter is a list.
     """
-    bare = text.strip()
-    if re.fullmatch(_QUOTED, bare):
-        return read(bare, path)
-    is_list = path[-1].lower() in parameter_names.LISTS and bare.startswith("[") and bare.endswith("]")
-    if not is_list and not re.fullmatch(_WORD_OR_NUMBER, bare):
+    stripped = text.strip()
+    if re.fullmatch(_QUOTED, stripped):
+        return read(stripped, path)
+    is_list = path[-1].lower() in parameter_names.LISTS and stripped.startswith("[") and stripped.endswith("]")
+    if not is_list and not re.fullmatch(_WORD_OR_NUMBER, stripped):
         return text.lstrip()
     try:
-        value = read(bare, path)
+        value = read(stripped, path)
     except ValueError:
         return text.lstrip()
     if isinstance(value, list):
         is_flat = all(isinstance(item, (str, int, float)) for item in value)
         return value if is_list and is_flat else text.lstrip()
-    is_null = value is None and bare.lower() in ("", "~", "null")
+    is_null = value is None and stripped.lower() in ("", "~", "null")
     return value if is_null or isinstance(value, (int, float)) else text.lstrip()
 
 
 def _as_meant(value: object, path: Path) -> object:
-    """Replaces each `Converted` by its text or by its value. A key is always text."""
+    """Replaces each `Converted` in a parsed value by the text that was typed or by YAML's value. A key is always text."""
     if isinstance(value, Converted):
-        return _scalar(value, path)
+        return _scalar_as_meant(value, path)
     if isinstance(value, Mapping):
         by_name = {key.typed if isinstance(key, Converted) else str(key): inner for key, inner in value.items()}
         return {name: _as_meant(inner, (*path, name)) for name, inner in by_name.items()}
     if isinstance(value, list):
-        return [_list_item(item, path) for item in value]
+        return [_item_as_meant(item, path) for item in value]
     return value
 
 
-def _list_item(item: object, path: Path) -> object:
-    """No list holds booleans, so in `search_path: [no, se]` both are names."""
+def _item_as_meant(item: object, path: Path) -> object:
+    """Does `_as_meant` for an item of a list. No list holds booleans, so in `search_path: [no, se]` both items are names."""
     return item.typed if isinstance(item, Converted) and isinstance(item.value, bool) else _as_meant(item, path)
 
 
-def _scalar(scalar: Converted, path: Path) -> object:
+def _scalar_as_meant(scalar: Converted, path: Path) -> object:
+    """Returns YAML's value if it is what the person meant at this path, and otherwise the text that was typed."""
     typed, value = scalar
     if isinstance(value, bool):
         return value if _means_boolean(typed, path) else typed
@@ -85,17 +89,19 @@ def _scalar(scalar: Converted, path: Path) -> object:
 
 
 def _means_boolean(typed: str, path: Path) -> bool:
-    """Whether a word such as `no` is a boolean here, and not a name or a country.
+    """Returns whether a word such as `no` is a boolean at this path, and not a name or a country code.
 
-    A parameter with a dot may be an application's text. If it is an extension's boolean, PostgreSQL reads `no` too.
+    A parameter with a dot may be an application's text, so `yes` and `no` stay text there. That does no harm to an
+    extension's boolean, because PostgreSQL accepts both words.
     """
     if is_parameter(path):
         return "." not in path[2] or typed.lower() not in ("yes", "no")
-    return not (len(path) > 1 and path[-1] in _NAMES_IN_SLOTS)
+    is_name_in_slot = len(path) > 1 and path[-1] in _NAMES_IN_SLOTS
+    return not is_name_in_slot
 
 
 def _is_plain_number(typed: str, number: float) -> bool:
-    """Whether the number is printed as it was typed, or only lacks the underscores between groups of digits."""
+    """Returns whether the number is printed as it was typed, or only lacks the underscores between groups of digits."""
     printed = str(number)
-    in_yaml = printed if "." in printed else printed.replace("e", ".0e")  # the editor shows 1e-05 as 1.0e-05
-    return abs(number) < _LARGEST_NUMBER and (typed == in_yaml or bool(re.fullmatch(_GROUPED_DIGITS, typed)))
+    as_yaml = printed if "." in printed else printed.replace("e", ".0e")  # the editor shows 1e-05 as 1.0e-05
+    return abs(number) < _LARGEST_NUMBER and (typed == as_yaml or bool(re.fullmatch(_GROUPED_DIGITS, typed)))

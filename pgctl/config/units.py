@@ -1,6 +1,8 @@
 """Reads the systemd units that run Patroni or the agent on this host. Changes nothing.
 
-It reads the units' files, because systemd answers other users than root only through D-Bus, which a host may lack.
+It reads the units' files, because systemd answers other users than root only through D-Bus, which a host may lack. The
+parameter `root` is put before every path, so that another directory can stand for `/`.
+
 Source: systemd.unit(5), systemd.service(5), systemd.exec(5).
 """
 
@@ -20,17 +22,21 @@ from pgctl.primitives.errors import ConfigError, explained
 INSTEAD_OF = "--instead-of"
 """With this option the agent takes the configuration that a unit gives to Patroni."""
 DROP_IN = "pgctl.conf"
-_PLACES = (
-    "/etc/systemd/system",
+"""The name of the drop-in that makes a unit of Patroni run the agent instead."""
+_ADMIN_DIRECTORY = "/etc/systemd/system"
+_UNIT_DIRECTORIES = (
+    _ADMIN_DIRECTORY,
     "/run/systemd/system",
     "/usr/local/lib/systemd/system",
     "/usr/lib/systemd/system",
     "/lib/systemd/system",
 )
-"""A file hides those of the same name in the later places."""
-_RUNNING = "/run/systemd/units/invocation:"
+"""The directories of unit files. A file hides those of the same name in the later directories."""
+_ACTIVE_LINK_PREFIX = "/run/systemd/units/invocation:"
 """systemd keeps a link with this prefix for each unit that is active."""
-_LET_READ = (
+_VARIABLE = r"\$\{?(\w+)\}?"
+"""`$NAME` or `${NAME}` in a command."""
+_UNREADABLE_HINT = (
     "Let the unit's user read it, and keep secrets in an EnvironmentFile. "
     f"Or use a copy of the drop-in {DROP_IN}, with the configuration's path in place of `{INSTEAD_OF} %n`."
 )
@@ -47,7 +53,7 @@ class Unit(NamedTuple):
     files: tuple[str, ...] = ()
 
     def values(self, setting: str) -> list[str]:
-        """Returns the values of a setting that count. An empty one resets the list."""
+        """Returns the values of a setting that are in effect. As in systemd, an empty value discards the earlier ones."""
         values: list[str] = []
         for name, value in self.lines:
             if name == setting:
@@ -55,6 +61,7 @@ class Unit(NamedTuple):
         return values
 
     def value(self, setting: str) -> str:
+        """Returns the last value of a setting, or an empty text."""
         return next(reversed(self.values(setting)), "")
 
     @property
@@ -63,38 +70,68 @@ class Unit(NamedTuple):
 
     @property
     def runs_agent(self) -> bool:
-        return _arguments_of(AGENT, self.value("ExecStart")) is not None
+        return _arguments_after(AGENT, self.value("ExecStart")) is not None
 
 
 def read(name: str, root: str = "") -> Unit:
     """Reads a service. One that is missing or masked has no settings. Raises ConfigError if a file cannot be read."""
     name = name.removesuffix(".service")
-    prefix, at, instance = name.partition("@")
-    names = dict.fromkeys((f"{name}.service", f"{prefix}{at}.service"))
-    candidates = (f"{root}{place}/{each}" for each in names for place in _PLACES)
+    files = _unit_files(name, root)
+    if not files:
+        return Unit(name)
+    lines = []
+    for path in files:
+        lines += [(setting, _expand_specifiers(value, name)) for setting, value in _service_section(path)]
+    enabling_links = glob(f"{escape(root)}{_ADMIN_DIRECTORY}/*.wants/{escape(name)}.service")
+    return Unit(
+        name,
+        lines=tuple(lines),
+        is_enabled=any(map(os.path.islink, enabling_links)),
+        is_running=os.path.lexists(f"{root}{_ACTIVE_LINK_PREFIX}{name}.service"),
+        files=files,
+    )
+
+
+def _unit_files(name: str, root: str) -> tuple[str, ...]:
+    """Returns the service's main file, and then its drop-ins in the order in which they apply. A masked one has none."""
+    prefix, at_sign, _ = name.partition("@")
+    file_names = dict.fromkeys((f"{name}.service", f"{prefix}{at_sign}.service"))  # an instance, then its template
+    candidates = (f"{root}{directory}/{file_name}" for file_name in file_names for directory in _UNIT_DIRECTORIES)
     main_file = next(filter(os.path.exists, candidates), None)
     if main_file is None or not os.path.isfile(main_file):
-        return Unit(name)
+        return ()
 
     drop_ins: dict[str, str] = {}
-    for directory in (f"{root}{place}/{each}.d" for place in _PLACES for each in names):
-        for path in filter(os.path.exists, glob(f"{escape(directory)}/*.conf")):
-            drop_ins.setdefault(os.path.basename(path), path)
-    paths = (main_file, *(path for _, path in sorted(drop_ins.items())))
-    specifiers = {"%i": instance, "%I": instance.replace("-", "/"), "%n": f"{name}.service", "%N": name, "%p": prefix}
-    specifiers |= {"%H": os.uname().nodename, "%l": os.uname().nodename.partition(".")[0], "%E": "/etc", "%%": "%"}
-    lines = tuple(
-        (setting, re.sub("%.", lambda found: specifiers.get(found[0], found[0]), value))
-        for path in paths
-        for setting, value in _service_section(path)
-    )
-    is_enabled = any(map(os.path.islink, glob(f"{escape(root)}{_PLACES[0]}/*.wants/{escape(name)}.service")))
-    return Unit(name, lines, is_enabled, os.path.lexists(f"{root}{_RUNNING}{name}.service"), paths)
+    for directory in _UNIT_DIRECTORIES:
+        for file_name in file_names:
+            pattern = escape(f"{root}{directory}/{file_name}.d") + "/*.conf"
+            for path in filter(os.path.exists, glob(pattern)):
+                drop_ins.setdefault(os.path.basename(path), path)
+    return (main_file, *(path for _, path in sorted(drop_ins.items())))
+
+
+def _expand_specifiers(value: str, unit_name: str) -> str:
+    """Replaces systemd's common specifiers, such as `%i` for the instance. Others stay as they are."""
+    prefix, _, instance = unit_name.partition("@")
+    host_name = os.uname().nodename
+    specifiers = {
+        "%i": instance,
+        "%I": instance.replace("-", "/"),
+        "%n": f"{unit_name}.service",
+        "%N": unit_name,
+        "%p": prefix,
+        "%H": host_name,
+        "%l": host_name.partition(".")[0],
+        "%E": "/etc",
+        "%%": "%",
+    }
+    return re.sub("%.", lambda specifier: specifiers.get(specifier[0], specifier[0]), value)
 
 
 def _service_section(path: str) -> Iterator[tuple[str, str]]:
+    """Yields each setting of the file's section [Service] with its value. Raises ConfigError if the file cannot be read."""
     with (
-        explained(f"cannot read {path}", hint=_LET_READ, kind=ConfigError),
+        explained(f"cannot read {path}", hint=_UNREADABLE_HINT, kind=ConfigError),
         open(path, encoding="utf-8-sig", errors="replace") as file,
     ):
         text = "\n".join(line for line in map(str.strip, file) if not line.startswith(("#", ";")))
@@ -108,7 +145,7 @@ def _service_section(path: str) -> Iterator[tuple[str, str]]:
 
 
 def check_readable(unit: Unit) -> None:
-    """Raises ConfigError if the modes of the unit's files keep its own user out, as whom the agent reads them."""
+    """Raises ConfigError if the unit's user cannot read the unit's files. The agent reads them as that user."""
     try:
         user = pwd.getpwnam(unit.value("User") or "root")
     except KeyError:
@@ -116,9 +153,9 @@ def check_readable(unit: Unit) -> None:
     groups = os.getgrouplist(user.pw_name, user.pw_gid)
     for path in unit.files:
         status = os.stat(path)
-        bit = stat.S_IRGRP if status.st_gid in groups else stat.S_IROTH
-        if user.pw_uid not in (0, status.st_uid) and not status.st_mode & bit:
-            raise ConfigError(f"the user {user.pw_name} cannot read {path}", hint=_LET_READ)
+        read_permission = stat.S_IRGRP if status.st_gid in groups else stat.S_IROTH
+        if user.pw_uid not in (0, status.st_uid) and not status.st_mode & read_permission:
+            raise ConfigError(f"the user {user.pw_name} cannot read {path}", hint=_UNREADABLE_HINT)
 
 
 def variables(unit: Unit, root: str = "") -> dict[str, str]:
@@ -138,41 +175,45 @@ def environment_files(unit: Unit, root: str = "") -> list[str]:
 
 
 def _without_quotes(line: str) -> str:
+    """Returns a line `NAME=value` of an environment file without the quotes and escapes of its value."""
     name, equals, value = (part.strip() for part in line.partition("="))
     is_quoted = value.startswith(("'", '"'))
-    return name + equals + (" ".join(_words(value)) if is_quoted else re.sub(r"\\(.)", r"\1", value))
+    if is_quoted:
+        return name + equals + " ".join(_words(value))
+    return name + equals + re.sub(r"\\(.)", r"\1", value)  # a backslash escapes the next character
 
 
 def patroni_config_file(unit: Unit, environment: Mapping[str, str]) -> str | None:
-    """Returns the file that the unit gives to Patroni, or did before the drop-in; None if it configures it by variables.
+    """Returns the configuration file that the unit gives to Patroni, or gave before pgctl's drop-in replaced the command.
 
-    Raises ConfigError if the unit does not show that.
+    It returns None if the unit configures Patroni by variables alone. Raises ConfigError if the command is of another form.
     """
     commands = (value for setting, value in reversed(unit.lines) if setting == "ExecStart")
-    command = next((each for each in commands if each and INSTEAD_OF not in each), "")
-    arguments = _arguments_of(PATRONI, command)
+    command = next((value for value in commands if value and INSTEAD_OF not in value), "")
+    arguments = _arguments_after(PATRONI, command)
     if arguments is None or len(arguments) > 1:
         raise ConfigError(
             f"the unit {unit.name} does not show which configuration it gives to Patroni",
             detail="its ExecStart is not of the form `patroni FILE`" if command else "there is no such unit",
             hint=f"Use a copy of the drop-in {DROP_IN}, with the file's path in place of `{INSTEAD_OF} %n`.",
         )
-    return _path_in(arguments, unit, environment)
+    return _path_from_arguments(arguments, unit, environment)
 
 
-def _path_in(arguments: list[str], unit: Unit, environment: Mapping[str, str]) -> str | None:
-    path = re.sub(r"\$\{?(\w+)\}?", lambda name: environment.get(name[1], ""), "".join(arguments))
+def _path_from_arguments(arguments: list[str], unit: Unit, environment: Mapping[str, str]) -> str | None:
+    """Returns the absolute path that the arguments of the unit's command name, or None if they are empty."""
+    path = re.sub(_VARIABLE, lambda variable: environment.get(variable[1], ""), "".join(arguments))
     directory = unit.value("WorkingDirectory").removeprefix("-") or "/"
     if directory == "~":
         directory = os.path.expanduser(f"~{unit.value('User') or 'root'}")
     return os.path.join(directory, path) if path else None
 
 
-def _arguments_of(program: str, command: str) -> list[str] | None:
-    """Returns the words that follow the program, which Python or env may run. None means another command."""
-    words = _words(command.lstrip("-+!:"))
-    place = next((place for place, word in enumerate(words) if os.path.basename(word) == program), None)
-    return None if place is None else words[place + 1 :]
+def _arguments_after(program: str, command: str) -> list[str] | None:
+    """Returns the words that follow `program` in a command, or None if it is not there. Python or env may precede it."""
+    words = _words(command.lstrip("-+!:"))  # these prefixes are flags for systemd
+    index = next((index for index, word in enumerate(words) if os.path.basename(word) == program), None)
+    return None if index is None else words[index + 1 :]
 
 
 def _words(line: str) -> list[str]:
@@ -185,12 +226,12 @@ def _words(line: str) -> list[str]:
 def config_file(unit: Unit, root: str = "") -> str | None:
     """Returns the configuration file of the program that the unit runs, if the unit shows one that exists."""
     environment = variables(unit, root)
-    arguments = _arguments_of(AGENT, unit.value("ExecStart"))
+    arguments = _arguments_after(AGENT, unit.value("ExecStart"))
     try:
         if arguments is None or INSTEAD_OF in arguments:
             path = patroni_config_file(unit, environment)
         else:
-            path = _path_in(arguments, unit, environment)
+            path = _path_from_arguments(arguments, unit, environment)
     except ConfigError:
         return None
     return root + path if path and os.path.exists(root + path) else None
@@ -198,32 +239,39 @@ def config_file(unit: Unit, root: str = "") -> str | None:
 
 def _read_patroni_units(root: str = "") -> list[Unit]:
     """Returns the readable units that were made for Patroni, whichever program they run now. Those in use come first."""
-    top = escape(root)
-    paths = [
-        *(path for place in _PLACES for path in glob(f"{top}{place}/*{PATRONI}*[!@].service")),
-        *glob(f"{top}{_PLACES[0]}/*.wants/*{PATRONI}*.service"),
-        *glob(f"{top}{_RUNNING}*{PATRONI}*.service"),
-        *(path.removesuffix(f".d/{DROP_IN}") for path in glob(f"{top}{_PLACES[0]}/*[!@].service.d/{DROP_IN}")),
-    ]
-    names = {os.path.basename(path).removeprefix("invocation:").removesuffix(".service") for path in paths}
-    # Debian's template has an instance for each VERSION-CLUSTER.yml.
-    names |= {f"{PATRONI}@{os.path.basename(path)[:-4]}" for path in glob(f"{top}/etc/patroni/[0-9]*-*.yml")}
     units = []
-    for name in sorted(names - {AGENT}):
+    for name in sorted(_patroni_unit_names(root)):
         with suppress(ConfigError):
             units.append(read(name, root))
     return sorted((unit for unit in units if unit.lines), key=lambda unit: not unit.is_in_use)
 
 
+def _patroni_unit_names(root: str) -> set[str]:
+    """Returns the names of the services that are named after Patroni, or that have pgctl's drop-in."""
+    root = escape(root)
+    not_template = "*[!@].service"
+    installed = [path for directory in _UNIT_DIRECTORIES for path in glob(f"{root}{directory}/*{PATRONI}{not_template}")]
+    enabled = glob(f"{root}{_ADMIN_DIRECTORY}/*.wants/*{PATRONI}*.service")
+    active = glob(f"{root}{_ACTIVE_LINK_PREFIX}*{PATRONI}*.service")
+    drop_ins = glob(f"{root}{_ADMIN_DIRECTORY}/{not_template}.d/{DROP_IN}")
+    paths = [*installed, *enabled, *active, *(path.removesuffix(f".d/{DROP_IN}") for path in drop_ins)]
+    names = {os.path.basename(path).removeprefix("invocation:").removesuffix(".service") for path in paths}
+    # Debian's template has an instance for each VERSION-CLUSTER.yml.
+    for path in glob(f"{root}/etc/patroni/[0-9]*-*.yml"):
+        names.add(f"{PATRONI}@{os.path.basename(path).removesuffix('.yml')}")
+    return names - {AGENT}
+
+
 def patroni_units_by_file(root: str = "") -> dict[str, Unit]:
     """Returns Patroni's units by their configuration files. If any of them is in use, the others are left out."""
     configured = [(path, unit) for unit in _read_patroni_units(root) if (path := config_file(unit, root))]
-    return dict([(path, unit) for path, unit in configured if unit.is_in_use] or configured)
+    in_use = [(path, unit) for path, unit in configured if unit.is_in_use]
+    return dict(in_use or configured)
 
 
 def service_of_process(pid: int, processes: str = "/proc") -> str:
     """Returns the name of the service that a process belongs to. It is empty if there is none."""
     with suppress(OSError), open(f"{processes}/{pid}/cgroup", encoding="utf-8", errors="replace") as file:
-        if found := re.search(r"(?m)/([^/\n]+)\.service$", file.read()):
-            return found[1]
+        if service := re.search(r"(?m)/([^/\n]+)\.service$", file.read()):  # as in 0::/system.slice/patroni.service
+            return service[1]
     return ""

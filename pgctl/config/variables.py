@@ -14,55 +14,61 @@ PREFIXES = ("PATRONI_", "PGCTL_")
 WHOLE_DOCUMENT = ("PGCTL_CONFIGURATION", "PATRONI_CONFIGURATION")
 """Variables that hold a whole YAML document. The first that is set is used."""
 
-_FORMATS = {"json": "json", "text": "plain", "plain": "plain"}
+_LOG_TYPES = {"json": "json", "text": "plain", "plain": "plain"}
+_NAMES_WITHOUT_PREFIX = frozenset({*(key.variable for key in table.TABLE if key.variable), *table.OLDER_VARIABLES})
 
 
 def document(variables: Mapping[str, str]) -> tuple[dict[str, Any], tuple[str, ...]]:
-    """The nested document, and a sentence for each variable whose value cannot be used."""
-    result: dict[str, Any] = {}
-    unusable: list[str] = []
+    """Returns the document that the variables give, and an error message for each variable whose value cannot be used."""
+    errors: list[str] = []
+
+    def copy_variable(name: str, target: dict[str, Any], key_path: str, shape: str) -> None:
+        text = variables.get(name, "")
+        if not text:
+            return
+        try:
+            _set_value(target, key_path, parse(text, shape))
+        except ValueError:
+            shown_value = "its value" if shape == "secret" else f'"{text}"'
+            errors.append(f"{name} must be a {shape}, and {shown_value} is not")
+
+    # The older names come first, so that the present ones override them.
+    merged: dict[str, Any] = {}
     for prefix in PREFIXES:
         for name, key_path in table.OLDER_VARIABLES.items():
             if prefix + name != "PGCTL_LOGFORMAT":
-                _take(variables, prefix + name, key_path, "any", result, unusable)
+                copy_variable(prefix + name, merged, key_path, "any")
+
     for prefix in PREFIXES:
         layer: dict[str, Any] = {}
         for key in table.TABLE:
             if key.variable:
-                _take(variables, prefix + key.variable, key.key_path, key.shape, layer, unusable)
-        result = table.merge_documents(result, layer)
-    word = variables.get("PGCTL_LOGFORMAT", "").strip()
-    if kind := _FORMATS.get(word.lower()):
-        _put(result, "log.type", kind)
-    elif word.startswith("[") or "%(" in word:
-        _take(variables, "PGCTL_LOGFORMAT", "log.format", "any", result, unusable)
-    elif word:
-        unusable.append(f'PGCTL_LOGFORMAT must be text, json or a format such as "%(levelname)s: %(message)s", not "{word}"')
-    return result, tuple(unusable)
+                copy_variable(prefix + key.variable, layer, key.key_path, key.shape)
+        merged = table.merge_documents(merged, layer)
+
+    log_format = variables.get("PGCTL_LOGFORMAT", "").strip()
+    if log_type := _LOG_TYPES.get(log_format.lower()):
+        _set_value(merged, "log.type", log_type)
+    elif log_format.startswith("[") or "%(" in log_format:
+        copy_variable("PGCTL_LOGFORMAT", merged, "log.format", "any")
+    elif log_format:
+        errors.append(
+            f'PGCTL_LOGFORMAT must be text, json or a format such as "%(levelname)s: %(message)s", not "{log_format}"'
+        )
+    return merged, tuple(errors)
 
 
 def is_recognised(name: str) -> bool:
-    """Whether a variable configures pgctl: it may hold a secret, which child processes must not see."""
+    """Returns whether a variable configures pgctl. Such a one may hold a secret, which child processes must not see."""
     return name in WHOLE_DOCUMENT or any(
-        name.removeprefix(prefix) in _NAMES for prefix in PREFIXES if name.startswith(prefix)
+        name.removeprefix(prefix) in _NAMES_WITHOUT_PREFIX for prefix in PREFIXES if name.startswith(prefix)
     )
 
 
-def _take(
-    variables: Mapping[str, str], name: str, key_path: str, shape: str, result: dict[str, Any], unusable: list[str]
-) -> None:
-    text = variables.get(name, "")
-    if not text:
-        return
-    try:
-        _put(result, key_path, parse(text, shape))
-    except ValueError:
-        shown = "its value" if shape == "secret" else f'"{text}"'
-        unusable.append(f"{name} must be a {shape}, and {shown} is not")
-
-
 def parse(text: str, shape: str) -> object:
-    """Parses `text` as `shape`. A list may omit its brackets, and a mapping its braces. Raises ValueError."""
+    """Parses a variable's text as a type of `table`. A list may omit its brackets, and a mapping its braces. Raises
+    ValueError.
+    """
     if shape == "number":
         return parse_bytes(text)
     if shape == "boolean":
@@ -70,35 +76,32 @@ def parse(text: str, shape: str) -> object:
             raise ValueError(text)
         return flag
     if shape == "list":
-        return _list(text)
+        return _parse_list(text)
     if shape == "mapping":
         value = yaml_text.load(text if text.lstrip().startswith("{") else f"{{{text}}}")
-        return _checked(value, dict, text)
+        return _require_type(value, dict, text)
     if shape == "any" and text.lstrip().startswith(("[", "{")):
         return yaml_text.load(text)
     return text
 
 
-def _list(text: str) -> object:
-    """Parses a YAML list, or else items with commas: an IPv6 address may begin with a bracket."""
-    bare = not text.lstrip().startswith(("[", "-"))
+def _parse_list(text: str) -> object:
+    """Parses a YAML list. If that fails, as for an IPv6 address that begins with a bracket, it splits the text at commas."""
+    lacks_brackets = not text.lstrip().startswith(("[", "-"))
     try:
-        return _checked(yaml_text.load(f"[{text}]" if bare else text), list, text)
+        return _require_type(yaml_text.load(f"[{text}]" if lacks_brackets else text), list, text)
     except ValueError:
         return [item.strip() for item in text.split(",") if item.strip()]
 
 
-def _checked(value: object, shape: type, text: str) -> object:
-    if not isinstance(value, shape):
+def _require_type(value: object, expected_type: type, text: str) -> object:
+    if not isinstance(value, expected_type):
         raise ValueError(text)
     return value
 
 
-def _put(section_values: dict[str, Any], key_path: str, value: object) -> None:
+def _set_value(section_values: dict[str, Any], key_path: str, value: object) -> None:
     *sections, key = key_path.split(".")
     for section in sections:
         section_values = section_values.setdefault(section, {})
     section_values[key] = value
-
-
-_NAMES = frozenset({*(key.variable for key in table.TABLE if key.variable), *table.OLDER_VARIABLES})

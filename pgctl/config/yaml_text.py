@@ -16,10 +16,13 @@ import yaml
 from pgctl.config import text_files
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # PyYAML may be built without libyaml
-_LARGEST = 1_000_000
+_MAX_ALIAS_EXPANSION = 1_000_000
 """The most characters and values that the aliases of a text may expand to."""
-_DEEPEST = 500
-_MOST_VALUES = 100_000
+_MAX_DEPTH = 500
+_MAX_VALUES = 100_000
+_BEING_COUNTED = -1
+_OCTAL_OR_BASE_60 = r"[-+]?0[\d_]|.*:"
+"""The beginning of a number such as `0644` or `2:30`."""
 
 
 class Repeated(NamedTuple):
@@ -31,12 +34,12 @@ class Repeated(NamedTuple):
     """The earlier value, which has no effect."""
 
     def warning(self, source: str) -> str:
-        """The sentence that follows `key_path`."""
+        """Returns the warning, as the rest of a sentence that begins with the key path."""
         return f"occurs twice in {source}, in lines {self.lines[0]} and {self.lines[1]}: the last one wins"
 
 
 class Retyped(NamedTuple):
-    """An unquoted value that YAML reads as a number, boolean or date, which is not written as it was typed."""
+    """An unquoted value that YAML reads as a number, boolean or date, and that then prints differently from the typed text."""
 
     key_path: str
     line: int
@@ -44,12 +47,12 @@ class Retyped(NamedTuple):
     value: Any
 
     @property
-    def surprising(self) -> bool:
-        """Whether the digits stand for another number than they seem to: an octal one, or one to the base 60."""
-        return isinstance(self.value, (int, float)) and bool(re.match(r"[-+]?0[\d_]|.*:", self.typed))
+    def is_octal_or_base_60(self) -> bool:
+        """Whether the digits stand for another number than they seem to, because YAML reads them to the base 8 or 60."""
+        return isinstance(self.value, (int, float)) and bool(re.match(_OCTAL_OR_BASE_60, self.typed))
 
     def warning(self, source: str) -> str:
-        """The sentence that follows `key_path`. It has no value, which may be a password."""
+        """Returns the rest of a sentence that begins with the key path. It omits the value, which may be a password."""
         return f"is not read as it is written in line {self.line} of {source}: YAML converts it, unless it is in quotes"
 
 
@@ -60,19 +63,20 @@ class Converted(NamedTuple):
     value: object
 
 
-def _with_text(loader: Any, node: Any) -> Converted:
+def _construct_with_text(loader: Any, node: Any) -> Converted:
     return Converted(node.value, yaml.SafeLoader.yaml_constructors[node.tag](loader, node))
 
 
+# This loader is for `keep_text`. It is a subclass, so that its constructors do not change those of PyYAML's own loader.
 _TEXT_LOADER: Any = type("TextLoader", (_LOADER,), {})
 for _tag in ("bool", "int", "float", "null"):
-    _TEXT_LOADER.add_constructor(f"tag:yaml.org,2002:{_tag}", _with_text)
+    _TEXT_LOADER.add_constructor(f"tag:yaml.org,2002:{_tag}", _construct_with_text)
 for _tag in ("timestamp", "value", "merge"):  # a date, `=` and `<<`, which no setting has other than as text
     _TEXT_LOADER.add_constructor(f"tag:yaml.org,2002:{_tag}", yaml.SafeLoader.construct_yaml_str)
 
 
 class _Refused(ValueError):
-    """Has the attributes of PyYAML's errors: a problem, and the mark where it is."""
+    """The text fails one of our own checks. The attributes are those of PyYAML's errors, so that both are explained alike."""
 
     def __init__(self, problem: str, mark: object = None) -> None:
         super().__init__(problem)
@@ -92,11 +96,11 @@ def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool =
         node = yaml.compose(text, _LOADER)
         if node is None:
             return None
-        if _size(node, {}) > len(text) + _LARGEST:
-            raise _Refused(f"its aliases stand for more than {_LARGEST} letters")
-        found = list(_repeated(node, "", set()))  # first, because constructing a node expands its `<<`
+        if _expanded_size(node, {}) > len(text) + _MAX_ALIAS_EXPANSION:
+            raise _Refused(f"its aliases stand for more than {_MAX_ALIAS_EXPANSION} letters")
+        repetitions = list(_find_repeated_keys(node, "", set()))  # first, because constructing a node expands its `<<`
         if repeated is not None:
-            repeated += [each._replace(dropped=loader("").construct_document(each.dropped)) for each in found]
+            repeated += [key._replace(dropped=loader("").construct_document(key.dropped)) for key in repetitions]
         return loader("").construct_document(node)
     except (yaml.YAMLError, ValueError) as error:
         raise ValueError(text_files.explain_yaml(error, text)) from error
@@ -108,63 +112,72 @@ def load(text: str, repeated: list[Repeated] | None = None, *, keep_text: bool =
 
 def retyped(text: str) -> list[Retyped]:
     """Returns the values that YAML changes in a text that `load` has accepted."""
-    found = []
+    changed_values = []
     seen = set()
-    todo: list[tuple[str, Any]] = [("", yaml.compose(text, _LOADER))]
-    for key_path, node in todo:
+    queue: list[tuple[str, Any]] = [("", yaml.compose(text, _LOADER))]
+    for key_path, node in queue:
         if node is None or node in seen:
             continue
         seen.add(node)
         if node.id == "mapping":
-            todo += [(f"{key_path}.{key.value}".lstrip("."), value) for key, value in node.value]
+            queue += [(f"{key_path}.{key.value}".lstrip("."), value) for key, value in node.value]
         elif node.id == "sequence":
-            todo += [(key_path, item) for item in node.value]
+            queue += [(key_path, item) for item in node.value]
         elif not node.tag.endswith((":str", ":null")):
             value = _LOADER("").construct_document(node)
             if str(value) != node.value:
-                found.append(Retyped(key_path, node.start_mark.line + 1, node.value, value))
-    return found
+                changed_values.append(Retyped(key_path, node.start_mark.line + 1, node.value, value))
+    return changed_values
 
 
 def _check_limits(text: str) -> None:
-    """Refuses a text that is too deep or too dense, before any of it is kept in memory."""
+    """Refuses a text that is nested too deeply or has too many values, before any of it is kept in memory."""
     depth = 0
     values = 0
     for event in yaml.parse(text, _LOADER):
-        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
-        if depth > _DEEPEST:
+        if isinstance(event, yaml.CollectionStartEvent):
+            depth += 1
+        elif isinstance(event, yaml.CollectionEndEvent):
+            depth -= 1
+        if depth > _MAX_DEPTH:
             raise _Refused("it is nested too deeply")
-        values += isinstance(event, yaml.NodeEvent)
-        if values > _MOST_VALUES:
-            raise _Refused(f"it has more than {_MOST_VALUES} names and values, which is the limit")
+        if isinstance(event, yaml.NodeEvent):
+            values += 1
+        if values > _MAX_VALUES:
+            raise _Refused(f"it has more than {_MAX_VALUES} names and values, which is the limit")
 
 
-def _size(node: Any, sizes: dict[Any, int]) -> int:
-    """Counts the characters and values of a node, with its aliases expanded."""
+def _expanded_size(node: Any, sizes: dict[Any, int]) -> int:
+    """Counts the characters and values of a node, with its aliases expanded. `sizes` has the nodes that were seen so far."""
     if node not in sizes:
-        sizes[node] = -1
-        parts = [part for pair in node.value for part in pair] if node.id == "mapping" else node.value
-        sizes[node] = 1 + (len(parts) if node.id == "scalar" else sum(_size(part, sizes) for part in parts))
-    if sizes[node] < 0:
+        sizes[node] = _BEING_COUNTED
+        if node.id == "scalar":
+            content_size = len(node.value)
+        else:
+            children = [child for pair in node.value for child in pair] if node.id == "mapping" else node.value
+            content_size = sum(_expanded_size(child, sizes) for child in children)
+        sizes[node] = 1 + content_size
+    if sizes[node] == _BEING_COUNTED:
         raise _Refused("an alias is part of what it stands for", node.start_mark)
     return sizes[node]
 
 
-def _repeated(node: Any, key_path: str, seen: set[Any]) -> Iterator[Repeated]:
-    """Yields the repeated keys in this node and below it. `dropped` is still a node."""
+def _find_repeated_keys(node: Any, prefix: str, seen: set[Any]) -> Iterator[Repeated]:
+    """Yields the repeated keys in this node and below it. Their `dropped` values are still YAML nodes."""
     if node in seen or node.id == "scalar":
         return
     seen.add(node)
     if node.id == "sequence":
         for item in node.value:
-            yield from _repeated(item, key_path, seen)
+            yield from _find_repeated_keys(item, prefix, seen)
         return
     pairs: dict[Any, tuple[Any, Any]] = {}
     for key, value in node.value:
-        name = (key.tag, key.value) if key.id == "scalar" and key.value != "<<" else key
+        can_repeat = key.id == "scalar" and key.value != "<<"  # several merge keys all take effect
+        name = (key.tag, key.value) if can_repeat else key
         if name in pairs:
-            before, dropped = pairs[name]
-            yield Repeated(f"{key_path}{key.value}", (before.start_mark.line + 1, key.start_mark.line + 1), dropped)
+            earlier_key, dropped = pairs[name]
+            yield Repeated(f"{prefix}{key.value}", (earlier_key.start_mark.line + 1, key.start_mark.line + 1), dropped)
         pairs[name] = key, value
     for key, value in pairs.values():
-        yield from _repeated(value, f"{key_path}{key.value}.", seen)
+        yield from _find_repeated_keys(value, f"{prefix}{key.value}.", seen)
