@@ -287,7 +287,7 @@ def postgres(reader: Reader, home: str) -> PostgresSection:
 
 
 def _absolute(path: str) -> str:
-    """Normalizes a path, because PostgreSQL compares paths as text. An empty path, which means a missing one, stays empty."""
+    """Normalizes a path, because PostgreSQL compares paths as text. A missing path stays empty."""
     return os.path.abspath(path) if path else ""
 
 
@@ -338,15 +338,15 @@ def _bootstrap(reader: Reader) -> BootstrapSection | None:
         dcs={**settings_table.NEW_WITH_SITES, **settings} if reader.text("site").strip() else settings,
         method=method,
         methods=custom_methods,
-        initdb=_initdb_options(reader),
+        initdb=_initdb_options(reader, section),
         pg_hba=tuple(str(line) for line in reader.items("bootstrap.pg_hba") if line is not None),
         post_bootstrap=reader.text("bootstrap.post_bootstrap") or reader.text("bootstrap.post_init"),
     )
 
 
-def _initdb_options(reader: Reader) -> tuple[object, ...]:
+def _initdb_options(reader: Reader, bootstrap: Mapping[str, Any]) -> tuple[object, ...]:
     """Reads `bootstrap.initdb` as a list. A mapping becomes one item for each of its keys."""
-    options = reader.section("bootstrap").get("initdb")
+    options = bootstrap.get("initdb")
     if isinstance(options, Mapping):
         return tuple({key: value} for key, value in options.items())
     return reader.items("bootstrap.initdb")

@@ -79,7 +79,7 @@ def problems(
 
 
 def name_problem(name: str, data_dir: str, machine: ThisMachine) -> Problem | None:
-    """Returns a problem if PostgreSQL cannot identify a standby by this name. It is an error only for a member without data."""
+    """Returns a problem if PostgreSQL cannot identify a standby by this name. It is an error only for a new member."""
     reason = sync.name_error(name)
     if not reason:
         return None
@@ -160,7 +160,7 @@ def _check_types(reader: Reader) -> None:
 
 
 def _check_unknown_keys(reader: Reader, section: Mapping[str, Any], prefix: str) -> None:
-    """Warns of unknown keys in a section and below it. `prefix` is the section's key path with a dot, or empty at the top."""
+    """Warns of unknown keys in a section and below it. `prefix` is its key path with a dot, or empty at the top."""
     known_keys = {key.key_path[len(prefix) :].split(".")[0] for key in table.TABLE if key.key_path.startswith(prefix)}
     dynamic_settings = _dynamic_setting_names()
     for key, value in section.items():
@@ -249,9 +249,7 @@ def _check_binaries(reader: Reader, postgres: PostgresSection, machine: ThisMach
 
 
 def _socket_directories(reader: Reader, machine: ThisMachine) -> list[str]:
-    """Returns the directories of the server's Unix sockets: as configured, else the distribution's, else PostgreSQL's
-    default.
-    """
+    """Returns the server's socket directories: as configured, else the distribution's, else PostgreSQL's default."""
     sections = ("postgresql.parameters", "bootstrap.dcs.postgresql.parameters")
     configured = next(filter(None, (reader.text(f"{section}.unix_socket_directories") for section in sections)), "")
     default = "/tmp" if machine.entries("/var/run/postgresql") is None else "/var/run/postgresql"

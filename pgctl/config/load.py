@@ -183,7 +183,7 @@ def take_environment() -> Mapping[str, str]:
 
 
 def child_environment(**extra_variables: str) -> Mapping[str, str]:
-    """Returns the environment for a program that replaces this one: without pgctl's variables, and with `extra_variables`."""
+    """Returns the environment for a program that replaces this one: without pgctl's variables, with the given ones."""
     take_environment()
     return {**os.environ, **extra_variables}
 

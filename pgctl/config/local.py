@@ -43,8 +43,8 @@ def read(path: str | None, environment: Mapping[str, str], *, only_for_dcs: bool
 def run_dir(configured: str, data_dir: str, environment: Mapping[str, str]) -> str:
     """Returns the run directory that belongs to a data directory. Creates nothing.
 
-    It is below the `configured` directory, else below systemd's RuntimeDirectory, else below /run/pgctl. Otherwise it is next
-    to the data directory, where no program cleans up as in /tmp, which is the last resort.
+    It is below the `configured` directory, else below systemd's RuntimeDirectory, else below /run/pgctl. Otherwise it is
+    next to the data directory, where no program cleans up as in /tmp, which is the last resort.
 
     The path does not depend on the names of cluster and member, because the fence's records in it guard the server even if
     those names change.

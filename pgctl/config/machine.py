@@ -26,7 +26,7 @@ def versioned_directories(usr: Path = Path("/usr")) -> dict[str, int]:
 
 
 def missing_bin_dir() -> str:
-    """Returns the value that `postgresql.bin_dir` needs. It is empty if the search path is enough or nothing is installed."""
+    """Returns the value that `postgresql.bin_dir` needs: empty if the search path is enough or nothing is installed."""
     return "" if shutil.which("postgres") else next(iter(versioned_directories()), "")
 
 
@@ -60,9 +60,7 @@ class ThisMachine:
         return True
 
     def other_server(self, directory: str, port: int, data_dir: str) -> str:
-        """Returns the data directory of another running server that owns this port's socket in `directory`, or an empty
-        text.
-        """
+        """Returns the data directory of another running server that owns this port's socket, or an empty text."""
         try:
             path = f"{directory}/.s.PGSQL.{port}.lock"
             with privileges.acting_for(path), open(path, encoding="utf-8", errors="replace") as lock:

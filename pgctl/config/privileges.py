@@ -67,7 +67,7 @@ def hint(error: PgctlError) -> str:
 
 
 def act_for(*paths: str) -> None:
-    """If this is root, permanently becomes the user who controls these paths, if any. Raises ConfigError for several users."""
+    """Makes root permanently become the user who controls these paths, if any. Raises ConfigError for several users."""
     if is_root() and (controller := _sole_controller(paths)):
         uid, path = controller
         login_variables = _copy_libpq_login(uid) if _Process.keeps_login else {}
@@ -79,7 +79,7 @@ def act_for(*paths: str) -> None:
 
 @contextmanager
 def acting_for(path: str) -> Iterator[None]:
-    """Becomes the user who controls the path, but only inside the block. The block must not load code that the path names."""
+    """Does what `act_for` does, but only inside the block. The block must not load code that the path names."""
     controller = _sole_controller((path,)) if is_root() else None
     try:
         if controller:
@@ -102,7 +102,7 @@ def act_as(name: str, path: str, *, keep_root: bool) -> None:
 
 @contextmanager
 def as_root() -> Iterator[None]:
-    """Becomes root again inside the block, if `act_as` has kept that possible. No other user may choose what the block does."""
+    """Becomes root again inside the block, if `act_as` has kept that possible. No other user may control the block."""
     uid, _, saved_uid = os.getresuid()
     if _Process.root is None or uid == 0 or saved_uid != 0:
         yield
@@ -185,7 +185,7 @@ def _group_members(gid: int) -> set[int]:
 
 
 def _is_mapped(uid: int) -> bool:
-    """Returns whether the user exists in this user namespace. In a container, the host's root appears as an unmapped user."""
+    """Returns whether the user exists in this user namespace. The host's root may appear as an unmapped user in one."""
     with suppress(OSError), open("/proc/self/uid_map", encoding="ascii") as file:
         return any(int(first) <= uid < int(first) + int(count) for first, _, count in map(str.split, file))
     return True
@@ -250,9 +250,7 @@ def _switch_user(user: _User, *, keep_root: bool) -> None:
 
 
 def _leave_inaccessible_directory() -> None:
-    """Leaves a working directory that the new user may not enter, such as /root, because PostgreSQL's binaries complain of
-    it.
-    """
+    """Leaves a working directory that the user may not enter, such as /root. PostgreSQL's binaries complain of one."""
     if not os.access(".", os.X_OK):
         os.chdir("/")
 

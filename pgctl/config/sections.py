@@ -102,9 +102,7 @@ class CtlSection(NamedTuple):
     insecure: bool = False
     cacert: str = ""
     cacert_of_clients: bool = False
-    """Whether `cacert` was taken from `restapi.cafile`. That CA may sign only clients, so it does not make `members_verify`
-    true.
-    """
+    """Whether `cacert` is from `restapi.cafile`. It may sign only clients, so members do not verify each other by it."""
     certfile: str = ""
     keyfile: str = ""
     keyfile_password: str = ""

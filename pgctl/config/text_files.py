@@ -34,7 +34,7 @@ def decode(data: bytes, limit: int = MAX_BYTES) -> str:
 
 
 def explain_yaml(error: Exception, text: str) -> str:
-    """Returns the line number, the column and the reason of a YAML error. The line is not quoted, as it may hold a secret."""
+    """Returns the position and the reason of a YAML error. The line is not quoted, because it may hold a secret."""
     mark = getattr(error, "problem_mark", None)
     problem = getattr(error, "problem", None) or "it cannot be parsed"
     if mark is None:

@@ -66,9 +66,7 @@ def is_recognised(name: str) -> bool:
 
 
 def parse(text: str, shape: str) -> object:
-    """Parses a variable's text as a type of `table`. A list may omit its brackets, and a mapping its braces. Raises
-    ValueError.
-    """
+    """Parses `text` as a shape of `table`. A list may omit its brackets, and a mapping its braces. Raises ValueError."""
     if shape == "number":
         return parse_bytes(text)
     if shape == "boolean":

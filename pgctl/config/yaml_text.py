@@ -39,7 +39,7 @@ class Repeated(NamedTuple):
 
 
 class Retyped(NamedTuple):
-    """An unquoted value that YAML reads as a number, boolean or date, and that then prints differently from the typed text."""
+    """An unquoted value that YAML reads as a number, boolean or date, which prints differently from the typed text."""
 
     key_path: str
     line: int
@@ -76,7 +76,7 @@ for _tag in ("timestamp", "value", "merge"):  # a date, `=` and `<<`, which no s
 
 
 class _Refused(ValueError):
-    """The text fails one of our own checks. The attributes are those of PyYAML's errors, so that both are explained alike."""
+    """The text fails one of our own checks. It has the attributes of PyYAML's errors, and is explained like them."""
 
     def __init__(self, problem: str, mark: object = None) -> None:
         super().__init__(problem)

@@ -1,7 +1,8 @@
-"""The only reader of time and the only sleeper.
+"""Reads the time, and sleeps. No other module does either.
 
-`Instant`s come from CLOCK_BOOTTIME where the system has it: a lease must also run out while a machine is suspended
-(clock_gettime(2)). Calendar time is for people and documents. The HA logic never calls this module: it is given its instant.
+`Instant`s come from CLOCK_BOOTTIME where the system has it, because a lease must also run out while a machine is suspended
+(clock_gettime(2)). Calendar time is for people and documents. The HA logic never calls this module: the time is passed to
+it.
 """
 
 import time
@@ -15,7 +16,7 @@ _BOOTTIME = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 class Clock(Protocol):
-    """What anything that measures or waits is given."""
+    """Any code that measures time or waits is given a clock, so that the simulator can replace it."""
 
     def now(self) -> Instant: ...
 
@@ -28,7 +29,7 @@ class SystemClock:
     """This host's clock."""
 
     now = staticmethod(cast(Callable[[], Instant], partial(time.clock_gettime, _BOOTTIME)))
-    """Without a function of its own: a cycle asks two dozen times."""
+    """This calls `clock_gettime` without a Python function in between, because a cycle reads the time two dozen times."""
 
     def wall(self) -> Wall:
         return Wall(time.time())

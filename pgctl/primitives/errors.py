@@ -1,8 +1,8 @@
-"""The error family: one class for each answer to "what went wrong, and what now?".
+"""Defines pgctl's errors. There is one class for each case that a caller handles differently.
 
-Every error has a short factual message (lower case, no full stop), optional `detail` (circumstances) and an optional
-`hint` (whole sentences that say what to do next), after PostgreSQL's error style guide. Nothing here formats for a
-terminal or logs. A rejected compare-and-set is not an error but a value: see `dcs.store`.
+Every error has a short factual message (lower case, no full stop), an optional `detail` (circumstances) and an optional
+`hint` (whole sentences that say what to do next), after PostgreSQL's error style guide. Nothing here formats for a terminal
+or logs. A rejected compare-and-set is not an error but a value: see `dcs.store`.
 """
 
 from collections.abc import Iterator
@@ -15,7 +15,7 @@ _BEFORE_HINT = "  hint: "
 
 
 class ExitCode(IntEnum):
-    """The exit status of a process of ours; the same numbers for every command."""
+    """The exit status of pgctl's programs. Every command uses the same numbers."""
 
     DONE = 0  # done, or already so
     FAILED = 1  # refused or failed
@@ -25,7 +25,7 @@ class ExitCode(IntEnum):
 
 
 class Failure(NamedTuple):
-    """The words of an error, as a value that can be stored and sent."""
+    """The message, detail and hint of an error, as a value that can be stored and sent."""
 
     message: str
     detail: str = ""
@@ -36,18 +36,18 @@ class Failure(NamedTuple):
 
     @property
     def line(self) -> str:
-        """All of it as one line, for logs and for earlier releases."""
+        """Message, detail and hint as one line, for logs and for earlier releases."""
         return f"{self}{_BEFORE_HINT}{self.hint}" if self.hint else str(self)
 
     @classmethod
     def parse(cls, line: str) -> "Failure":
-        """Reverses `line`, where a document or an answer has nothing else. The detail stays a part of the message."""
+        """Splits a text that `line` has produced into message and hint. The detail stays a part of the message."""
         message, _, hint = line.partition(_BEFORE_HINT)
         return cls(message, hint=hint)
 
 
 class PgctlError(Exception):
-    """The root of the family; `exit_code` is the status with which a program exits because of it."""
+    """The base class of pgctl's errors. `exit_code` is the status with which a program exits because of the error."""
 
     exit_code = ExitCode.FAILED
 
@@ -66,7 +66,7 @@ class PgctlError(Exception):
 
     @property
     def with_hint(self) -> str:
-        """All of it as one line, for logs and for other members."""
+        """Message, detail and hint as one line, for logs and for other members."""
         return self.failure.line
 
 
@@ -97,7 +97,7 @@ class StoreUnreachable(PgctlError):
 
     exit_code = ExitCode.DCS_UNREACHABLE
     is_denial = False
-    """The DCS has answered that this login is wrong, or lacks a right. So it may well serve others."""
+    """Whether the DCS has answered that this login is wrong or lacks a permission. It may then still serve other clients."""
 
 
 class OutcomeUnknown(PgctlError):
@@ -111,7 +111,7 @@ class ServerError(PgctlError):
 
 
 class StillEnding(ServerError):
-    """A start failed while a process of the last server was just ending: the next one may succeed at once."""
+    """A start failed because a process of the previous server was still exiting. An immediate retry may succeed."""
 
 
 class StillStarting(ServerError):
@@ -119,11 +119,11 @@ class StillStarting(ServerError):
 
 
 class NotBegun(ServerError):
-    """What a clone or a rewind needs is not there, such as an answer of its source. The data is as it was."""
+    """A clone or a rewind could not begin, for example because its source did not answer. The data are unchanged."""
 
 
 class Postponed(ServerError):
-    """Work has given way to the server's other sessions, and must be tried again later. That is no failure."""
+    """Work was stopped so as not to block the server's other sessions, and must be tried again later. It has not failed."""
 
 
 class PeerError(PgctlError):
@@ -136,7 +136,7 @@ class RequestRefused(PgctlError):
 
 @contextmanager
 def explained(message: str, *, hint: str = "", kind: type[PgctlError] = ServerError) -> Iterator[None]:
-    """Makes an OSError inside the block an error of this kind, whose detail is the system's reason."""
+    """Converts an OSError inside the block to an error of the class `kind`, whose detail is the system's reason."""
     try:
         yield
     except OSError as error:

@@ -1,28 +1,33 @@
-"""Users' text on a terminal: a control character in a name or a tag is shown, and never obeyed."""
+"""Escapes control characters, so that a terminal displays those in a name or a tag instead of obeying them."""
 
 import re
 
 _CONTROLS = "[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]"
-"""C0, DEL and C1, line separators, and what turns the direction of writing round.
+"""Matches C0, DEL and C1, Unicode's line separators, and the marks that change the direction of writing.
 
-Compiled when a text has one, which is seldom.
+It is compiled only when a text has such a character, which is rare.
 """
 
 
 def escape(text: str, keep: str = "") -> str:
-    r"""`text` with `\x1b`, `\n` and the like for its control characters, but for those in `keep`."""
+    r"""Replaces control characters by escapes such as `\x1b` and `\n`, except for the characters in `keep`."""
     if text.isprintable():
         return text
-    return re.sub(_CONTROLS, lambda sign: sign[0] if sign[0] in keep else sign[0].encode("unicode_escape").decode(), text)
+
+    def escape_character(match: re.Match[str]) -> str:
+        character = match[0]
+        return character if character in keep else character.encode("unicode_escape").decode()
+
+    return re.sub(_CONTROLS, escape_character, text)
 
 
 def escape_lines(text: str) -> str:
-    """Escapes a text of our own that has several lines."""
+    """Escapes the control characters of a text, and keeps its line breaks."""
     return escape(text, "\n")
 
 
 def escape_json(text: str) -> str:
-    """A JSON document whose texts hold no control character: `json` leaves those beyond ASCII as they are."""
+    """Escapes the control characters that `json` leaves in a document's strings, which are those from DEL on."""
     if text.isprintable():
         return text
-    return re.sub(_CONTROLS, lambda found: f"\\u{ord(found[0]):04x}", text)
+    return re.sub(_CONTROLS, lambda match: f"\\u{ord(match[0]):04x}", text)

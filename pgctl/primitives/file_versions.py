@@ -1,4 +1,4 @@
-"""The versions of the files that outlive an agent, so that no release misreads what a later one wrote. Pure.
+"""Writes and checks the format version of files that outlive an agent, so that no release misreads a later one's. Pure.
 
 A text file names its version in its first words: a JSON object begins with `{"pgctl format 2": {}`, any other file with the
 line `pgctl format 2`. A file without them has version 1. The version is in the key, and the value is empty, because
@@ -14,30 +14,33 @@ from collections.abc import Mapping
 
 from pgctl.primitives.errors import PgctlError, ServerError
 
-_WORDS = "pgctl format"
+_PREFIX = "pgctl format"
+_VERSION_MARK = rf'(?:\{{\s*")?{_PREFIX} ([0-9]{{1,9}})'
+"""Matches `pgctl format 2` and `{"pgctl format 2`."""
 
 
 def dumps(document: Mapping[str, object], version: int = 1) -> str:
-    """A JSON object that begins with its version."""
+    """Returns the document as a JSON object whose first key names its version."""
     return json.dumps({key(version): {}, **document})
 
 
 def key(version: int) -> str:
-    """The key by which a JSON object names its version."""
-    return f"{_WORDS} {version}"
+    """Returns the key by which a JSON object names its version."""
+    return f"{_PREFIX} {version}"
 
 
 def check_text(path: object, text: str, newest: int = 1) -> None:
     """Raises ServerError if the text has a version after `newest`."""
-    if named := re.match(rf'(?:\{{\s*")?{_WORDS} ([0-9]{{1,9}})', text):
-        check(path, int(named[1]), newest)
+    if version_mark := re.match(_VERSION_MARK, text):
+        check(path, int(version_mark[1]), newest)
 
 
 def check_record(path: object, head: bytes, magic: bytes) -> None:
-    """Raises ServerError if the record that begins with `head` has a later version than `magic`, such as `pgfence1`."""
-    name, digit = head[: len(magic) - 1], head[len(magic) - 1 : len(magic)]
-    if name == magic[:-1] and digit.isdigit():
-        check(path, int(digit), int(magic[-1:]))
+    """Raises ServerError if a binary record that begins with `head` has a later version than `magic`, such as `pgfence1`."""
+    name_length = len(magic) - 1
+    digit = head[name_length : name_length + 1]
+    if head[:name_length] == magic[:name_length] and digit.isdigit():
+        check(path, int(digit), newest=int(magic[-1:]))
 
 
 def check(path: object, version: int, newest: int, kind: type[PgctlError] = ServerError) -> None:

@@ -1,7 +1,7 @@
-"""What urllib3 lacks: one deadline for a whole request, and the knowledge whether the request has left this host.
+"""Adds two things to urllib3: one deadline for a whole request, and a record of whether the request was sent.
 
-Each request is an `Exchange`, and runs in a helper thread (`threads`). urllib3's connections report to the exchange
-that uses them.
+Each request is an `Exchange`, and runs in a thread of its own (`threads`), so that the caller can stop waiting. The
+subclasses of urllib3's connections report their progress to the exchange that uses them.
 """
 
 import socket
@@ -18,45 +18,49 @@ from urllib3.exceptions import HTTPError
 from pgctl.primitives import resolver
 from pgctl.primitives.threads import Call
 
-_MOST_SERVERS = 1000
-_MOST_IDLE = 4
-"""Connections that are kept for each server."""
-_running = threading.local()
-"""`exchange`: the one that this thread runs."""
+_MAX_SERVERS = 1000
+_MAX_IDLE_CONNECTIONS = 4
+"""The number of idle connections that are kept for each server."""
+_this_thread = threading.local()
+"""Its attribute `exchange` is the exchange that the current thread runs."""
 
 
 class Exchange:
-    """A request and its answer. The deadline also holds for an unresponsive name server, a host with several addresses, and
-    an answer that arrives byte by byte.
+    """One request and its answer, which `send_and_read` sends and reads.
+
+    The deadline also holds for an unresponsive name server, a host with several addresses, and an answer that arrives byte
+    by byte.
     """
 
     def __init__(
-        self, talk: Callable[[], BaseHTTPResponse], tls_context: Callable[[], ssl.SSLContext], *, check_host: bool
+        self, send_and_read: Callable[[], BaseHTTPResponse], tls_context: Callable[[], ssl.SSLContext], *, check_host: bool
     ) -> None:
         self.tls_context = tls_context
         self.check_host = check_host
-        """Not read from the context, where urllib3 switches it off if it compares the names itself."""
+        """Whether to verify the host name. The context cannot say: urllib3 turns that off when it compares names itself."""
         self.wire: socket.socket | None = None
         """The socket on which the request was sent; None if it was not sent."""
         self.resolving = False
-        self._talk = talk
+        """Whether the request is waiting for DNS, so that a timeout can name that as its cause."""
+        self._send_and_read = send_and_read
         self._outcome: BaseHTTPResponse | Exception | None = None
         self._cancelled = False
         self._abandoned = False
-        self._deciding = threading.Lock()
+        """Whether the caller has stopped waiting for the answer."""
+        self._lock = threading.Lock()
 
     def _run(self) -> None:
-        _running.exchange = self
+        _this_thread.exchange = self
         try:
-            self._keep(self._talk())
+            self._deliver(self._send_and_read())
         except Exception as error:  # noqa: BLE001 - the caller raises it
             self._outcome = error
         finally:
-            del _running.exchange
+            del _this_thread.exchange
 
-    def _keep(self, response: BaseHTTPResponse) -> None:
+    def _deliver(self, response: BaseHTTPResponse) -> None:
         """Keeps the answer for the caller, or closes it if the caller has stopped waiting."""
-        with self._deciding:
+        with self._lock:
             if self._abandoned:
                 response.close()
             else:
@@ -69,7 +73,7 @@ class Exchange:
         except RuntimeError as error:  # no more threads can be started
             return error
         call.ended.wait(timeout)
-        with self._deciding:
+        with self._lock:
             if self._outcome is not None:
                 return self._outcome
             self._abandoned = True
@@ -78,57 +82,58 @@ class Exchange:
 
     def cancel(self) -> None:
         """Forbids sending, and wakes the thread that waits on the socket. Any thread may call it."""
-        with self._deciding:
+        with self._lock:
             self._cancelled = True
         if self.wire is not None:
             with suppress(OSError):  # closed already
-                socket.socket.shutdown(self.wire, socket.SHUT_RDWR)  # TLS's own shutdown is for the thread that reads
+                socket.socket.shutdown(self.wire, socket.SHUT_RDWR)  # only the reading thread may shut TLS down
 
     def begin_sending(self, wire: socket.socket) -> None:
-        """Raises TimeoutError if the exchange was cancelled."""
-        with self._deciding:
+        """Records that the request is about to be sent on this socket. Raises TimeoutError if the exchange was cancelled."""
+        with self._lock:
             if self._cancelled:
                 raise TimeoutError
             self.wire = wire
 
 
-def _exchange() -> Exchange:
-    return cast(Exchange, _running.exchange)
+def _current_exchange() -> Exchange:
+    return cast(Exchange, _this_thread.exchange)
 
 
 class _Connection(HTTPConnection):
     def _new_conn(self) -> socket.socket:
-        """Connects to the first address that accepts. TLS and the request keep the name."""
-        name, exchange = self._dns_host, _exchange()
+        """Connects to the first of the host's addresses that accepts. TLS and the request still use the host's name."""
+        host_name = self._dns_host
+        exchange = _current_exchange()
         exchange.resolving = True
-        *first, last = resolver.addresses(name.strip("[]"))
+        *other_addresses, last_address = resolver.addresses(host_name.strip("[]"))
         exchange.resolving = False
         try:
-            for address in first:
+            for address in other_addresses:
                 self._dns_host = address
                 with suppress(HTTPError):
                     return super()._new_conn()
-            self._dns_host = last
+            self._dns_host = last_address
             return super()._new_conn()
         finally:
-            self._dns_host = name
+            self._dns_host = host_name
 
     def request(self, *args: Any, **options: Any) -> None:
         if self.sock is None:
             self.connect()
-        _exchange().begin_sending(self.sock)
+        _current_exchange().begin_sending(self.sock)
         with suppress(ssl.SSLEOFError):  # a server that refuses our certificate may still say why
             super().request(*args, **options)
 
 
 class _TlsConnection(_Connection, HTTPSConnection):
     def connect(self) -> None:
-        """Uses the certificates as they are now."""
-        self.ssl_context = _exchange().tls_context()
+        """Connects with the current TLS context, so that renewed certificates take effect."""
+        self.ssl_context = _current_exchange().tls_context()
         self.cert_reqs = self.ssl_context.verify_mode
-        self.assert_hostname = None if _exchange().check_host else False
+        self.assert_hostname = None if _current_exchange().check_host else False
         super().connect()
-        self.is_verified = True  # as far as the configuration asks: urllib3 would warn of each request
+        self.is_verified = True  # or urllib3 warns of each request if the configuration turns verification off
 
 
 class _Pool(HTTPConnectionPool):
@@ -140,8 +145,8 @@ class _TlsPool(HTTPSConnectionPool):
 
 
 def new_pools(proxy: str = "", proxy_headers: Mapping[str, str] | None = None) -> PoolManager:
-    """Pools whose requests must run in an `Exchange`. With the URL of a web `proxy` they connect through that."""
-    options: dict[str, Any] = {"num_pools": _MOST_SERVERS, "maxsize": _MOST_IDLE, "retries": False}
+    """Returns connection pools whose requests must run in an `Exchange`. They connect through the web `proxy`, if any."""
+    options: dict[str, Any] = {"num_pools": _MAX_SERVERS, "maxsize": _MAX_IDLE_CONNECTIONS, "retries": False}
     pools = ProxyManager(proxy, proxy_headers=proxy_headers, **options) if proxy else PoolManager(**options)
     pools.pool_classes_by_scheme = {"http": _Pool, "https": _TlsPool}
     return pools

@@ -1,4 +1,4 @@
-"""System calls that a Python built for an old C library lacks, such as conda-forge's, although the kernel has them.
+"""Makes the system calls that Python lacks if it was built for an old C library, as that of conda-forge is.
 
 The fence process imports this module, so it imports nothing of pgctl, and ctypes only on such a Python.
 """
@@ -6,8 +6,9 @@ The fence process imports this module, so it imports nothing of pgctl, and ctype
 import _signal  # type: ignore[import-not-found]  # the signal module costs a megabyte for its enums
 import os
 
-_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
-"""The same on every architecture but Alpha and MIPS: asm-generic/unistd.h."""
+# The numbers of these two calls are the same on every architecture but Alpha and MIPS: asm-generic/unistd.h.
+_PIDFD_SEND_SIGNAL = 424
+_PIDFD_OPEN = 434
 _MFD_CLOEXEC = 1
 _MFD_ALLOW_SEALING = 2
 F_ADD_SEALS = 1033
@@ -16,7 +17,7 @@ _PR_SET_DUMPABLE = 4
 
 
 def pidfd_open(pid: int) -> int:
-    """A descriptor of the process, readable once it has exited. Raises OSError."""
+    """Returns a descriptor of the process, which becomes readable when the process exits. Raises OSError."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     return _call("syscall", _PIDFD_OPEN, pid, 0)
@@ -31,7 +32,7 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
 
 
 def memfd_create(name: str) -> int:
-    """A descriptor of a new file in memory, which children do not inherit. Raises OSError."""
+    """Returns a descriptor of a new file in memory, which children do not inherit. Raises OSError."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, _MFD_CLOEXEC | _MFD_ALLOW_SEALING)
     return _call("memfd_create", name.encode(), _MFD_CLOEXEC | _MFD_ALLOW_SEALING)
@@ -55,8 +56,8 @@ def _call(function: str, *arguments: int | bytes) -> int:
     """Calls a function of this host's C library. Raises OSError."""
     import ctypes
 
-    words = (ctypes.c_long(each) if isinstance(each, int) else each for each in arguments)
-    result: int = ctypes.CDLL(None, use_errno=True)[function](*words)
+    c_arguments = (ctypes.c_long(argument) if isinstance(argument, int) else argument for argument in arguments)
+    result: int = ctypes.CDLL(None, use_errno=True)[function](*c_arguments)
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result

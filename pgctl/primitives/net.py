@@ -1,4 +1,4 @@
-"""The HTTP client: urllib3, with one deadline for a whole request. Knows no path of any service.
+"""Provides the HTTP client, which is urllib3 with one deadline for a whole request, and a few probes of TCP ports.
 
 A caller that writes must know whether the other side can have read the request. So there are two failures. `NotSent`:
 nothing left this host. `NoReply`: the request may have been carried out, and no complete answer came. A complete answer is a
@@ -32,8 +32,8 @@ from pgctl.primitives.tls_files import RenewedContext
 from pgctl.primitives.units import Seconds
 
 _BODY_LIMIT = 64 * 1024**2
-_AT_ONCE = 1024**2
-_PORTS = {"http": 80, "https": 443}
+_CHUNK_BYTES = 1024**2
+_DEFAULT_PORTS = {"http": 80, "https": 443}
 
 # urllib3 logs whole URLs, which may hold a token.
 logging.getLogger("urllib3").setLevel(logging.ERROR)
@@ -41,10 +41,9 @@ logging.getLogger("urllib3").setLevel(logging.ERROR)
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """Certificates for both sides: paths of PEM files, or their texts. An empty one is not used.
+    """The TLS settings of a client. An empty field is not used.
 
-    No `cacert`: the system's CAs are trusted. `cert_text` has certificate and key. `verify` False accepts any certificate,
-    `check_host` False any name in a valid one.
+    `cacert`, `cert` and `key` are paths of PEM files. Without a CA, the system's CAs are trusted.
     """
 
     cacert: str = ""
@@ -52,12 +51,16 @@ class Tls:
     key: str = ""
     key_password: str = field(default="", repr=False)
     verify: bool = True
+    """If False, any certificate of the server is accepted."""
     check_host: bool = True
+    """If False, a valid certificate is accepted whatever host it names."""
     cacert_text: str = ""
+    """The CA's certificate itself, in PEM."""
     cert_text: str = field(default="", repr=False)
+    """The client's certificate and key themselves, in PEM."""
 
     def context(self) -> ssl.SSLContext:
-        """Raises ConfigError when a file cannot be used."""
+        """Returns a new client context with these settings. Raises ConfigError if a file or a text cannot be used."""
         try:
             context = ssl.create_default_context(cafile=self.cacert or None, cadata=self.cacert_text or None)
             context.check_hostname = self.verify and self.check_host
@@ -71,9 +74,8 @@ class Tls:
                     context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
         except (OSError, ValueError) as error:
             files = ", ".join(name for name in (self.cacert, self.cert, self.key) if name)
-            raise ConfigError(
-                f"could not load TLS {f'files {files}' if files else 'texts'}", detail=_reason(error)
-            ) from error
+            source = f"files {files}" if files else "texts"
+            raise ConfigError(f"could not load TLS {source}", detail=_describe_error(error)) from error
         return context
 
 
@@ -95,7 +97,7 @@ class Response(NamedTuple):
 
 
 class Stream:
-    """A streamed answer, header names in lower case. `close`, from any thread, ends the reading at once."""
+    """An answer that is read while it arrives. Header names are in lower case. Any thread may `close` it at any time."""
 
     def __init__(self, exchange: Exchange, response: BaseHTTPResponse, clock: Clock) -> None:
         self.status = response.status
@@ -103,12 +105,13 @@ class Stream:
         self._exchange = exchange
         self._response = response
         self._clock = clock
-        self._closed = self._reading = False
+        self._closed = False
+        self._reading = False
 
     def lines(self, timeout: Seconds) -> Iterator[bytes]:
-        """Non-empty lines as they come; ends when `timeout` is over or on `close`, and cannot be read again after.
+        """Yields the non-empty lines as they arrive, until `timeout` has passed or `close` is called. It works only once.
 
-        Raises NoReply when the other side ended the answer or the connection broke.
+        Raises NoReply if the other side ends the answer or the connection breaks.
         """
         self._reading = True
         try:
@@ -117,27 +120,29 @@ class Stream:
             self._response.close()
 
     def _read_lines(self, timeout: Seconds) -> Iterator[bytes]:
-        rest, deadline = b"", self._clock.now() + timeout
-        while (left := deadline - self._clock.now()) > 0:
+        partial_line = b""
+        deadline = self._clock.now() + timeout
+        while (remaining_s := deadline - self._clock.now()) > 0:
             try:
                 assert self._exchange.wire is not None
-                self._exchange.wire.settimeout(left)
-                piece = self._response.read1(_AT_ONCE)
-            except (HTTPError, OSError, ValueError, AttributeError) as error:  # the latter two: closed meanwhile
+                self._exchange.wire.settimeout(remaining_s)
+                chunk = self._response.read1(_CHUNK_BYTES)
+            except (HTTPError, OSError, ValueError, AttributeError) as error:  # the last two follow a `close`
                 if self._closed or isinstance(error, ReadTimeoutError):
                     return
-                raise NoReply("the stream broke", detail=_reason(_cause(error))) from error
-            if not piece and self._closed:
+                raise NoReply("the stream broke", detail=_describe_error(_original_error(error))) from error
+            if not chunk and self._closed:
                 return
-            if not piece:
+            if not chunk:
                 raise NoReply("the stream was ended by the other side")
-            *whole, rest = (rest + piece).split(b"\n")
-            yield from (line for line in whole if line.strip())
+            *complete_lines, partial_line = (partial_line + chunk).split(b"\n")
+            yield from (line for line in complete_lines if line.strip())
 
     def close(self) -> None:
-        """Ends the stream. Harmless twice.
+        """Ends the stream. It may be called more than once.
 
-        The thread that reads closes the socket: over TLS it would continue with the next file that gets the same number.
+        If a thread is reading, that thread closes the socket. Otherwise OpenSSL could continue to read from the descriptor's
+        number after another file has got it.
         """
         self._closed = True
         self._exchange.cancel()
@@ -153,34 +158,35 @@ class _Server(NamedTuple):
     port: int
 
     @property
-    def place(self) -> str:
-        """host:port for messages, without credentials."""
+    def address(self) -> str:
+        """The text `host:port`, without credentials, as messages show it."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 class Http:
-    """A client for any number of servers, which keeps connections; may be used from several threads at once."""
+    """An HTTP client for any number of servers. It keeps connections open, and several threads may use it at once."""
 
     def __init__(self, tls: Tls | None = None, *, clock: Clock | None = None, proxy: str = "") -> None:
-        """`request` goes through the web `proxy`, if there is one. Raises ConfigError for it, and for unusable TLS files."""
+        """Raises ConfigError for unusable TLS files or an invalid `proxy`. Only `request` uses that web proxy."""
         self._clock = clock or SystemClock()
         tls = tls or Tls()
         files = (tls.cacert, tls.cert, tls.key)
-        renewed = threads.once(partial(RenewedContext[ssl.SSLContext], files, tls.context))
+        renewed_context = threads.once(partial(RenewedContext[ssl.SSLContext], files, tls.context))
         if any(files):  # unusable files are reported now; without files the first https request makes the context
-            renewed()
-        self._context = lambda: renewed().current()
+            renewed_context()
+        self._context = lambda: renewed_context().current()
         self._check_host = tls.check_host
-        self._new_pools = partial(new_pools, *_read_proxy(proxy)) if proxy else new_pools
+        self._new_pools = partial(new_pools, *_parse_proxy(proxy)) if proxy else new_pools
         self._pools = self._new_pools()
-        self._under_way: set[Exchange] = set()
-        self._closed = self._aborted = False
+        self._running_exchanges: set[Exchange] = set()
+        self._closed = False
+        self._aborted = False
 
     def with_own_connections(self) -> "Http":
         """Returns a client with the same settings that shares no connection with this one."""
         other = copy(self)
         other._pools = self._new_pools()
-        other._under_way = set()
+        other._running_exchanges = set()
         return other
 
     def request(
@@ -193,12 +199,15 @@ class Http:
         headers: Mapping[str, str] | None = None,
         limit: int = _BODY_LIMIT,
     ) -> Response:
-        """Sends, and reads the whole answer, within `timeout`. Raises NotSent; NoReply, also beyond `limit` bytes."""
+        """Sends a request and reads the whole answer, within `timeout`.
+
+        Raises NotSent or NoReply. An answer of more than `limit` bytes is NoReply too.
+        """
         content = bytearray()
 
         def read(response: BaseHTTPResponse) -> None:
-            while piece := response.read(_AT_ONCE):
-                content.extend(piece)
+            while chunk := response.read(_CHUNK_BYTES):
+                content.extend(chunk)
                 if len(content) > limit:
                     response.close()
                     raise ValueError(f"the answer is too large: more than {limit} bytes")
@@ -209,9 +218,10 @@ class Http:
     def stream(
         self, method: str, url: str, *, timeout: Seconds, body: bytes | None = None, headers: Mapping[str, str] | None = None
     ) -> Stream:
-        """Sends, and waits `timeout` for the head of the answer. Raises NotSent, NoReply."""
+        """Sends a request, and waits up to `timeout` for the headers of the answer. Raises NotSent or NoReply."""
         pools = new_pools()  # its own: closing a stream that has ended must not interrupt another request
-        return Stream(*self._exchange(pools, method, url, timeout, body, headers, lambda _: None), self._clock)
+        exchange, response = self._exchange(pools, method, url, timeout, body, headers, read=lambda _: None)
+        return Stream(exchange, response, self._clock)
 
     def close(self) -> None:
         """Closes idle connections; those in use end with their request."""
@@ -221,7 +231,7 @@ class Http:
     def abort(self) -> None:
         """Closes the client permanently: requests under way end with NoReply, later ones with NotSent."""
         self._aborted = True
-        for exchange in tuple(self._under_way):
+        for exchange in tuple(self._running_exchanges):
             exchange.cancel()
         self.close()
 
@@ -236,16 +246,16 @@ class Http:
         read: Callable[[BaseHTTPResponse], None],
     ) -> tuple[Exchange, BaseHTTPResponse]:
         """Sends the request, and calls `read` with the answer, both within `timeout`."""
-        server, target = _split(url)
+        server, target = _split_url(url)
         if pools.proxy is not None and server.scheme == "http":  # https goes through a tunnel
-            target = f"http://{server.place}{target}"
-        given = {"user-agent": "pgctl", **(headers or {})}
-        if any("\r" in text or "\n" in text for pair in given.items() for text in pair):
-            raise NotSent(f"the request to {server.place} was not sent", detail="a header holds a line break")
+            target = f"http://{server.address}{target}"
+        all_headers = {"user-agent": "pgctl", **(headers or {})}
+        if any("\r" in text or "\n" in text for pair in all_headers.items() for text in pair):
+            raise NotSent(f"the request to {server.address} was not sent", detail="a header holds a line break")
         if timeout <= 0:
-            raise NotSent(f"could not connect to {server.place}", detail="no time left")
+            raise NotSent(f"could not connect to {server.address}", detail="no time left")
 
-        def talk() -> BaseHTTPResponse:
+        def send_and_read() -> BaseHTTPResponse:
             if self._aborted:
                 raise ConnectionError("closed meanwhile")
             pool = pools.connection_from_host(server.host, server.port, server.scheme)
@@ -253,7 +263,7 @@ class Http:
                 method,
                 target,
                 body,
-                given,
+                all_headers,
                 redirect=False,
                 assert_same_host=False,
                 timeout=timeout,
@@ -263,108 +273,121 @@ class Http:
             read(response)
             return response
 
-        exchange = Exchange(talk, self._context, check_host=self._check_host)
-        self._under_way.add(exchange)
+        exchange = Exchange(send_and_read, self._context, check_host=self._check_host)
+        self._running_exchanges.add(exchange)
         outcome = exchange.finish(timeout)
-        self._under_way.discard(exchange)
+        self._running_exchanges.discard(exchange)
         if self._closed:
             self.close()
         if not isinstance(outcome, Exception):
             return exchange, outcome
-        cause = _cause(outcome)
+        cause = _original_error(outcome)
         if refusal := _certificate_refusal(server, cause):
             raise refusal from cause
-        kind, what = (NoReply, "no complete answer from") if exchange.wire else (NotSent, "could not connect to")
-        raise kind(f"{what} {server.place}", detail=_reason(cause)) from cause
+        if exchange.wire:
+            raise NoReply(f"no complete answer from {server.address}", detail=_describe_error(cause)) from cause
+        raise NotSent(f"could not connect to {server.address}", detail=_describe_error(cause)) from cause
 
 
-def _split(url: str) -> tuple[_Server, str]:
-    """The server, and the target of the request. Raises NotSent."""
+def _split_url(url: str) -> tuple[_Server, str]:
+    """Returns the URL's server, and its path with the query. Raises NotSent for an invalid URL."""
     try:
         parts = urlsplit(url)
         host = unquote(parts.hostname or "")
         host = host if host.isascii() else host.encode("idna").decode()
-        server = _Server(parts.scheme, host, parts.port or _PORTS[parts.scheme])
+        server = _Server(parts.scheme, host, parts.port or _DEFAULT_PORTS[parts.scheme])
     except (ValueError, KeyError) as error:
         raise NotSent("this is not the address of an HTTP server", detail=url.rpartition("@")[2]) from error
     return server, (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
 
 
 def web_proxy(url: str, environment: Mapping[str, str]) -> str:
-    """The proxy for a URL by https_proxy, http_proxy and no_proxy, in either case; empty for none, as for loopback."""
+    """Returns the web proxy for a URL, or an empty text if it needs none, as a loopback address never does.
+
+    It follows the variables https_proxy, http_proxy and no_proxy, in lower or upper case.
+    """
 
     def variable(name: str) -> str:
         return environment.get(name, environment.get(name.upper(), "")).strip()
 
-    server, _ = _split(url)
-    exempt = [each.strip().lstrip(".").lower() for each in variable("no_proxy").split(",")]
-    named = any(each in ("*", server.place) or f".{server.host}".endswith(f".{each}") for each in exempt if each)
-    loopback = server.host in ("localhost", "::1") or server.host.startswith("127.")
-    return "" if named or loopback else variable(f"{server.scheme}_proxy")
+    server, _ = _split_url(url)
+    domains = [item.strip().lstrip(".").lower() for item in variable("no_proxy").split(",")]
+    is_exempt = any(
+        domain in ("*", server.address) or f".{server.host}".endswith(f".{domain}") for domain in domains if domain
+    )
+    is_loopback = server.host in ("localhost", "::1") or server.host.startswith("127.")
+    return "" if is_exempt or is_loopback else variable(f"{server.scheme}_proxy")
 
 
-def _read_proxy(proxy: str) -> tuple[str, Mapping[str, str]]:
-    """Its URL without the login, and the header with that. The error quotes nothing, as there may be a password."""
+def _parse_proxy(proxy: str) -> tuple[str, Mapping[str, str]]:
+    """Returns the proxy's URL without the login, and the header for that login.
+
+    Raises ConfigError, which does not quote the URL, because that may hold a password.
+    """
     url = proxy if "://" in proxy else f"http://{proxy}"
     try:
-        server, _ = _split(url)
+        server, _ = _split_url(url)
     except NotSent:
         server = None
     if server is None or server.scheme != "http" or not server.host:
         raise ConfigError("the web proxy is not http://[USER:PASSWORD@]HOST:PORT", hint="See https_proxy and http_proxy.")
     login = basic_auth_header(unquote(urlsplit(url).username or ""), unquote(urlsplit(url).password or ""))
-    return f"http://{server.place}", {f"proxy-{name}": value for name, value in login.items()}
+    return f"http://{server.address}", {f"proxy-{name}": value for name, value in login.items()}
 
 
 def _headers(response: BaseHTTPResponse) -> Mapping[str, str]:
-    """Names in lower case; the values of a repeated header are joined."""
+    """Returns the headers with their names in lower case. The values of a repeated header are joined."""
     return {name.lower(): value for name, value in response.headers.itermerged()}
 
 
-def _connect(host: str, port: int, patience: float) -> socket.socket:
-    """Connects to the first address that accepts. DNS and each address get `patience`. Raises OSError, UnicodeError."""
-    *first, last = resolver.addresses(host, patience)
-    for address in first:
+def _connect(host: str, port: int, timeout: float) -> socket.socket:
+    """Connects to the first address that accepts. DNS and each address get `timeout`. Raises OSError or UnicodeError."""
+    *other_addresses, last_address = resolver.addresses(host, timeout)
+    for address in other_addresses:
         with suppress(OSError):
-            return socket.create_connection((address, port), patience)
-    return socket.create_connection((last, port), patience)
+            return socket.create_connection((address, port), timeout)
+    return socket.create_connection((last_address, port), timeout)
 
 
-def answers_greeting(host: str, port: int, greeting: bytes, patience: Seconds) -> bool:
-    """Whether the server answers this greeting. A connection proves nothing: the kernel accepts it for a hung program."""
+def answers_greeting(host: str, port: int, greeting: bytes, timeout: Seconds) -> bool:
+    """Returns whether the server answers these bytes.
+
+    A connection alone would prove nothing, because the kernel accepts it even for a hung program.
+    """
     try:
-        with _connect(host, port, patience) as wire:
+        with _connect(host, port, timeout) as wire:
             wire.sendall(greeting)
             return bool(wire.recv(1))
     except (OSError, UnicodeError):
         return False
 
 
-def read_reply(host: str, port: int, question: bytes, tls: Tls | None, patience: Seconds) -> bytes:
+def read_reply(host: str, port: int, question: bytes, tls: Tls | None, timeout: Seconds) -> bytes:
     """Sends a question, and returns the first part of the reply. Raises NoReply, and ConfigError for TLS files."""
     try:
-        plain = _connect(host, port, patience)
-        with plain, tls.context().wrap_socket(plain, server_hostname=host) if tls else plain as wire:
-            wire.sendall(question)
-            return wire.recv(4096)
+        with _connect(host, port, timeout) as plain:
+            wire = tls.context().wrap_socket(plain, server_hostname=host) if tls else plain
+            with wire:
+                wire.sendall(question)
+                return wire.recv(4096)
     except (OSError, UnicodeError) as error:
-        raise NoReply(f"{host}:{port} gave no answer", detail=_reason(error)) from error
+        raise NoReply(f"{host}:{port} gave no answer", detail=_describe_error(error)) from error
 
 
-def accepts_connection(host: str, port: int, patience: Seconds) -> bool:
+def accepts_connection(host: str, port: int, timeout: Seconds) -> bool:
     """Returns whether a TCP connection can be made. Nothing is sent."""
     try:
-        _connect(host, port, patience).close()
+        _connect(host, port, timeout).close()
     except (OSError, UnicodeError):
         return False
     return True
 
 
-def speaks_tls(url: str, patience: Seconds) -> bool:
+def speaks_tls(url: str, timeout: Seconds) -> bool:
     """Returns whether the URL's server presents a certificate. No CA is trusted, so the handshake ends there."""
-    server, _ = _split(url)
+    server, _ = _split_url(url)
     try:
-        with _connect(server.host, server.port, patience / 2) as wire:
+        with _connect(server.host, server.port, timeout / 2) as wire:
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(wire, server_hostname=server.host).close()
     except (OSError, ValueError) as error:
         return isinstance(error, ssl.SSLCertVerificationError)
@@ -372,7 +395,10 @@ def speaks_tls(url: str, patience: Seconds) -> bool:
 
 
 def is_own_address(address: str) -> bool:
-    """Returns whether an IP address is on an interface of this host, for it is then its own source. Nothing is sent."""
+    """Returns whether an IP address is on an interface of this host. Nothing is sent.
+
+    For a local destination, the kernel chooses that same address as the source.
+    """
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.connect((address, 1))
@@ -382,44 +408,49 @@ def is_own_address(address: str) -> bool:
 
 
 def basic_auth_header(username: str, password: str) -> Mapping[str, str]:
-    """The header of basic authentication; none without a user name."""
+    """Returns the header for HTTP basic authentication, or no header if there is no user name."""
     token = base64.b64encode(f"{username}:{password}".encode()).decode()
     return {"authorization": f"Basic {token}"} if username else {}
 
 
 def json_body(document: object) -> bytes:
-    """Compact JSON. It is ASCII, so that any text can be sent."""
+    """Returns the document as compact JSON. It is ASCII, so that any text can be sent."""
     return json.dumps(document, separators=(",", ":")).encode()
 
 
-_MISSING = "none is configured"
+_NO_CERTIFICATE = "none is configured"
 _CERTIFICATE_ALERTS = {
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _MISSING,
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": _NO_CERTIFICATE,
     "TLSV1_ALERT_UNKNOWN_CA": "its CA is not known there",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it has expired",
     "SSLV3_ALERT_BAD_CERTIFICATE": "it is not accepted there",
     "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it is not accepted there",
     "SSLV3_ALERT_CERTIFICATE_REVOKED": "it was revoked",
 }
-"""OpenSSL's names. In TLS 1.3 they arrive after the request was sent, but it was not read: nothing was done."""
+"""OpenSSL's names of the alerts with which a server refuses a client certificate, each with its explanation.
+
+In TLS 1.3 an alert arrives after the request was sent. But the server has not read the request, so it counts as not sent.
+"""
 
 
 def _certificate_refusal(server: _Server, error: BaseException) -> CertificateRefused | None:
-    """The server's refusal of our certificate, if that caused the error."""
-    why = _CERTIFICATE_ALERTS.get(str(getattr(error, "reason", "")))
-    asked = "asks for a" if why == _MISSING else "refused the"
-    return CertificateRefused(f"{server.place} {asked} client certificate", detail=why) if why else None
+    """Returns the server's refusal of our certificate, if that caused the error."""
+    reason = _CERTIFICATE_ALERTS.get(str(getattr(error, "reason", "")))
+    if not reason:
+        return None
+    verb = "asks for a" if reason == _NO_CERTIFICATE else "refused the"
+    return CertificateRefused(f"{server.address} {verb} client certificate", detail=reason)
 
 
-def _cause(error: BaseException) -> BaseException:
-    """The error that urllib3 has wrapped in its own."""
+def _original_error(error: BaseException) -> BaseException:
+    """Returns the original error that urllib3 has wrapped in its own."""
     while isinstance(error, HTTPError) and (inner := error.__cause__ or error.__context__):
         error = inner
     return error
 
 
-def _reason(error: BaseException) -> str:
-    """The error in a few words."""
+def _describe_error(error: BaseException) -> str:
+    """Describes a network error in a few words."""
     if isinstance(error, socket.gaierror):
         return "DNS does not answer" if error.errno == socket.EAI_AGAIN else "host name not found"
     if isinstance(error, TimeoutError):

@@ -2,8 +2,8 @@
 
 Python cannot unload a library. `cryptography` would stay in an agent with 11 MiB, after one signature or one backup.
 
-If the child gives no answer, the caller runs the function itself: a certificate matters more than memory. That is so if no
-process can be started, and after an update of the package, whose functions the running release must not call.
+If the child gives no answer, the caller runs the function itself, because the result matters more than memory. That happens
+if no process can be started. It also happens after an update of the package: the child refuses to run another release.
 """
 
 import ast
@@ -23,8 +23,8 @@ log = logging.getLogger(__name__)
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_WITHIN = 60.0
-"""Seconds. Only a hang should reach them: on an overloaded host the caller would be as slow as the child."""
+_TIMEOUT_S = 60.0
+"""Only a hang should reach this limit: on an overloaded host the caller would be as slow as the child."""
 _CHILD = f"""\
 import sys
 sys.path[:] = sys.argv[1:]
@@ -46,7 +46,11 @@ def enable() -> None:
 
 
 def offloaded(function: Callable[P, T]) -> Callable[P, T]:
-    """Marks a function of a module that has no side effect, takes and returns literals, and raises only PgctlError."""
+    """Decorates a function, so that a daemon runs it in a child process.
+
+    The function must stand at the top level of a module, have no side effect, take and return Python literals, and raise
+    only PgctlError.
+    """
 
     @wraps(function)
     def call(*arguments: P.args, **keywords: P.kwargs) -> T:
@@ -55,8 +59,8 @@ def offloaded(function: Callable[P, T]) -> Callable[P, T]:
         request = ascii((function.__module__, function.__name__, arguments, keywords)).encode()
         command = [sys.executable, "-I", "-c", _CHILD, *sys.path]
         try:  # the arguments may be keys, so they go through a pipe
-            done = subprocess.run(command, input=request, capture_output=True, timeout=_WITHIN, check=True)
-            result, failure = ast.literal_eval(done.stdout.decode())
+            child = subprocess.run(command, input=request, capture_output=True, timeout=_TIMEOUT_S, check=True)
+            result, failure = ast.literal_eval(child.stdout.decode())
         except (OSError, subprocess.SubprocessError, ValueError, SyntaxError) as error:
             log.info("doing a child process's work itself  function=%s error=%s", function.__name__, type(error).__name__)
             return function(*arguments, **keywords)

@@ -1,6 +1,6 @@
-"""The one filter for secrets and clients' values, in settings and in the words of a server or a program. Pure.
+"""Removes secrets and clients' data from text that pgctl quotes: settings, server errors and programs' output. Pure.
 
-What passes it may reach the DCS, the readers of the REST API, and alerts.
+It is the only such filter. What passes it may reach the DCS, the readers of the REST API, and alerts.
 """
 
 import re
@@ -14,30 +14,39 @@ _SHORTEST_SECRET = 6
 _SECRET_WORD = r"(?:pass(?:word|wd|phrase)?|pwd|secret|token|key(?:[-_]id)?|signature|credential)"
 _SECRET_ENDING = rf"(?:{_SECRET_WORD}s?|sig)"
 _SECRET_NAME = rf"(?i){_SECRET_ENDING}\Z|\.[^.]*{_SECRET_WORD}|passphrase_command\Z"
-"""A name with a dot is of an extension or an application. Among the others, password_encryption is no secret."""
+"""Matches the name of a setting whose value is a secret.
+
+A name with a dot belongs to an extension or an application, and may have the word anywhere after a dot. Any other name must
+end with the word, because password_encryption is no secret.
+"""
 _NOT_HIDDEN = r"(?!\(hidden\))"
 _QUOTED = r"""(?:'(?:[^'\\]|\\.)*'|"[^"]*")"""
 _VALUE = rf"""{_NOT_HIDDEN}(?=\S){_QUOTED}*(?:"\w[^"\n]*"|\\.|\S)*"""
 """A value ends at the first blank that is neither quoted nor escaped, as in a shell, libpq and pg_hba.conf."""
 _SECRETS_IN_TEXT = (
     rf'(?i)("[\w.-]{{0,63}}{_SECRET_ENDING}=){_NOT_HIDDEN}(?:[^"\n]|""){{1,500}}(?="(?!\S))',  # "name=a value"
-    rf"(?i)({_SECRET_ENDING}\s*=\s*){_VALUE}",
-    rf"(?i)((?<!\S)--(?!no-)[\w-]{{0,63}}{_SECRET_ENDING} +)(?![-=]){_VALUE}",
-    r"(://[^\s:/@]*:)[^\s@]+(?:@[^\s@/]*)*(?=@)",
+    rf"(?i)({_SECRET_ENDING}\s*=\s*){_VALUE}",  # password = value
+    rf"(?i)((?<!\S)--(?!no-)[\w-]{{0,63}}{_SECRET_ENDING} +)(?![-=]){_VALUE}",  # --password value
+    r"(://[^\s:/@]*:)[^\s@]+(?:@[^\s@/]*)*(?=@)",  # scheme://user:password@host
 )
-"""The group of each pattern is what comes before the secret."""
+"""The ways in which a secret is written. The group of each pattern is the text before the secret, which is kept."""
 _URL = r"\b\w+://\S+"
 _QUOTATION_MARK = "[\"'«»\u2018-\u201f\u2039\u203a\u300c-\u300f]"
 _CLIENT_VALUE = rf"(?s)(?:{_QUOTATION_MARK}|[(\d]|(?<=[:\uff1a] )|(?<=[:\uff1a])\S).*"
-"""In any language a value begins with one of these. It may contain anything, so its end is unknown."""
+"""Matches a server's message from the first place where a client's value may begin.
+
+In any language a value begins with a quotation mark, a bracket or a digit, or follows a colon. It may contain anything, so
+its end is unknown.
+"""
 
 _HTTP_DUMP = r"(?s)\*\*\* [\w/ ]+ \*\*\*:.*?(?=\n[^\n]*ERROR: \[|\Z)"
 """pgBackRest prints a failed request with its headers, and the response."""
 _NEVER_QUOTED = r"(?i:authorization):|\b(?:STATEMENT|QUERY|CONTEXT):  |^LINE \d+: |^\+ |\d+/\d+ kB \(\d+%\)|^\W*$"
-"""A login, a statement, the trace of a shell, progress, or no word at all."""
+"""Matches a line with a login, an SQL statement, the trace of a shell, a progress report, or no word at all."""
 _LOG_PREFIX = r"^[-\d]{10} [\d:.]+ P\d+ +"
+"""pgBackRest begins a line with its time and process, as in `2030-01-31 09:00:00.123 P00   `."""
 _ERROR_MARKS = (r"(?i)(?:error|assert|exception|fatal|panic)[]:]", r"(?i)could not|cannot|unable to|fail|denied|refused", "")
-"""What marks the line with the error, from the surest sign to none."""
+"""The patterns that mark a line as an error, the surest first. The last one matches every line."""
 
 
 def is_secret_name(name: str) -> bool:
@@ -66,26 +75,32 @@ def without_secrets(text: str, secrets: Iterable[str] = ()) -> str:
 
 
 def without_urls(text: str, placeholder: str = HIDDEN) -> str:
-    """Returns the text without URLs. That of a webhook is its password."""
+    """Returns the text without URLs, because the URL of a webhook is as secret as a password."""
     return re.sub(_URL, placeholder, text)
 
 
 def without_values(message: str) -> str:
-    """Returns an error of the server up to where it may repeat a client's value."""
+    """Returns an error message of the server, cut off where it may begin to repeat a client's data."""
     return re.sub(_CLIENT_VALUE, HIDDEN, message)
 
 
 def has_placeholder(text: str) -> bool:
     """Returns whether `HIDDEN` stands in the place of a secret, and not only in a comment or the like."""
+    if text == HIDDEN:
+        return True
+    # Put a marker in each placeholder's position. If the filter removes a marker, that is the position of a secret.
     marked = text.replace(HIDDEN, "\0")
-    return text == HIDDEN or (marked != text and without_secrets(marked).count("\0") < marked.count("\0"))
+    return marked != text and without_secrets(marked).count("\0") < marked.count("\0")
 
 
 def clean(text: str, secrets: Iterable[str] = (), longest: int = MAX_LENGTH) -> str:
     """Returns the text as one line without secrets. A long one loses its middle, because the reason often comes last."""
     line = " ".join(without_secrets(text, secrets).split())
+    if len(line) <= longest:
+        return line
     head = f"{line[: longest // 2 - 2]}..."
-    return line if len(line) <= longest else head + line[len(head) - longest :]
+    tail_length = longest - len(head)
+    return head + line[-tail_length:]
 
 
 def failure_summary(output: Iterable[str], secrets: Iterable[str] = ()) -> str:
@@ -94,15 +109,15 @@ def failure_summary(output: Iterable[str], secrets: Iterable[str] = ()) -> str:
     text = re.sub(_HTTP_DUMP, "", without_secrets("\n".join(output), secrets))
     quotable = (re.sub(_LOG_PREFIX, "", line) for line in text.splitlines() if not re.search(_NEVER_QUOTED, line))
     lines = list(dict.fromkeys(clean(line, longest=longest) for line in quotable))
-    kept: set[str] = set()
+    chosen_lines: set[str] = set()
     for line in _by_importance(lines):
-        if len("; ".join(kept | {line})) <= longest:
-            kept.add(line)
-    return "; ".join(line.rstrip(":") for line in lines if line in kept)
+        if len("; ".join(chosen_lines | {line})) <= longest:
+            chosen_lines.add(line)
+    return "; ".join(line.rstrip(":") for line in lines if line in chosen_lines)
 
 
 def _by_importance(lines: list[str]) -> list[str]:
-    """Returns the last errors, then the lines that follow them, such as a hint, and the program's last word."""
+    """Returns the lines worth quoting, best first: the last errors, what follows them, such as a hint, and the last line."""
     for mark in _ERROR_MARKS:
         if errors := [line for line in reversed(lines) if re.search(mark, line)]:
             following = lines[lines.index(errors[0]) + 1 :]

@@ -1,7 +1,9 @@
-"""Resolves host names, and goes by their last addresses while DNS does not answer.
+"""Resolves host names, and falls back to their last known addresses while DNS does not answer.
 
-Every lookup asks DNS, so a changed address is used at once. No error ends what is known of a name, because none proves that
-the name is gone: the last source in nsswitch.conf decides it, and after `dns myhostname` a timeout is EAI_NONAME too.
+Every lookup asks DNS, so a changed address is used at once. No error discards the last addresses, because no error proves
+that the name is gone: the last source in nsswitch.conf decides the error, and with `dns myhostname` even a timeout is
+reported as EAI_NONAME.
+
 Source: getaddrinfo(3), nsswitch.conf(5).
 """
 
@@ -19,69 +21,77 @@ from pgctl.primitives.threads import Call
 log = logging.getLogger(__name__)
 
 _PATIENCE = 0.2
-"""Seconds that DNS has for a name whose last addresses are known. A later answer serves the next lookup."""
+"""The seconds to wait for DNS if a name's last addresses are known. A later answer is kept for the next caller."""
 
 
 class Resolver:
-    """May be used from several threads at once."""
+    """Remembers the last addresses of each name. Several threads may use it at once."""
 
     def __init__(self) -> None:
-        self._known: dict[str, tuple[str, ...]] = {}
-        self._asking: dict[str, Call[tuple[str, ...]]] = {}
-        self._overdue: set[str] = set()
-        """Names whose last lookup took too long, so that none waits for the next."""
-        self._silent: set[str] = set()
-        """Names for which DNS has failed, as the log has said."""
+        self._last_addresses: dict[str, tuple[str, ...]] = {}
+        self._lookups: dict[str, Call[tuple[str, ...]]] = {}
+        self._slow_names: set[str] = set()
+        """The names whose last lookup took too long. No caller waits for their next one."""
+        self._failing_names: set[str] = set()
+        """The names for which a failure of DNS has been logged, and no recovery yet."""
 
-    def addresses(self, host: str, within: float | None = None) -> tuple[str, ...]:
-        """Returns the addresses of a host. Only a name without last addresses waits as long as DNS takes.
+    def addresses(self, host: str, timeout: float | None = None) -> tuple[str, ...]:
+        """Returns the addresses of a host. If it has been resolved before, a slow or failed lookup gives the last addresses.
 
-        Raises OSError, UnicodeError, and TimeoutError once it has waited `within` seconds.
+        For any other name it waits as long as DNS takes, or raises TimeoutError after `timeout` seconds. Raises OSError or
+        UnicodeError if that lookup fails.
         """
         if _is_address(host):
             return (host,)
-        if host not in self._known and within is None:
-            return self._ask(host)
+        if host not in self._last_addresses and timeout is None:
+            return self._look_up(host)
         try:
-            if (call := self._asking.get(host)) is None or call.ended.is_set():
-                call = self._asking[host] = Call(partial(self._ask, host), "dns")
+            lookup = self._lookups.get(host)
+            if lookup is None or lookup.ended.is_set():
+                lookup = Call(partial(self._look_up, host), "dns")
+                self._lookups[host] = lookup
         except RuntimeError:  # no more threads can be started
-            return self._known.get(host) or self._ask(host)
-        patience = _PATIENCE if within is None else min(_PATIENCE, within / 2)
-        if host in self._known and host not in self._overdue and not call.ended.wait(patience):
-            self._overdue.add(host)
-        if last := self._known.get(host):
-            return last
-        if not call.ended.wait(within):
+            return self._last_addresses.get(host) or self._look_up(host)
+        if host in self._last_addresses and host not in self._slow_names:
+            patience = _PATIENCE if timeout is None else min(_PATIENCE, timeout / 2)
+            if not lookup.ended.wait(patience):
+                self._slow_names.add(host)
+        if last_addresses := self._last_addresses.get(host):
+            return last_addresses
+        if not lookup.ended.wait(timeout):
             raise TimeoutError(errno.ETIMEDOUT, "DNS does not answer")
-        return call.result()
+        return lookup.result()
 
-    def _ask(self, host: str) -> tuple[str, ...]:
+    def _look_up(self, host: str) -> tuple[str, ...]:
         try:
-            places = socket.getaddrinfo(host, None, socket.AF_UNSPEC, socket.SOCK_STREAM)
+            address_infos = socket.getaddrinfo(host, None, socket.AF_UNSPEC, socket.SOCK_STREAM)
         except OSError:
-            if host not in self._silent and (last := self._known.get(host)):
-                self._silent.add(host)
+            if host not in self._failing_names and (last := self._last_addresses.get(host)):
+                self._failing_names.add(host)
                 log.warning('DNS gives no address for "%s": its last one is used  address=%s', host, ",".join(last))
             raise
-        found = self._known[host] = tuple(dict.fromkeys(_text(place[4]) for place in places))
-        self._overdue.discard(host)
-        if host in self._silent:
-            self._silent.discard(host)
+        resolved = tuple(dict.fromkeys(_ip_address(socket_address) for *_, socket_address in address_infos))
+        self._last_addresses[host] = resolved
+        self._slow_names.discard(host)
+        if host in self._failing_names:
+            self._failing_names.discard(host)
             log.info('DNS answers for "%s" again', host)
-        return found
+        return resolved
 
 
 addresses = Resolver().addresses
-"""One for the whole process, so that what is known outlives a reload."""
+"""The whole process shares one resolver, so that the last addresses outlive a reload."""
 
 
-def addresses_for_libpq(host: str, within: float) -> tuple[str, ...]:
-    """Returns the addresses of libpq's `host`, or none unless it is one name. Raises ServerError, in libpq's words."""
+def addresses_for_libpq(host: str, timeout: float) -> tuple[str, ...]:
+    """Resolves libpq's parameter `host`. Returns nothing if that is an address, a socket directory or a list.
+
+    Raises ServerError, with the message that libpq would give.
+    """
     if not host or "," in host or host.startswith(("/", "@")) or _is_address(host):
         return ()
     try:
-        return addresses(host, within)
+        return addresses(host, timeout)
     except (OSError, UnicodeError) as error:
         detail = f'could not translate host name "{host}" to address: {getattr(error, "strerror", error)}'
         raise ServerError("could not connect to the server", detail=detail) from error
@@ -103,11 +113,12 @@ def restore_host_name(message: str, host: str, resolved: Sequence[str]) -> str:
 
 
 def is_this_host(host: str) -> bool:
-    """Whether this is an address of this machine, or its name. Does not ask DNS."""
+    """Returns whether this is an address of this machine, or its name. It does not ask DNS."""
     if not _is_address(host):
         return host == "localhost" or host.partition(".")[0] == socket.gethostname().lower().partition(".")[0]
-    with suppress(OSError), socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as trial:
-        trial.bind((host, 0))
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM) as probe:
+        probe.bind((host, 0))
         return True
     return False
 
@@ -119,6 +130,8 @@ def _is_address(host: str) -> bool:
     return False
 
 
-def _text(place: tuple[object, ...]) -> str:
-    """The address of a socket's place, with the scope that a link-local one needs."""
-    return f"{place[0]}%{place[3]}" if len(place) > 3 and place[3] else str(place[0])
+def _ip_address(socket_address: tuple[object, ...]) -> str:
+    """Returns the IP address of a socket address. A link-local IPv6 address gets its scope, as in `fe80::1%2`."""
+    address = socket_address[0]
+    scope_id = socket_address[3] if len(socket_address) > 3 else None
+    return f"{address}%{scope_id}" if scope_id else str(address)

@@ -1,16 +1,19 @@
-"""A mistyped name, and the known one that is nearest to it. Pure."""
+"""Suggests the known name that is nearest to a mistyped one. Pure."""
 
 from collections.abc import Iterable
 
 
 def did_you_mean(name: str, known: Iterable[str]) -> str:
-    """A sentence with the nearest known name; empty when none is near."""
+    """Returns a sentence that suggests the nearest known name, or an empty text if none is near."""
     nearest = _nearest(name, known)
     return f'Did you mean "{nearest}"?' if nearest else ""
 
 
 def hint_in_brackets(name: str, known: Iterable[str], likeness: float = 0.6) -> str:
-    """The suggestion in brackets, to follow a key's name in a sentence. Keys are known in lower case."""
+    """Returns the suggestion in brackets, to be appended to a message. The known names must be in lower case.
+
+    `likeness` is the least similarity that a suggestion needs, from 0 to 1.
+    """
     nearest = _nearest(name.lower(), known, likeness)
     return f' (did you mean "{nearest}"?)' if nearest else ""
 

@@ -14,14 +14,14 @@ from contextlib import closing, suppress
 from functools import cache, partial
 from typing import Generic, TypeVar
 
-_MOST_HELD_BACK = 256
+_MAX_WAITING_RESULTS = 256
 
 T = TypeVar("T")
 R_co = TypeVar("R_co", covariant=True)
 
 
 class Call(Generic[R_co]):
-    """A call begins at once, in a thread of `pool`. The default is the pool of the calling thread."""
+    """A function call that runs in another thread. It begins at once, in a thread of `pool`, or of the caller's own pool."""
 
     def __init__(self, work: Callable[[], R_co], name: str, pool: "Pool | None" = None) -> None:
         """Raises RuntimeError if no thread is idle and none can be started."""
@@ -30,7 +30,7 @@ class Call(Generic[R_co]):
         self._work = work
         self._result: R_co
         self._error: BaseException | None = None
-        (pool or _own.pool).take(self)
+        (pool or _this_thread.pool).take(self)
 
     def result(self) -> R_co:
         """Returns what the work has returned, or raises its error. Call it after `ended`."""
@@ -51,7 +51,7 @@ _Inbox = queue.SimpleQueue[Call[object] | None]
 
 
 class Pool:
-    """A pool keeps up to `spare` idle threads, and lets the others end. The calls that its calls make use it too."""
+    """A pool keeps up to `spare` idle threads, and lets the others end. Nested calls use the same pool."""
 
     def __init__(self, spare: int) -> None:
         self._spare = spare
@@ -64,7 +64,7 @@ class Pool:
 
     def reserve(self) -> None:
         """Makes this the pool of the calling thread."""
-        _own.pool = self
+        _this_thread.pool = self
 
     def take(self, call: Call[object]) -> None:
         """Hands the call to a thread. Raises RuntimeError."""
@@ -88,45 +88,49 @@ class Pool:
 
     def _serve(self, inbox: _Inbox) -> None:
         self.reserve()
-        is_kept = True
-        while is_kept and (call := inbox.get()):
+        stays_in_pool = True
+        while stays_in_pool and (call := inbox.get()):
             threading.current_thread().name = call.name
             call.run()
-            is_kept = len(self._idle) < self._spare
-            if is_kept:
+            stays_in_pool = len(self._idle) < self._spare
+            if stays_in_pool:
                 self._idle.append(inbox)  # before the call ends, so that the caller's next call finds this thread
             call.ended.set()
             del call  # an idle thread keeps no result alive
 
 
 def as_completed(work: Callable[[T], R_co], items: Iterable[T], name: str, *, max_parallel: int) -> Iterator[R_co]:
-    """Does the work for each item, `max_parallel` at once, and yields the results. The work must have a deadline.
+    """Runs `work` for each item, `max_parallel` at once, and yields the results. The work must have a deadline.
 
-    Results are held back while more work can begin, so that the caller uses them while slow work waits. Each item gets a new
-    thread, whose start waits its turn with the others. So a busy processor slows the pace, and does not use up deadlines.
+    Starting more work takes priority over yielding results, so the caller processes results while slow work is waiting. Each
+    item gets a new thread, whose start competes for the processor with the running ones. So on a busy processor work begins
+    later, instead of running out of time.
     """
-    unclaimed: dict[int, Call[R_co]] = {}
-    ended: queue.SimpleQueue[int] = queue.SimpleQueue()
-    for_inner_calls = Pool(spare=max_parallel)
+    calls_by_number: dict[int, Call[R_co]] = {}
+    ended_numbers: queue.SimpleQueue[int] = queue.SimpleQueue()
+    nested_pool = Pool(spare=max_parallel)
 
     def run(number: int, item: T) -> R_co:
-        for_inner_calls.reserve()
+        nested_pool.reserve()
         try:
             return work(item)
         finally:
-            ended.put(number)
+            ended_numbers.put(number)
+
+    def count_running() -> int:
+        return len(calls_by_number) - ended_numbers.qsize()
 
     def next_result() -> R_co:
-        call = unclaimed.pop(ended.get())
+        call = calls_by_number.pop(ended_numbers.get())
         call.ended.wait()
         return call.result()
 
-    with closing(for_inner_calls):
+    with closing(nested_pool):
         for number, item in enumerate(items):
-            unclaimed[number] = Call(partial(run, number, item), name, Pool(spare=0))
-            while len(unclaimed) - ended.qsize() >= max_parallel or ended.qsize() > _MOST_HELD_BACK:
+            calls_by_number[number] = Call(partial(run, number, item), name, Pool(spare=0))
+            while count_running() >= max_parallel or ended_numbers.qsize() > _MAX_WAITING_RESULTS:
                 yield next_result()
-        while unclaimed:
+        while calls_by_number:
             yield next_result()
 
 
@@ -142,10 +146,10 @@ def once(make: Callable[[], T]) -> Callable[[], T]:
     return get
 
 
-class _Own(threading.local):
+class _ThreadState(threading.local):
     pool = Pool(spare=4)
-    """It serves all threads that have reserved no pool, as those of the command line."""
+    """All threads that have reserved no pool share this one, as those of the command line do."""
 
 
-_own = _Own()
-os.register_at_fork(after_in_child=lambda: setattr(_Own, "pool", Pool(spare=4)))  # threads do not survive a fork
+_this_thread = _ThreadState()
+os.register_at_fork(after_in_child=lambda: setattr(_ThreadState, "pool", Pool(spare=4)))  # threads do not survive a fork

@@ -1,4 +1,4 @@
-"""TLS contexts from files that are renewed while we run, by being written again, renamed or linked to others.
+"""Keeps a TLS context up to date with its files, which may be rewritten, renamed or relinked while pgctl runs.
 
 Open connections keep their context. Each new one asks for the current context, which costs a `stat` of each file.
 """
@@ -19,7 +19,9 @@ Context = TypeVar("Context")
 log = logging.getLogger(__name__)
 
 
-def _leaving_no_error(method: Callable[..., Any]) -> Any:
+def _clearing_error_queue(method: Callable[..., Any]) -> Any:
+    """Wraps a method of a TLS socket, so that a failed system call leaves nothing in OpenSSL's error queue."""
+
     @wraps(method)
     def call(*arguments: object, **keywords: object) -> object:
         try:
@@ -34,36 +36,36 @@ def _leaving_no_error(method: Callable[..., Any]) -> Any:
 
 
 class _Socket(ssl.SSLSocket):
-    """Keeps the failure of one connection from the others of its thread.
+    """A TLS socket whose failure does not affect the other connections of its thread.
 
     With OpenSSL 3.5, Python 3.13 leaves a failed system call in the thread's error queue. Every later read that has to wait
     then raises that error again, on any connection, until the thread makes a handshake.
     """
 
-    read = _leaving_no_error(ssl.SSLSocket.read)
-    write = _leaving_no_error(ssl.SSLSocket.write)
-    send = _leaving_no_error(ssl.SSLSocket.send)
-    do_handshake = _leaving_no_error(ssl.SSLSocket.do_handshake)
-    unwrap = _leaving_no_error(ssl.SSLSocket.unwrap)
+    read = _clearing_error_queue(ssl.SSLSocket.read)
+    write = _clearing_error_queue(ssl.SSLSocket.write)
+    send = _clearing_error_queue(ssl.SSLSocket.send)
+    do_handshake = _clearing_error_queue(ssl.SSLSocket.do_handshake)
+    unwrap = _clearing_error_queue(ssl.SSLSocket.unwrap)
 
 
 class RenewedContext(Generic[Context]):
-    """The context that `load` makes of `files`, made again once one of them has changed.
+    """Holds the context that `load` builds from `files`, and builds it again when one of them has changed.
 
     Files that cannot be used, such as a new certificate whose key is still the old one, leave the last context in effect.
     """
 
     def __init__(self, files: Iterable[str], load: Callable[[], Context]) -> None:
-        """Empty paths do not count. `load` raises ConfigError, here as well."""
+        """Builds the first context, and raises the ConfigError of `load` if that fails. Empty paths are ignored."""
         self._files = tuple(name for name in files if name)
         self._load = load
         self._lock = threading.Lock()
         self._warned = False
-        self._state = files_state(self._files)  # before they are read: what changes meanwhile is seen the next time
-        self._context = self._read()
+        self._state = files_state(self._files)  # taken first, so that a change during the read is noticed later
+        self._context = self._build_context()
 
     def current(self) -> Context:
-        """The context for a new connection; any thread may ask."""
+        """Returns the context for a new connection. Any thread may call it."""
         with self._lock:
             state = files_state(self._files)
             if state != self._state:
@@ -71,9 +73,11 @@ class RenewedContext(Generic[Context]):
                 self._renew()
             return self._context
 
-    def _read(self) -> Context:
-        """Python 3.13 refuses CAs without a key usage, as many in use are: with them members would not trust each
-        other after an upgrade, and a leader without the DCS would stop.
+    def _build_context(self) -> Context:
+        """Calls `load`, and turns off the strict verification of Python 3.13.
+
+        That would refuse CAs without a key usage, of which many are in use. Members would stop trusting each other after an
+        upgrade of Python, and a leader in failsafe mode would stop.
         """
         context: Any = self._load()
         flags = context.verify_flags
@@ -83,7 +87,7 @@ class RenewedContext(Generic[Context]):
 
     def _renew(self) -> None:
         try:
-            self._context = self._read()
+            self._context = self._build_context()
         except ConfigError as error:
             if not self._warned:
                 log.warning("renewed TLS files cannot be used, those read before stay in effect: %s", error)
@@ -94,7 +98,7 @@ class RenewedContext(Generic[Context]):
 
 
 def files_state(files: Iterable[str]) -> tuple[object, ...]:
-    """What differs once one of the files has changed. Links are followed."""
+    """Returns a value that changes whenever one of the files does. Links are followed."""
 
     def identity(path: str) -> object:
         try:

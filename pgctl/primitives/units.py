@@ -1,6 +1,6 @@
-"""Units: seconds, instants, bytes; how people write them, and how we print them.
+"""Defines the types of durations, instants and sizes, parses them as people write them, and prints them.
 
-Knows no setting: bounds and defaults live in `model.settings.settings_table`.
+The bounds and defaults of settings are not here, but in `model.settings.settings_table`.
 """
 
 import math
@@ -20,25 +20,22 @@ Wall = NewType("Wall", float)
 
 Bytes = NewType("Bytes", int)
 
-_SIZE = {"B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
-_TIME = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
-_SPOKEN_TIME = {
-    word: seconds
-    for words, seconds in {
-        "m mins minute minutes": 60.0,
-        "sec secs second seconds": 1.0,
-        "hr hrs hour hours": 3600.0,
-        "day days": 86400.0,
-        "w week weeks": 604800.0,
-        "mo mons month months": 30 * 86400.0,
-        "y yr yrs year years": 365 * 86400.0,
-    }.items()
-    for word in words.split()
+_BYTES_PER_UNIT = {"B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
+_SECONDS_PER_UNIT = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
+_SECONDS_PER_INFORMAL_UNIT = {
+    **dict.fromkeys(("m", "mins", "minute", "minutes"), 60.0),
+    **dict.fromkeys(("sec", "secs", "second", "seconds"), 1.0),
+    **dict.fromkeys(("hr", "hrs", "hour", "hours"), 3600.0),
+    **dict.fromkeys(("day", "days"), 86400.0),
+    **dict.fromkeys(("w", "week", "weeks"), 604800.0),
+    **dict.fromkeys(("mo", "mons", "month", "months"), 30 * 86400.0),
+    **dict.fromkeys(("y", "yr", "yrs", "year", "years"), 365 * 86400.0),
 }
 """Units of time that people write, and that PostgreSQL does not know."""
 _DURATION_PART = r"(\d+(?:\.\d+)?|an?\b)\s*([a-z]+)\s*"
 """A number and its unit. A duration has one or more of them, as in `1h30m`."""
-_NUMBER = re.compile(r"\s*([-+]?)(0[xX][0-9a-fA-F]+|\d+\.?\d*(?:[eE][-+]?\d+)?|\.\d+)\s*([A-Za-z]*)\s*\Z")
+_NUMBER_WITH_UNIT = re.compile(r"\s*([-+]?)(0[xX][0-9a-fA-F]+|\d+\.?\d*(?:[eE][-+]?\d+)?|\.\d+)\s*([A-Za-z]*)\s*\Z")
+"""A sign, a hexadecimal or decimal number, and a unit, as in `-1.5 kB`, `0x10` or `1e3ms`."""
 
 
 class Backoff(NamedTuple):
@@ -52,23 +49,23 @@ class Backoff(NamedTuple):
         return min(self.longest, self.first * 2.0 ** min(failures - 1, 32)) if failures > 0 else 0.0
 
 
-def _split(text: str) -> tuple[float, str]:
-    """The number and the unit word of `text`. Raises ValueError."""
-    match = _NUMBER.match(text)
+def _split_number_and_unit(text: str) -> tuple[float, str]:
+    """Returns the number and the unit in `text`. As in PostgreSQL, 0x means hexadecimal and 0 octal. Raises ValueError."""
+    match = _NUMBER_WITH_UNIT.match(text)
     if match is None:
         raise ValueError(f'"{text}" is not a number with an optional unit')
     sign, number, unit = match.groups()
     if number[:2].lower() == "0x":
-        value = _finite(int(number, 16))
+        value = _require_finite(int(number, 16))
     elif number.isdigit() and number.startswith("0") and number.strip("01234567") == "":
-        value = _finite(int(number, 8))
+        value = _require_finite(int(number, 8))
     else:
-        value = _finite(float(number))
+        value = _require_finite(float(number))
     return (-value if sign == "-" else value), unit
 
 
-def _finite(value: int | float) -> float:
-    """Raises ValueError for what has no end, or is too large to be counted with."""
+def _require_finite(value: int | float) -> float:
+    """Returns the value as a float. Raises ValueError if it is infinite, NaN, or too large for a float."""
     try:
         number = float(value)
     except OverflowError:
@@ -86,11 +83,11 @@ def parse_seconds(value: str | int | float) -> Seconds:
     if isinstance(value, bool):
         raise ValueError("a duration cannot be true or false")
     if isinstance(value, (int, float)):
-        return Seconds(_finite(value))
-    number, unit = _split(value)
-    if unit and unit not in _TIME:
+        return Seconds(_require_finite(value))
+    number, unit = _split_number_and_unit(value)
+    if unit and unit not in _SECONDS_PER_UNIT:
         raise ValueError(f'"{unit}" is not a unit of time (use us, ms, s, min, h or d)')
-    return Seconds(_finite(number * _TIME.get(unit, 1.0)))
+    return Seconds(_require_finite(number * _SECONDS_PER_UNIT.get(unit, 1.0)))
 
 
 def parse_duration(value: str | int | float) -> Seconds:
@@ -108,30 +105,31 @@ def parse_duration(value: str | int | float) -> Seconds:
             raise
     text = value.strip().lower()
     parts = re.findall(_DURATION_PART, text) if len(text) < 100 else []
-    units = _TIME | _SPOKEN_TIME
-    if not parts or re.sub(_DURATION_PART, "", text) or any(unit not in units for _, unit in parts):
+    units = _SECONDS_PER_UNIT | _SECONDS_PER_INFORMAL_UNIT
+    has_only_parts = bool(parts) and not re.sub(_DURATION_PART, "", text)
+    if not has_only_parts or any(unit not in units for _, unit in parts):
         raise ValueError(f'"{value}" is not a duration such as 90s, 30m, 1h30m or 7d')
-    if re.search(r"\d\s*M(?![A-Za-z])", value):
+    if re.search(r"\d\s*M(?![A-Za-z])", value):  # as in 30M
         raise ValueError(f'"{value}" is ambiguous, because M can mean minutes, months or megabytes: write m or min')
-    counts = [float(number) if number[0].isdigit() else 1.0 for number, _ in parts]
+    counts = [float(number) if number[0].isdigit() else 1.0 for number, _ in parts]  # "a" and "an" mean one
     return Seconds(sum(count * units[unit] for count, (_, unit) in zip(counts, parts, strict=True)))
 
 
 def parse_bytes(value: str | int | float) -> Bytes:
-    """`1048576`, `"1MB"`, `"16 kB"` in bytes; a bare number is bytes. Raises ValueError."""
+    """Converts a size such as `1MB` or `16 kB` to bytes. A bare number is a number of bytes. Raises ValueError."""
     if isinstance(value, bool):
         raise ValueError("a size cannot be true or false")
     if isinstance(value, (int, float)):
-        _finite(value)
+        _require_finite(value)
         return Bytes(round(value))
-    number, unit = _split(value)
-    if unit and unit not in _SIZE:
+    number, unit = _split_number_and_unit(value)
+    if unit and unit not in _BYTES_PER_UNIT:
         raise ValueError(f'"{unit}" is not a unit of size (use B, kB, MB, GB or TB)')
-    return Bytes(round(_finite(number * _SIZE.get(unit, 1))))
+    return Bytes(round(_require_finite(number * _BYTES_PER_UNIT.get(unit, 1))))
 
 
 def parse_bool(value: object) -> bool | None:
-    """True, False, or None when `value` is neither."""
+    """Converts on, true, yes and 1 to True, and their opposites to False. Anything else gives None."""
     word = str(value).strip().lower()
     if word in ("on", "true", "yes", "1"):
         return True
@@ -141,31 +139,32 @@ def parse_bool(value: object) -> bool | None:
 
 
 def parse_int(value: object) -> int:
-    """Decimal, 0x hexadecimal or leading-0 octal, rounded. Raises ValueError."""
+    """Converts a decimal, hexadecimal (0x) or octal (leading 0) number to the nearest integer. Raises ValueError."""
     if isinstance(value, bool):
         raise ValueError("a number cannot be true or false")
     if isinstance(value, (int, float)):
-        _finite(value)
+        _require_finite(value)
         return round(value)
-    number, unit = _split(str(value))
+    number, unit = _split_number_and_unit(str(value))
     if unit:
         raise ValueError(f'"{value}" is not a number')
     return round(number)
 
 
 def version_number(text: str) -> int:
-    """`15.4` as 150004, `9.6.12` as 90612; 0 when it is none."""
+    """Converts a version to its server_version_num: `15.4` to 150004, and `9.6.12` to 90612. Any other text gives 0."""
     try:
         parts = [int(part) for part in text.split(".")]
     except ValueError:
         return 0
     if parts[0] >= 10:
-        return parts[0] * 10000 + sum(parts[1:2])
-    return sum(part * size for part, size in zip(parts, (10000, 100, 1), strict=False))
+        minor = parts[1] if len(parts) > 1 else 0
+        return parts[0] * 10000 + minor
+    return sum(part * weight for part, weight in zip(parts, (10000, 100, 1), strict=False))
 
 
 def show_version(number: int) -> str:
-    """150004 as `15.4`; `unknown` for 0."""
+    """Formats a server_version_num: 150004 as `15.4`, and 0 as `unknown`."""
     if not number:
         return "unknown"
     if number < 100000:
@@ -174,9 +173,10 @@ def show_version(number: int) -> str:
 
 
 def show_bytes(size: int) -> str:
-    """A size for people: `0 B`, `17 kB`, `1.5 GB`."""
-    scaled, unit = float(size), "B"
-    for unit in _SIZE:
+    """Formats a size for people: `0 B`, `17 kB`, `1.5 GB`."""
+    scaled = float(size)
+    unit = "B"
+    for unit in _BYTES_PER_UNIT:
         if abs(scaled) < 1024 or unit == "TB":
             break
         scaled /= 1024
@@ -184,7 +184,7 @@ def show_bytes(size: int) -> str:
 
 
 def show_count(number: int, what: str) -> str:
-    """`no slots`, `1 slot`, `2 slots`."""
+    """Formats a number with its noun: `no slots`, `1 slot`, `2 slots`."""
     return f"{number or 'no'} {what}{'' if number == 1 else 's'}"
 
 
@@ -198,14 +198,28 @@ def show_duration(seconds: float, *, compact: bool = False) -> str:
 
     The `compact` form, such as `27s`, is for what programs read too: the fields of a log line, and the cells of TSV.
     """
-    unit = "s" if seconds < 120 else "min" if seconds < 7200 else "h" if seconds < 172800 else "d"
-    amount = max(0.0, seconds) / _TIME[unit]
+    unit = _display_unit(seconds)
+    amount = max(0.0, seconds) / _SECONDS_PER_UNIT[unit]
     if compact:
         return f"{round(amount, 1 if amount < 10 else 0):g}{unit}"
-    decimals = 2 if seconds < 0.1 else 1 if seconds < 10 else 0
+    if seconds < 0.1:
+        decimals = 2
+    elif seconds < 10:
+        decimals = 1
+    else:
+        decimals = 0
     return f"{round(amount, decimals):g} {'days' if unit == 'd' else unit}"
 
 
+def _display_unit(seconds: float) -> str:
+    """Returns the largest unit of which the duration has at least two, and `s` for anything shorter."""
+    if seconds < 120:
+        return "s"
+    if seconds < 7200:
+        return "min"
+    return "h" if seconds < 172800 else "d"
+
+
 def show_moment(moment: datetime) -> str:
-    """A point in time for people, which every option reads back: `2030-01-31 09:00:00 UTC`."""
+    """Formats a point in time as `2030-01-31 09:00:00 UTC`, which every option that takes a time accepts."""
     return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -37,7 +37,7 @@ def _strict_form(kind: object) -> Form[Any]:
 
 
 def read(kind: object, raw: object) -> Any:
-    """Returns the JSON value as that type, or as that `Form` reads it. Raises ValueError, whose text names the field."""
+    """Converts a JSON value to `kind`, which is a type or a `Form`. Raises ValueError, whose text names the wrong field."""
     return _strict_form(kind).read(raw)
 
 
@@ -61,5 +61,5 @@ def write_without_defaults(record: Any) -> Mapping[str, object]:
 
 
 def form_requiring(field: str, kind: type[T]) -> Form[T]:
-    """Returns the form of an answer that is recognized by this field, which the answer of an earlier release lacks."""
+    """Returns a form that reads an answer as `kind` only if it has this field. The answer of an earlier release lacks it."""
     return Form(lambda body: read(kind, body) if field in body else None)

@@ -10,6 +10,7 @@ import binascii
 import re
 from datetime import UTC, datetime
 from functools import lru_cache
+from typing import NamedTuple
 
 NOT_YET_VALID = "not yet valid"
 """Part of OpenSSL's error for a certificate that was signed while the clock was ahead."""
@@ -17,47 +18,62 @@ SET_UP_AGAIN_HINT = (
     "If the clock of the first host was ahead during `pgctl setup`, start again there: "
     "systemctl stop pgctl-agent pgctl-etcd; rm /etc/pgctl/ca.* /etc/pgctl/host.*; pgctl setup"
 )
-"""The hint for a cluster of one member. Its server keeps its data."""
+"""The hint for a cluster of one member whose certificate is not yet valid. Following it does not touch the server's data."""
 _PEM = re.compile(r"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE-----", re.DOTALL)
-_VERSION = 0xA0
-_FORMATS = {0x17: "%y%m%d%H%M%SZ", 0x18: "%Y%m%d%H%M%SZ"}
-"""Tag → format, of UTCTime and GeneralizedTime."""
+_VERSION_TAG = 0xA0
+_TIME_FORMATS = {0x17: "%y%m%d%H%M%SZ", 0x18: "%Y%m%d%H%M%SZ"}
+"""The formats of UTCTime and GeneralizedTime, by their tags."""
+_NOT_BEFORE = 0
+_NOT_AFTER = 1
+
+
+class _DerValue(NamedTuple):
+    tag: int
+    content: bytes
 
 
 def expiry_times(text: str) -> tuple[datetime, ...]:
-    """The expiry of each certificate in a PEM file, in order. Raises ValueError if one cannot be read."""
-    return tuple(_date(binascii.a2b_base64(found), 1) for found in _PEM.findall(text))
+    """Returns when each certificate in a PEM file expires, in order. Raises ValueError if one cannot be read."""
+    return tuple(_validity_time(binascii.a2b_base64(encoded), _NOT_AFTER) for encoded in _PEM.findall(text))
 
 
 def start_times(text: str) -> tuple[datetime, ...]:
-    """As `expiry_times`, for the moment from which each is valid."""
-    return tuple(_date(binascii.a2b_base64(found), 0) for found in _PEM.findall(text))
+    """Returns when each certificate in a PEM file becomes valid, in order. Raises ValueError if one cannot be read."""
+    return tuple(_validity_time(binascii.a2b_base64(encoded), _NOT_BEFORE) for encoded in _PEM.findall(text))
 
 
 def split(text: str) -> tuple[str, ...]:
-    """Each certificate of a PEM file, without what stands between them."""
-    return tuple(found.group().replace("\r", "") + "\n" for found in _PEM.finditer(text))
+    """Returns each certificate of a PEM file as a text of its own, without what stands between them."""
+    return tuple(match.group().replace("\r", "") + "\n" for match in _PEM.finditer(text))
 
 
 @lru_cache(maxsize=8)
-def _date(der: bytes, index: int) -> datetime:
+def _validity_time(der: bytes, index: int) -> datetime:
+    """Returns the certificate's time at `_NOT_BEFORE` or `_NOT_AFTER`. Raises ValueError."""
     try:
-        fields = _values(_values(_values(der)[0][1])[0][1])
-        validity = fields[4 if fields[0][0] == _VERSION else 3][1]
-        tag, value = _values(validity)[index]
-        return datetime.strptime(value.decode("ascii"), _FORMATS[tag]).replace(tzinfo=UTC)
+        certificate = _split_der(der)[0]
+        tbs_certificate = _split_der(certificate.content)[0]
+        fields = _split_der(tbs_certificate.content)
+        has_version = fields[0].tag == _VERSION_TAG
+        validity = fields[4 if has_version else 3]
+        time = _split_der(validity.content)[index]
+        return datetime.strptime(time.content.decode("ascii"), _TIME_FORMATS[time.tag]).replace(tzinfo=UTC)
     except (IndexError, KeyError) as error:
         raise ValueError("not a certificate") from error
 
 
-def _values(der: bytes) -> list[tuple[int, bytes]]:
-    """Splits consecutive DER values into (tag, content)."""
-    found, at = [], 0
-    while at < len(der):
-        tag, size, at = der[at], der[at + 1], at + 2
-        if size & 0x80:
-            length = size & 0x7F
-            size, at = int.from_bytes(der[at : at + length], "big"), at + length
-        found.append((tag, der[at : at + size]))
-        at += size
-    return found
+def _split_der(der: bytes) -> list[_DerValue]:
+    """Splits consecutive DER values. Each consists of a tag, a length and the content."""
+    values = []
+    offset = 0
+    while offset < len(der):
+        tag = der[offset]
+        length = der[offset + 1]
+        offset += 2
+        if length & 0x80:  # the long form: the other bits say how many of the next bytes hold the length
+            length_bytes = length & 0x7F
+            length = int.from_bytes(der[offset : offset + length_bytes], "big")
+            offset += length_bytes
+        values.append(_DerValue(tag, der[offset : offset + length]))
+        offset += length
+    return values

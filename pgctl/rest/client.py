@@ -7,8 +7,8 @@ dropped.
 A call has a new connection, so that its failure says whether it was sent. Only polls, which change nothing and come every
 few seconds, keep theirs: a TLS handshake costs both sides more than the answer.
 
-An answer counts, and a request is sent, only if the agent at the address is the member that was meant
-(`model.members.identity`). Patroni says who it is only in its status, so every other call to a member asks for that first.
+A request is sent, and an answer is used, only if the agent at the address is the intended member (`model.members.identity`).
+Patroni identifies itself only in its status, so every other call to a member first asks for the status.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -36,20 +36,23 @@ from pgctl.rest import certificates, schema
 from pgctl.rest.operation import A, Operation, Q
 
 _ANSWER_LIMIT = 16 * 1024**2
-_IDENTIFIED_WITHIN = 10.0
+_MAX_IDENTIFY_S = 10.0
 _SHARE_TO_IDENTIFY = 0.9
-"""An agent has this share of a call's time to say who it is, so that the caller still learns that nothing was sent."""
+"""The share of a call's time that the agent has to identify itself.
+
+The remainder ensures that the caller is still waiting, and learns that the request itself was not sent.
+"""
 _CERTIFICATE_HAS_EXPIRED = 10
 """OpenSSL's X509_V_ERR_CERT_HAS_EXPIRED."""
-_KNOCK = Seconds(0.5)
-"""Time for a server to accept a connection."""
+_PROBE_TIMEOUT = Seconds(0.5)
+"""The time that a PostgreSQL server has to answer the probe of `listens`."""
 _SSL_REQUEST = bytes.fromhex("00000008 04d2162f")
-"""Answered by one byte before any login. Source: PostgreSQL 15, 55.7 Message Formats."""
+"""PostgreSQL answers this message with one byte, before any login. Source: PostgreSQL 15, 55.7 Message Formats."""
 
 
 @dataclass(frozen=True, slots=True)
 class ApiCall:
-    """One request. `path` replaces the path of `api_url`, if it is given."""
+    """One request to the agent of the member `name`. If `path` is given, it replaces the path of `api_url`."""
 
     name: str
     api_url: str
@@ -57,8 +60,9 @@ class ApiCall:
     path: str | None = None
     body: Mapping[str, object] | None = None
     requester: str = ""
-    """The user who asks, in place of the client's own name."""
+    """The user on whose behalf the request is sent. If it is set, it replaces the client's own name in the header `From`."""
     is_poll: bool = False
+    """The call changes nothing and is repeated often, so it reuses a connection."""
     cluster: ClusterId = ClusterId()
     """The agent must be the member `name` of this cluster. It is empty for an address that stands for no member."""
 
@@ -88,20 +92,20 @@ class ApiCall:
 
 @dataclass(frozen=True, slots=True)
 class CallResult:
-    """A response, or the `problem` that prevented one.
-
-    `unknown`: the call may have been carried out. `refused`: the member does not accept our certificate. `unserved`: its
-    host refuses the connection. `other_agent`: another agent has its address.
-    """
+    """The outcome of a call: a response, or the `problem` that prevented one."""
 
     call: ApiCall
     response: Response | None = None
     problem: str = ""
     unknown: bool = False
+    """The outcome is unknown: the call may have been carried out."""
     refused: bool = False
+    """The member does not accept our certificate."""
     unserved: bool = False
+    """The member's host refuses the connection, so it is up and no agent listens there."""
     access_problem: AccessProblem | None = None
     other_agent: bool = False
+    """The agent of another member or cluster has the member's address."""
 
     @property
     def document(self) -> Mapping[str, object]:
@@ -110,7 +114,7 @@ class CallResult:
 
 
 class PendingCall:
-    """A call under way."""
+    """A call that runs in another thread."""
 
     def __init__(self, call: ApiCall, send: Callable[[], CallResult]) -> None:
         self._sending: Call[CallResult] | CallResult
@@ -120,7 +124,7 @@ class PendingCall:
             self._sending = CallResult(call, problem=str(error))
 
     def answer(self, wait: Seconds) -> CallResult | None:
-        """The answer if it comes within `wait`."""
+        """Returns the call's result, or None if it does not come within `wait`."""
         if isinstance(self._sending, CallResult):
             return self._sending
         return self._sending.result() if self._sending.ended.wait(wait) else None
@@ -128,8 +132,12 @@ class PendingCall:
 
 def listening(client: "MemberClient", members: Sequence[Member], statuses: Iterable[PeerStatus]) -> frozenset[str]:
     """Returns the members whose agents gave no answer, and whose servers accept connections. Their hosts are not lost."""
-    silent = _without_answer(statuses)
-    return frozenset(each.name for each in members if each.name in silent and client.listens(each.conn_url or "", _KNOCK))
+    unanswered = _without_answer(statuses)
+    return frozenset(
+        member.name
+        for member in members
+        if member.name in unanswered and client.listens(member.conn_url or "", _PROBE_TIMEOUT)
+    )
 
 
 def _without_answer(statuses: Iterable[PeerStatus]) -> set[str]:
@@ -144,10 +152,10 @@ class MemberClient:
         self._clock = clock or SystemClock()
         self._certfile = section.certfile
         tls = Tls(
-            section.cacert,
-            section.certfile,
-            section.keyfile,
-            section.keyfile_password,
+            cacert=section.cacert,
+            cert=section.certfile,
+            key=section.keyfile,
+            key_password=section.keyfile_password,
             verify=not section.insecure,
             check_host=section.verify != "ca",
             cacert_text=section.cacert_text,
@@ -156,10 +164,9 @@ class MemberClient:
             _check_ca_of_access_file(section.cacert_text)
         self._http = Http(tls)
         self._http_for_polls = self._http.with_own_connections()
-        self._headers = {
-            "content-type": "application/json",
-            **({"from": requester} if requester else {}),
-        }
+        self._headers = {"content-type": "application/json"}
+        if requester:
+            self._headers["from"] = requester
         self._logins = _logins(section)
 
     @classmethod
@@ -181,7 +188,7 @@ class MemberClient:
         self._http_for_polls = other._http_for_polls
 
     def call(self, call: ApiCall, *, budget: Seconds) -> Response:
-        """One call. Raises PeerError when it certainly had no effect, OutcomeUnknown when it may have had one."""
+        """Makes one call. Raises PeerError if it certainly had no effect, and OutcomeUnknown if it may have had one."""
         answer = self.call_all((call,), budget=budget)[0]
         if answer.response is not None:
             return answer.response
@@ -219,118 +226,137 @@ class MemberClient:
     ) -> tuple[PeerStatus, ...]:
         """Returns the status of each member, in their order.
 
-        Those in `optional` have `grace` seconds once all others have answered; they then count as unreachable. A caller
-        that polls thousands of members has too few file descriptors to `keep_connections`.
+        The members in `optional` have `grace` more seconds once all others have answered, and then count as unreachable. A
+        caller that polls thousands of members must not `keep_connections`, or it runs out of file descriptors.
         """
         calls = [ApiCall.for_path(member, "GET", path) for member in members]
         if not keep_connections:
             calls = [replace(call, is_poll=False) for call in calls]
-        return tuple(_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
+        return tuple(_peer_status(answer) for answer in self.call_all(calls, budget=budget, optional=optional, grace=grace))
 
     def status_and_listening(
         self, members: Sequence[Member], *, budget: Seconds, path: str
     ) -> tuple[tuple[PeerStatus, ...], frozenset[str]]:
-        """Returns what `status` and `listening` do, but no servers unless some agent answers.
+        """Returns the results of `status` and of `listening` together. The latter is empty if no agent answers at all.
 
-        The server of an agent that hangs is tried before the budget is over, so that a lost host is waited for only once.
+        If an agent has not answered shortly before the budget ends, its server is probed while the wait continues. So a lost
+        host is waited for only once.
         """
         deadline = self._clock.now() + budget
         calls = [ApiCall.for_path(member, "GET", path) for member in members]
-        pending = [self.begin(call, budget=budget) for call in calls]
+        pending_calls = [self.begin(call, budget=budget) for call in calls]
 
-        def answers_by(end: float) -> list[CallResult | None]:
-            return [each.answer(Seconds(max(0.0, end - self._clock.now()))) for each in pending]
-
-        knocks = {
-            str(member.name): Call(partial(self.listens, member.conn_url or "", _KNOCK), "server")
-            for member, answer in zip(members, answers_by(deadline - min(_KNOCK, budget / 2)), strict=True)
+        early_answers = self._wait_for_answers(pending_calls, deadline - min(_PROBE_TIMEOUT, budget / 2))
+        probes = {
+            str(member.name): Call(partial(self.listens, member.conn_url or "", _PROBE_TIMEOUT), "server")
+            for member, answer in zip(members, early_answers, strict=True)
             if answer is None
         }
+
+        answers = self._wait_for_answers(pending_calls, deadline)
         statuses = tuple(
-            _status(answer or _silent(call, budget)) for call, answer in zip(calls, answers_by(deadline), strict=True)
+            _peer_status(answer or _timed_out(call, budget)) for call, answer in zip(calls, answers, strict=True)
         )
         if not any(status.answered for status in statuses):
             return statuses, frozenset()
-        knocked = {name: knocks[name] for name in _without_answer(statuses) if name in knocks}
-        servers = {name for name, knock in knocked.items() if knock.ended.wait(4 * _KNOCK) and knock.result()}
-        return statuses, listening(self, [each for each in members if each.name not in knocks], statuses) | servers
+
+        needed_probes = {name: probes[name] for name in _without_answer(statuses) if name in probes}
+        probed_listening = {
+            name for name, probe in needed_probes.items() if probe.ended.wait(4 * _PROBE_TIMEOUT) and probe.result()
+        }
+        unprobed_members = [member for member in members if member.name not in probes]
+        return statuses, listening(self, unprobed_members, statuses) | probed_listening
 
     def after_trials(
         self, members: Sequence[Member], *, budget: Seconds, longest: float, is_routine: bool = False
     ) -> tuple[PeerStatus, ...]:
-        """Has the members repeat their trials, and returns the status of each after them. `budget` is for one request.
+        """Makes the members repeat their trials, and returns the status of each afterwards. `budget` is for one request.
 
-        A member is asked again while its trials make progress, until `longest` seconds have passed.
+        A trial checks that a database could be used after a promotion. A member is asked again while its trials make
+        progress, until `longest` seconds have passed.
         """
         deadline = self._clock.now() + longest
-        answers: dict[str, PeerStatus] = {}
-        left: dict[str, int | None] = {}
+        statuses: dict[str, PeerStatus] = {}
+        trials_left: dict[str, int | None] = {}
         awaited = {str(member.name): member for member in members}
         path = schema.with_trials(budget * 2 / 3, is_routine=is_routine)
-        while awaited and (not answers or self._clock.now() < deadline):
-            for answer in self.status(list(awaited.values()), budget=budget, path=path):
-                answers[answer.name] = answer
-                report = answer.report
-                if not report.trials_under_way or report.trials_left == left.get(answer.name):
-                    del awaited[answer.name]
-                left[answer.name] = report.trials_left
-        return tuple(answers.values())
+        while awaited and (not statuses or self._clock.now() < deadline):
+            for status in self.status(list(awaited.values()), budget=budget, path=path):
+                statuses[status.name] = status
+                report = status.report
+                has_stalled = report.trials_left == trials_left.get(status.name)
+                if not report.trials_under_way or has_stalled:
+                    del awaited[status.name]
+                trials_left[status.name] = report.trials_left
+        return tuple(statuses.values())
 
-    def listens(self, conn_url: str, patience: Seconds) -> bool:
-        """Whether the member's PostgreSQL answers connections. It is sent an SSLRequest; no session is opened."""
-        place = addresses.host_port(conn_url)
-        return place is not None and net.answers_greeting(*place, _SSL_REQUEST, patience)
+    def listens(self, conn_url: str, timeout: Seconds) -> bool:
+        """Returns whether the member's PostgreSQL answers an SSLRequest. No session is opened."""
+        address = addresses.host_port(conn_url)
+        return address is not None and net.answers_greeting(*address, _SSL_REQUEST, timeout)
 
     def call_all(
         self, calls: Sequence[ApiCall], *, budget: Seconds, optional: frozenset[str] = frozenset(), grace: float = 0.0
     ) -> tuple[CallResult, ...]:
-        """Makes all calls at once, and returns their results in order within `budget`. Never raises."""
+        """Makes all calls at once, and returns their results in order within `budget`. Never raises.
+
+        The calls to the members in `optional` have only `grace` more seconds once all others have ended.
+        """
         deadline = Instant(self._clock.now() + budget)
-        pending = [self.begin(call, budget=budget) for call in calls]
-        needed = [each for call, each in zip(calls, pending, strict=True) if call.name not in optional]
-        for each in needed or pending:
-            each.answer(Seconds(max(0.0, deadline - self._clock.now())))
+        pending_calls = [self.begin(call, budget=budget) for call in calls]
+        required = [pending for call, pending in zip(calls, pending_calls, strict=True) if call.name not in optional]
+        self._wait_for_answers(required or pending_calls, deadline)
         grace_end = min(deadline, self._clock.now() + grace)
-        answers = (each.answer(Seconds(max(0.0, grace_end - self._clock.now()))) for each in pending)
-        return tuple(answer or _silent(call, budget) for call, answer in zip(calls, answers, strict=True))
+        answers = self._wait_for_answers(pending_calls, grace_end)
+        return tuple(answer or _timed_out(call, budget) for call, answer in zip(calls, answers, strict=True))
 
     def begin(self, call: ApiCall, *, budget: Seconds) -> PendingCall:
         """Sends a call without waiting for its answer, for callers who can watch its effect meanwhile."""
         deadline = Instant(self._clock.now() + budget)
-        return PendingCall(call, lambda: self._answer(call, deadline))
+        return PendingCall(call, lambda: self._call_intended_member(call, deadline))
 
     def close(self) -> None:
         self._http.close()
         self._http_for_polls.close()
 
-    def _answer(self, call: ApiCall, deadline: Instant) -> CallResult:
-        """Makes the call if the agent is the member that was meant. Any other agent counts as no answer."""
+    def _wait_for_answers(self, pending_calls: Sequence[PendingCall], deadline: float) -> list[CallResult | None]:
+        """Returns the result of each call, or None for one that has not ended by the deadline."""
+        return [pending.answer(Seconds(max(0.0, deadline - self._clock.now()))) for pending in pending_calls]
+
+    def _call_intended_member(self, call: ApiCall, deadline: Instant) -> CallResult:
+        """Makes the call if the agent is the intended member. Any other agent counts as no answer."""
         if call.cluster.scope and not call.asks_for_status:
             now = self._clock.now()
-            identified_by = Instant(now + min(_IDENTIFIED_WITHIN, _SHARE_TO_IDENTIFY * (deadline - now)))
-            status = self._answer(replace(call, method="GET", path=None, body=None, is_poll=True), identified_by)
-            if status.response is None or _denied(status.response):
+            identified_by = Instant(now + min(_MAX_IDENTIFY_S, _SHARE_TO_IDENTIFY * (deadline - now)))
+            status_call = replace(call, method="GET", path=None, body=None, is_poll=True)
+            status = self._call_intended_member(status_call, identified_by)
+            if status.response is None or _denial(status.response):
                 return replace(status, call=call)
-        answer = self._answer_with_login(call, deadline)
-        return _identified(answer) if call.asks_for_status else answer
+        answer = self._call_with_logins(call, deadline)
+        return _check_identity(answer) if call.asks_for_status else answer
 
-    def _answer_with_login(self, call: ApiCall, deadline: Instant) -> CallResult:
+    def _call_with_logins(self, call: ApiCall, deadline: Instant) -> CallResult:
         """Calls with the password. If that is refused, the call had no effect, and the previous password is tried."""
-        first, *others = self._logins
-        answer = self._answer_to(call, deadline, first)
-        for login in others:
+        current_login, *previous_logins = self._logins
+        answer = self._send(call, deadline, current_login)
+        for login in previous_logins:
             if answer.response is not None and answer.response.status == 401:
-                answer = self._answer_to(call, deadline, login)
+                answer = self._send(call, deadline, login)
         return answer
 
-    def _answer_to(self, call: ApiCall, deadline: Instant, login: Mapping[str, str]) -> CallResult:
+    def _send(self, call: ApiCall, deadline: Instant, login: Mapping[str, str]) -> CallResult:
+        """Sends the request with this login, and converts a failure to a result."""
         body = None if call.body is None else json_body(dict(call.body))
-        fault = _fault(call)
-        if fault is not None:
-            return CallResult(call, problem=fault)
-        headers = {**self._headers, **({"from": call.requester} if call.requester else {}), **login}
+        url_error = _url_error(call)
+        if url_error is not None:
+            return CallResult(call, problem=url_error)
+        headers = dict(self._headers)
+        if call.requester:
+            headers["from"] = call.requester
+        headers.update(login)
+        http = self._http_for_polls if call.is_poll else self._http
         try:
-            reply = (self._http_for_polls if call.is_poll else self._http).request(
+            response = http.request(
                 call.method,
                 call.url,
                 timeout=Seconds(deadline - self._clock.now()),
@@ -342,23 +368,24 @@ class MemberClient:
             return self._certificate_refused(call, error)
         except NotSent as error:
             unserved = isinstance(error.__cause__, ConnectionRefusedError)
-            return CallResult(call, problem=str(error), unserved=unserved, access_problem=_not_verified(error))
+            return CallResult(call, problem=str(error), unserved=unserved, access_problem=_verification_problem(error))
         except NoReply as error:
             if call.is_poll and self._clock.now() < deadline:  # the member may have forgotten the connection in a reboot
-                return self._answer_to(replace(call, is_poll=False), deadline, login)
+                return self._send(replace(call, is_poll=False), deadline, login)
             return CallResult(call, problem=str(error), unknown=call.method != "GET")
-        return CallResult(call, reply)
+        return CallResult(call, response)
 
     def _certificate_refused(self, call: ApiCall, error: CertificateRefused) -> CallResult:
-        kind = AccessProblem.CLIENT_CERTIFICATE
+        access_problem = AccessProblem.CLIENT_CERTIFICATE
         if not self._certfile:
             problem = f"the agent on {call.name} asks for a client certificate, and none is configured: see ctl.certfile"
         else:
-            expired = _expired(self._certfile, self._clock)
-            problem = f"the agent on {call.name} refused the client certificate: {expired or error.detail}, see ctl.certfile"
-            if expired or getattr(error.__cause__, "reason", None) == "SSLV3_ALERT_CERTIFICATE_EXPIRED":
-                kind = AccessProblem.EXPIRED_CERTIFICATE
-        return CallResult(call, problem=problem, refused=True, access_problem=kind)
+            expiry_message = _expiry_message(self._certfile, self._clock)
+            reason = expiry_message or error.detail
+            problem = f"the agent on {call.name} refused the client certificate: {reason}, see ctl.certfile"
+            if expiry_message or getattr(error.__cause__, "reason", None) == "SSLV3_ALERT_CERTIFICATE_EXPIRED":
+                access_problem = AccessProblem.EXPIRED_CERTIFICATE
+        return CallResult(call, problem=problem, refused=True, access_problem=access_problem)
 
 
 def failure_in(response: Response) -> Failure:
@@ -383,7 +410,7 @@ def _logins(section: CtlSection) -> list[Mapping[str, str]]:
     return [basic_auth_header(section.username, password) for password in passwords] or [{}]
 
 
-def _not_verified(error: NotSent) -> AccessProblem | None:
+def _verification_problem(error: NotSent) -> AccessProblem | None:
     """Returns what is wrong with the agent's certificate, or None if the connection failed for another reason."""
     code = getattr(error.__cause__, "verify_code", None)  # of an ssl.SSLCertVerificationError
     if code is None:
@@ -391,21 +418,22 @@ def _not_verified(error: NotSent) -> AccessProblem | None:
     return AccessProblem.EXPIRED_CERTIFICATE if code == _CERTIFICATE_HAS_EXPIRED else AccessProblem.AGENT_CERTIFICATE
 
 
-def _identified(answer: CallResult) -> CallResult:
-    """Returns the answer to a status request, without its response if that is not known to be the member's."""
+def _check_identity(answer: CallResult) -> CallResult:
+    """Returns the result of a status request, or a failure if the response does not prove to be the intended member's."""
     call = answer.call
-    if answer.response is None or _denied(answer.response):
+    if answer.response is None or _denial(answer.response):
         return answer
     document = answer.document
     mismatch = identity.mismatch(call.name, call.cluster, report_document.read_identity(document))
     if mismatch is None:
         return answer
     if not document:
-        return CallResult(call, problem=_status(answer).problem)
+        return CallResult(call, problem=_peer_status(answer).problem)
     return CallResult(call, problem=f"the agent at {urlsplit(call.url).netloc} {mismatch}", other_agent=True)
 
 
-def _denied(response: Response) -> AccessProblem | None:
+def _denial(response: Response) -> AccessProblem | None:
+    """Returns why the agent has denied access, or None if it has not."""
     if response.status not in (401, 403):
         return None
     if api_answers.recognize(response.text.strip()) is ApiAnswer.CERTIFICATE_REQUIRED:
@@ -413,41 +441,50 @@ def _denied(response: Response) -> AccessProblem | None:
     return AccessProblem.PASSWORD if response.status == 401 else AccessProblem.NOT_ALLOWED
 
 
-def _fault(call: ApiCall) -> str | None:
-    """Why this URL from the DCS cannot be called; None if it can."""
+def _url_error(call: ApiCall) -> str | None:
+    """Returns why the call's URL, which comes from the DCS, cannot be called, or None if it can."""
     try:
         parts = urlsplit(call.url)
-        usable = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
+        is_usable = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0
     except ValueError:
-        usable = False
-    clean = call.api_url.isprintable() and " " not in call.api_url
-    return None if usable and clean else f'"{call.api_url}" is not the address of an API'
+        is_usable = False
+    is_printable = call.api_url.isprintable() and " " not in call.api_url
+    return None if is_usable and is_printable else f'"{call.api_url}" is not the address of an API'
 
 
-def _expired(certfile: str, clock: Clock) -> str | None:
-    """Says when the file's first certificate expired; None if it is valid or unreadable."""
+def _expiry_message(certfile: str, clock: Clock) -> str | None:
+    """Returns "expired on DATE" if the file's first certificate has expired, or None if it is valid or unreadable."""
     try:
         with open(certfile, encoding="ascii", errors="replace") as file:
-            end = certificates.expiry_times(file.read())[0]
+            expiry = certificates.expiry_times(file.read())[0]
     except (OSError, ValueError, IndexError):
         return None
-    return f"expired on {end:%Y-%m-%d}" if end.timestamp() < clock.wall() else None
+    return f"expired on {expiry:%Y-%m-%d}" if expiry.timestamp() < clock.wall() else None
 
 
-def _silent(call: ApiCall, budget: Seconds) -> CallResult:
+def _timed_out(call: ApiCall, budget: Seconds) -> CallResult:
     return CallResult(call, problem=f"no answer within {budget:.1f} s from {call.address}", unknown=call.method != "GET")
 
 
-def _status(answer: CallResult) -> PeerStatus:
+def _peer_status(answer: CallResult) -> PeerStatus:
+    """Converts the result of a status request, whether it has succeeded or not."""
     name = answer.call.name
-    if answer.response is None:
-        failed = PeerStatus(name, False, problem=answer.problem, refused=answer.refused, unserved=answer.unserved)
-        return replace(failed, access_problem=answer.access_problem, other_agent=answer.other_agent)
-    status = schema.read_status(name, answer.response.text, answer.response.headers.get("date", ""))
-    if status.answered or answer.response.status < 400:
+    response = answer.response
+    if response is None:
+        return PeerStatus(
+            name,
+            reachable=False,
+            problem=answer.problem,
+            refused=answer.refused,
+            unserved=answer.unserved,
+            access_problem=answer.access_problem,
+            other_agent=answer.other_agent,
+        )
+    status = schema.read_status(name, response.text, response.headers.get("date", ""))
+    if status.answered or response.status < 400:
         return status
-    refused = answer.response.status in (401, 403)
-    why = f": {answer.response.text[:100]}" if refused and answer.response.text.isprintable() else ""
+    is_refused = response.status in (401, 403)
+    reason = f": {response.text[:100]}" if is_refused and response.text.isprintable() else ""
     return replace(
-        status, problem=f"answered {answer.response.status}{why}", refused=refused, access_problem=_denied(answer.response)
+        status, problem=f"answered {response.status}{reason}", refused=is_refused, access_problem=_denial(response)
     )

@@ -15,71 +15,78 @@ from pgctl.model.wal import lsns
 from pgctl.model.wal.lsns import Lsn
 
 
-def write_cluster(reading: Cluster) -> dict[str, object]:
-    """Members by name, with roles derived from the leader key and `/sync`, and lag in bytes behind `status.optime`."""
-    members = sorted(reading.members, key=lambda member: member.name)
+def write_cluster(cluster: Cluster) -> dict[str, object]:
+    """Returns the document, with the members in the order of their names.
+
+    Their roles are derived from the leader lock and `/sync`. Their lag is in bytes behind the leader's last published LSN.
+    """
+    members = sorted(cluster.members, key=lambda member: member.name)
     document: dict[str, object] = {
-        "members": [_member(reading, member) for member in members],
-        "scope": reading.scope,
+        "members": [_write_member(cluster, member) for member in members],
+        "scope": cluster.scope,
     }
-    if reading.settings.pause:
+    if cluster.settings.pause:
         document["pause"] = True
-    return document | scheduled_switchover(reading)
+    return document | scheduled_switchover(cluster)
 
 
-def scheduled_switchover(reading: Cluster) -> dict[str, object]:
-    """The field `scheduled_switchover`; empty if none is scheduled."""
-    request = reading.failover_request
+def scheduled_switchover(cluster: Cluster) -> dict[str, object]:
+    """Returns the field `scheduled_switchover` as a mapping, which is empty if no switchover is scheduled."""
+    request = cluster.failover_request
     if request is None or request.scheduled_at is None:
         return {}
     switchover = {"at": request.scheduled_at.isoformat(), "from": request.leader, "to": request.destination}
     return {"scheduled_switchover": {key: value for key, value in switchover.items() if value}}
 
 
-def _member(reading: Cluster, member: Member) -> dict[str, object]:
-    derived = pictures.role(reading, member.name)
-    state = member.state if derived == "leader" else member.replication_state or member.state
+def _write_member(cluster: Cluster, member: Member) -> dict[str, object]:
+    role = pictures.role(cluster, member.name)
+    state = member.state
+    if role != "leader" and member.replication_state:
+        state = member.replication_state
     document: dict[str, object] = {
         "name": member.name,
-        "role": derived,
+        "role": role,
         "state": "" if state == "unknown" else state,
         "api_url": member.api_url,
     }
-    place = addresses.host_port(member.conn_url) if member.conn_url else None
-    if place is not None:
-        document |= {"host": place[0], "port": place[1]}
+    address = addresses.host_port(member.conn_url) if member.conn_url else None
+    if address is not None:
+        host, port = address
+        document |= {"host": host, "port": port}
     stored = member_document.to_mapping(member)
-    copied = ("site", "timeline", "pending_restart", "pending_restart_reason", "scheduled_restart", "tags")
-    document |= {key: stored[key] for key in copied if key in stored}
-    if member.name != reading.leader_name:
-        optime = reading.status.optime
-        document |= _position("receive_", member.receive_lsn, optime)
-        document |= _position("replay_", member.replay_lsn, optime)
-        document |= _position("", member.xlog_location, optime)
+    copied_keys = ("site", "timeline", "pending_restart", "pending_restart_reason", "scheduled_restart", "tags")
+    document |= {key: stored[key] for key in copied_keys if key in stored}
+    if member.name != cluster.leader_name:
+        leader_lsn = cluster.status.optime
+        document |= _lsn_and_lag("receive_", member.receive_lsn, leader_lsn)
+        document |= _lsn_and_lag("replay_", member.replay_lsn, leader_lsn)
+        document |= _lsn_and_lag("", member.xlog_location, leader_lsn)
     return document
 
 
-def _position(prefix: str, at: Lsn | None, optime: Lsn) -> dict[str, object]:
-    """`lsn` and `lag`; both `unknown` for a position that is missing or zero."""
-    shown: tuple[object, object] = (lsns.show(at), lsns.lag(optime, at)) if at else ("unknown", "unknown")
-    return {f"{prefix}lsn": shown[0], f"{prefix}lag": shown[1]}
+def _lsn_and_lag(prefix: str, lsn: Lsn | None, leader_lsn: Lsn) -> dict[str, object]:
+    """Returns the fields `lsn` and `lag` with this prefix. Both are `unknown` if the position is missing or zero."""
+    if not lsn:
+        return {f"{prefix}lsn": "unknown", f"{prefix}lag": "unknown"}
+    return {f"{prefix}lsn": lsns.show(lsn), f"{prefix}lag": lsns.lag(leader_lsn, lsn)}
 
 
 def read_cluster(scope: str, document: Mapping[str, object]) -> Cluster:
-    """Returns what the document says of the members and their roles. It has few of the settings."""
+    """Returns the cluster as far as the document shows it: the members, their roles, and only a few of the settings."""
     rows = {str(row.get("name")): row for row in json_values.rows(document.get("members"))}
     roles = {name: str(row.get("role")) for name, row in rows.items()}
     leader = next((name for name, role in roles.items() if role.endswith("leader")), None)
-    standbys = tuple(name for name, role in roles.items() if role.endswith("_standby"))
+    sync_standbys = tuple(name for name, role in roles.items() if role.endswith("_standby"))
     mode = SyncMode.QUORUM if "quorum_standby" in roles.values() else SyncMode.ON
     settings = Settings(
         pause=bool(document.get("pause")),
-        synchronous_mode=mode if standbys else SyncMode.OFF,
+        synchronous_mode=mode if sync_standbys else SyncMode.OFF,
         standby_cluster=StandbyCluster() if Role.STANDBY_LEADER in roles.values() else None,
     )
     members = tuple(_read_member(scope, name, row) for name, row in rows.items())
-    holder = Leader(MemberName(leader), Revision(0)) if leader else None
-    return Cluster(scope, holder, members, settings=settings, sync=SyncState(leader, standbys))
+    leader_lock = Leader(MemberName(leader), Revision(0)) if leader else None
+    return Cluster(scope, leader_lock, members, settings=settings, sync=SyncState(leader, sync_standbys))
 
 
 def _read_member(scope: str, name: str, row: Mapping[str, object]) -> Member:

@@ -1,4 +1,7 @@
-"""The operations of the core, with their requests and answers. Refusals have the texts that Patroni's clients know."""
+"""Lists the core's operations, with their requests and answers. The fields' names are those of the JSON bodies.
+
+Refusals have the texts that Patroni's clients know.
+"""
 
 from contextlib import suppress
 from typing import Annotated, Any, NamedTuple
@@ -18,14 +21,17 @@ from pgctl.rest.operation import DOCUMENT, NO_BODY, Document, DryRun, Level, Ope
 
 
 class SettingsCheck(NamedTuple):
-    """The parameters that a server would reject, and those for which it must restart, if the member knows them."""
+    """What a member finds in proposed settings: the parameters that its server would reject, or must restart for."""
 
     rejected: tuple[RejectedParameter, ...]
     needs_restart: tuple[str, ...] | None = None
+    """It is None if the member does not know them."""
     overridden: tuple[OverriddenSetting, ...] = ()
 
 
 class Restart(NamedTuple):
+    """A request to restart the server. `role`, `postgres_version` and `restart_pending` are conditions for doing so."""
+
     schedule: str | None = None
     role: str | None = None
     postgres_version: str | None = None
@@ -33,6 +39,7 @@ class Restart(NamedTuple):
     """A client may send it with a unit. The agent reads it as seconds."""
     restart_pending: bool = False
     in_turn: bool = False
+    """The members that have the same schedule restart one after the other."""
 
 
 class Reinitialize(NamedTuple):
@@ -40,13 +47,18 @@ class Reinitialize(NamedTuple):
     from_leader: bool = False
     accept_data_loss: bool = False
     keep_data: bool = False
+    """The present data must not be deleted before the clone works."""
 
 
 class ReinitializePlan(NamedTuple):
+    """What a member would do if it were asked to reinitialize."""
+
     data_go_first: str | None
+    """Why the present data would be deleted before the clone begins, or None if they would not."""
     refusal: str | None
+    """Why the member would refuse the request, or None if it would not."""
     sets_aside: bool = False
-    """The present data may have what no other member has, and stay on the host after the clone."""
+    """The present data would stay on the host after the clone, because they may have what no other member has."""
 
 
 class Forget(NamedTuple):
@@ -62,7 +74,7 @@ class BeginDrain(NamedTuple):
     member: str
     seconds: Annotated[float, Form(_read_drain_time, problem="should be positive, and at most 30 days")]
     beside: tuple[str, ...] = ()
-    """The sender has found that the cluster can spare the member although these are drained."""
+    """The members that are drained already. The sender has checked that the cluster can spare this member in addition."""
     dry_run: bool = False
 
 
@@ -71,32 +83,42 @@ class NamedMember(NamedTuple):
 
 
 class EndSessions(NamedTuple):
+    """A request to end the client sessions on a drained member. By default only those between transactions are ended."""
+
     in_use: bool = False
+    """All sessions are ended, even in the middle of a transaction."""
     just_begun: bool = False
+    """The sessions at the very start of a transaction are ended too."""
     after_balancers: bool = False
     """No session is ended while a load balancer may still send clients to the member."""
     grace: float = 0
+    """The grace period in seconds. It only serves to count `Clients.short`."""
 
 
 class Clients(NamedTuple):
-    """So many sessions are `left` on a drained member, and so many transactions were just `interrupted`."""
+    """The state of a drained member's clients, after `EndSessions` was carried out."""
 
     left: int
+    """The number of sessions that remain."""
     interrupted: int
+    """The number of transactions that this request has interrupted."""
     holds_address: bool
+    """The member's host still has the cluster's virtual IP address."""
     balancers: tuple[str, ...] | None = None
     """The addresses of the load balancers that are waited for. An earlier release does not observe them."""
     short: int = 0
-    """So many of the interrupted transactions had run for less than the grace."""
+    """The number of interrupted transactions that had run for less than the grace period."""
     cut: tuple[int, ...] = ()
     """The pids of the queries whose connection somebody else has closed."""
 
 
 DRAINS_CHANGED = 412
-"""An agent answers with this status if the drains are not those that the request was judged by."""
+"""An agent answers `BeginDrain` with this status if a member is drained that is not in its `beside`."""
 
 
 class Prewarm(NamedTuple):
+    """A request to read these pages into the cache, for at most `timeout` seconds."""
+
     timeout: Annotated[float, Form(lambda value: json_values.seconds(value) or None, problem="should be positive")]
     regions: Annotated[list[Region], Form(hot_pages.read_regions, problem="should list the pages to read")]
 
@@ -107,11 +129,14 @@ class Prewarmed(NamedTuple):
 
 
 class Notified(NamedTuple):
+    """The result of sending a test alert. `answers` has one line for each recipient."""
+
     sent: bool = True
     answers: tuple[str, ...] = ()
 
 
 def _read_restart_field(body: Document, name: str) -> Any:
+    """Returns the validated value of one field of a restart request. Raises ValueError, also for an unknown field."""
     value = body[name]
     match name:
         case "restart_pending" if value is None:
@@ -125,20 +150,23 @@ def _read_restart_field(body: Document, name: str) -> Any:
             raise ValueError("Timeout should be a positive number of seconds")
         case "role" if value not in ("primary", "standby_leader", "replica"):
             raise ValueError("PostgreSQL role should be either primary, standby_leader, or replica")
-        case "postgres_version" if (why := restarts.version_error(str(value))) is not None:
-            raise ValueError(why)
+        case "postgres_version" if (reason := restarts.version_error(str(value))) is not None:
+            raise ValueError(reason)
         case "schedule" | "role" | "postgres_version":
             return str(value)
     raise ValueError(f"Unknown filter for the scheduled restart: {name}")
 
 
 def _read_switchover(body: Document) -> FailoverRequest:
-    bodies.read(DOCUMENT, body)
+    bodies.read(DOCUMENT, body)  # raises ValueError for an empty body
     candidate = json_values.name(body.get("candidate")) or json_values.name(body.get("member"))
+    leader = json_values.name(body.get("leader"))
+    scheduled_at, schedule_error = json_values.timestamp(body.get("scheduled_at") or None)
     return FailoverRequest(
-        json_values.name(body.get("leader")),
+        leader,
         candidate,
-        *json_values.timestamp(body.get("scheduled_at") or None),
+        scheduled_at,
+        schedule_error,
         schedule_lacks_zone=json_values.lacks_zone(body.get("scheduled_at")),
         allow_slot_loss=bool(bodies.read_field(bool | None, body, "allow_slot_loss")),
         allow_hazard=bool(bodies.read_field(bool | None, body, "allow_hazard")),
@@ -148,7 +176,7 @@ def _read_switchover(body: Document) -> FailoverRequest:
 
 def _write_switchover(request: FailoverRequest) -> Document:
     fields = {name: getattr(request, name) for name in ("leader", "candidate", "site", "allow_slot_loss", "allow_hazard")}
-    fields["scheduled_at"] = request.scheduled_at and request.scheduled_at.isoformat()
+    fields["scheduled_at"] = request.scheduled_at.isoformat() if request.scheduled_at else None
     return {name: value for name, value in fields.items() if value}
 
 
@@ -161,7 +189,8 @@ _REINITIALIZE: Form[Reinitialize] = Form(
 )
 _PLAN = bodies.form_requiring("data_go_first", ReinitializePlan)
 _SWITCHOVER = Form(_read_switchover, _write_switchover)
-_PING: Form[Document] = Form(dict)  # a member that would refuse any ping says so first, as Patroni does
+_PING: Form[Document] = Form(dict)
+"""Accepts any body. As in Patroni, a member that would refuse every ping says so before it validates the ping."""
 
 PATCH_SETTINGS = Operation("PATCH", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
 REPLACE_SETTINGS = Operation("PUT", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
@@ -171,10 +200,12 @@ RESUME = Operation("DELETE", schema.PAUSE, Level.OPERATE, NO_BODY, str)
 RELOAD = Operation("POST", schema.RELOAD, Level.OPERATE, NO_BODY, str)
 RESTART = Operation("POST", schema.RESTART, Level.OPERATE, _RESTART, str)
 CANCEL_RESTART = Operation("DELETE", schema.RESTART, Level.OPERATE, NO_BODY, str)
-STOP = Operation("POST", "/stop", Level.OPERATE, DryRun, str, 300)
+STOP = Operation("POST", "/stop", Level.OPERATE, DryRun, str, within=300)
 REINITIALIZE = Operation("POST", schema.REINITIALIZE, Level.OPERATE, _REINITIALIZE, str)
 CANCEL_REINITIALIZE = Operation("DELETE", schema.REINITIALIZE, Level.OPERATE, NO_BODY, str)
-PLAN_CLONE = Operation("POST", schema.REINITIALIZE_CHECK, Level.OPERATE, _REINITIALIZE, _PLAN, clone_plan.ANSWER_WITHIN)
+PLAN_CLONE = Operation(
+    "POST", schema.REINITIALIZE_CHECK, Level.OPERATE, _REINITIALIZE, _PLAN, within=clone_plan.ANSWER_WITHIN
+)
 SWITCHOVER = Operation("POST", schema.SWITCHOVER, Level.OPERATE, _SWITCHOVER, str)
 FAILOVER = Operation("POST", schema.FAILOVER, Level.OPERATE, _SWITCHOVER, str)
 CANCEL_SWITCHOVER = Operation("DELETE", schema.SWITCHOVER, Level.OPERATE, NO_BODY, str)
@@ -183,10 +214,10 @@ RECONNECT = Operation("POST", "/reconnect", Level.OPERATE, NO_BODY, str)
 PROMISE = Operation("POST", schema.FAILSAFE, Level.OPERATE, _PING, str)
 FORGET = Operation("POST", "/forget", Level.OPERATE, Forget, str)
 BEGIN_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, BeginDrain, str, verb={"step": "begin"})
-END_SESSIONS = Operation("POST", schema.DRAIN, Level.OPERATE, EndSessions, Clients, 15, verb={"step": "sessions"})
+END_SESSIONS = Operation("POST", schema.DRAIN, Level.OPERATE, EndSessions, Clients, within=15, verb={"step": "sessions"})
 COMPLETE_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "complete"})
 END_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, NamedMember, str, verb={"step": "end"})
-NOTIFY = Operation("POST", "/notify", Level.OPERATE, NO_BODY, Notified, 15)
+NOTIFY = Operation("POST", "/notify", Level.OPERATE, NO_BODY, Notified, within=15)
 CITUS = Operation("POST", "/citus", Level.OPERATE, DOCUMENT, str)
 MPP = Operation("POST", "/mpp", Level.OPERATE, DOCUMENT, str)
 SIGTERM = Operation("POST", "/sigterm", Level.OPERATE, NO_BODY, str)

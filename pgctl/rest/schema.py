@@ -1,6 +1,6 @@
-"""The REST API's paths and documents, for server and client. No I/O.
+"""Names the REST API's paths and headers, for server and client, and reads a member's status. No I/O.
 
-A member's status is read leniently, because it may run Patroni 4.1.
+The status is read leniently, because the member may run Patroni 4.1.
 """
 
 from datetime import UTC, datetime
@@ -22,7 +22,7 @@ COMPATIBLE_VERSION: Final = "4.1.0"
 STATUS: Final = "/patroni"
 DETAILED: Final = "/patroni?detail=true"
 DETAILED_FOR_POLLS: Final = f"{DETAILED}&catalogs=false"
-"""The answer has what the agent last read of the catalogs, because reading them takes a new session."""
+"""For this path the agent reports the catalogs as it last read them, because reading them again takes a new session."""
 LIVENESS: Final = "/liveness"
 READINESS: Final = "/readiness"
 CLUSTER: Final = "/cluster"
@@ -37,7 +37,7 @@ PAGE: Final = "/ui"
 LOGIN: Final = "/login"
 DCS: Final = "/dcs"
 DCS_WITH_ETCD: Final = "/dcs?etcd=true"
-"""The agent first polls the members of etcd."""
+"""For this path the agent first polls the members of etcd."""
 PERMISSION: Final = "/permission"
 RESTART: Final = "/restart"
 RELOAD: Final = "/reload"
@@ -51,8 +51,10 @@ PAIR: Final = "/pair"
 PAIR_REQUEST: Final = "/pair-request"
 
 FOR_ACCESS_FILES: Final = frozenset({SWITCHOVER, FAILOVER, RESTART, RELOAD, PAUSE, DRAIN, REINITIALIZE, REINITIALIZE_CHECK})
-"""The requests of an access file that may operate. None names a program, a file or a host. Some others of the account
-`operator` do: `/failsafe` names a primary, to which standbys would send the replication password.
+"""The paths that an access file with the right to operate may use.
+
+None of these requests names a program, a file or a host. Some other requests of the account `operator` do: `/failsafe` names
+a primary, to which standbys would send the replication password.
 """
 
 ACCEPTED: Final = "Accepted"
@@ -68,13 +70,14 @@ FAILURE: Final = "pgctl-error"
 READS: Final = ("GET", "HEAD", "OPTIONS")
 
 BODY_LIMIT: Final = 1024 * 1024
-"""Bytes of a request's body; more is answered 413."""
+"""The most bytes in a request's body. A larger one is answered with 413."""
 
 
 def with_trials(wait: float, *, is_routine: bool = False) -> str:
-    """Returns the path of a detailed status for which the member first repeats its trials, and waits so long for them.
+    """Returns the path of a detailed status for which the member first repeats its trials, for up to `wait` seconds.
 
-    For a routine request it tries only a few databases. An agent of an earlier release ignores that, and tries all.
+    A trial checks that a database could be used after a promotion. For a routine request it tries only a few databases. An
+    agent of an earlier release ignores that, and tries all.
     """
     return f"{DETAILED}&trials={wait:g}" + ("&routine=true" if is_routine else "")
 
@@ -85,7 +88,7 @@ def permission(path: str) -> str:
 
 
 def endpoint(api_url: str, path: str) -> str:
-    """`api_url` with its path replaced."""
+    """Returns `api_url` with its path replaced."""
     parts = urlsplit(api_url)
     return urlunsplit((parts.scheme, parts.netloc, path, "", ""))
 
@@ -94,17 +97,21 @@ def read_status(name: str, text: str, date: str = "") -> PeerStatus:
     """Parses a body of `/patroni`, which came with that HTTP date. Never raises."""
     body = json_values.mapping(json_values.load(text))
     if body is None:
-        return PeerStatus(name, False, problem="the answer is not a JSON object")
+        return PeerStatus(name, reachable=False, problem="the answer is not a JSON object")
     return status_from_report(name, report_document.read(body), date)
 
 
 def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerStatus:
-    """Returns a member's answer, with what the election derives from its report."""
+    """Returns the status of a member that has sent this report, with the fields that an election derives from it."""
     is_patroni = not report.is_from_pgctl
-    patroni = f"Patroni {report.patroni_version}" if report.patroni_version else ""
-    role = "primary" if report.role == "master" else report.role or ""
+    patroni_software = f"Patroni {report.patroni_version}" if report.patroni_version else ""
+    role = report.role or ""
+    if role == "master":
+        role = "primary"
     problem = _why_incomparable(report.wal)
-    wal_end = UNKNOWN_END if is_patroni and report.wal is None and report.state == State.STARTING else report.wal_end
+    is_starting_patroni = is_patroni and report.wal is None and report.state == State.STARTING
+    wal_end = UNKNOWN_END if is_starting_patroni else report.wal_end
+    wal_end_timeline = wal_end.timeline if wal_end else None
     wal = report.wal or WalPositions()
     return PeerStatus(
         name,
@@ -118,7 +125,7 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
         replay_held=bool(wal.paused or report.replay_delayed),
         checkpointer_busy=report.checkpointer_busy,
         replay_hangs=report.replay_hangs,
-        timeline=report.timeline or (wal_end.timeline if wal_end else None) or None,
+        timeline=report.timeline or wal_end_timeline or None,
         wal_end=wal_end,
         tags=tags.read(report.tags or {}),
         watchdog_failed=report.watchdog_failed,
@@ -129,7 +136,7 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
         dcs_unseen_for=_seconds_since(report.dcs_last_seen, date),
         senders=None if report.senders is None else tuple(map(_wal_sender, report.senders)),
         holdups=report.holdups,
-        # Patroni asks its server for each answer, and one that has begun to stream has no further WAL of its own.
+        # Patroni queries its server for each answer. A server that has begun to stream has replayed all of its local WAL.
         final=bool(wal.received_location if is_patroni else report.final_lsn),
         detached=report.detached,
         next_record_end=report.next_record_end,
@@ -144,27 +151,40 @@ def status_from_report(name: str, report: MemberReport, date: str = "") -> PeerS
         identifier=report.database_system_identifier or "",
         restored_to=(report.restored_to or "") if report.state == State.RESTORED else "",
         version=report.server_version or 0,
-        software=f"pgctl {report.pgctl_version} ({patroni})" if report.pgctl_version else patroni,
+        software=f"pgctl {report.pgctl_version} ({patroni_software})" if report.pgctl_version else patroni_software,
         date=date,
         problem=problem or "",
         report=report,
     )
 
 
-def _seconds_since(seen: int | None, date: str) -> float:
-    """Both times are by the member's clock, so its offset does not matter."""
+def _seconds_since(timestamp: int | None, http_date: str) -> float:
+    """Returns the seconds from `timestamp` to the date of the answer, or 0 if either is unknown.
+
+    Both times are by the member's clock, so its offset from this host's does not matter.
+    """
+    if not timestamp:
+        return 0.0
     try:
-        return datetime.strptime(date, "%a, %d %b %Y %H:%M:%S GMT").replace(tzinfo=UTC).timestamp() - seen if seen else 0.0
+        return datetime.strptime(http_date, "%a, %d %b %Y %H:%M:%S GMT").replace(tzinfo=UTC).timestamp() - timestamp
     except ValueError:
         return 0.0
 
 
 def _wal_sender(sender: Sender) -> WalSender:
-    return WalSender("", sender.name, None, sender.state, "", 0, flush_lsn=sender.flush_lsn)
+    return WalSender(
+        usename="",
+        application_name=sender.name,
+        client_addr=None,
+        state=sender.state,
+        sync_state="",
+        sync_priority=0,
+        flush_lsn=sender.flush_lsn,
+    )
 
 
 def _why_incomparable(wal: WalPositions | None) -> str | None:
-    """Returns why these positions cannot be compared in a race."""
+    """Returns why these positions cannot be compared in an election, or None if they can."""
     if wal is None:
         return "its server does not answer"
     return f"{wal.hidden} is not known" if wal.hidden else None

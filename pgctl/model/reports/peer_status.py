@@ -1,4 +1,4 @@
-"""What a member answers to a status request: the agent compares candidates by it, the command line shows it."""
+"""Defines a member's answer to a status request. An agent compares candidates by it, and the command line shows it."""
 
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -24,95 +24,96 @@ class AccessProblem(Enum):
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """One member's answer; positions in bytes.
+    """One member's answer to a status request, or the reason why there is none. WAL positions are in bytes.
 
-    A field that may be None is unknown then: the member has not reported it. Each reader decides what that means for its
-    purpose.
+    A field is None if the member has not reported it, as Patroni and earlier releases do not for many. The code that uses a
+    field decides what an unknown value means for its purpose.
     """
 
     name: str
     reachable: bool
-    """It answered with positions. A member whose server is down answers without them, and has `answered`."""
+    """The member has answered with WAL positions. If its server is down, this is false and `answered` is true."""
     role: str = ""
     state: str = ""
     primary: bool = False
     """The member reports a running primary."""
     lsn: Lsn | None = None
-    """The position that the leader race compares; None if it has not reported one."""
+    """The position that an election compares: the highest of the written, the received and the replayed one."""
     received: Lsn | None = None
     replayed: Lsn | None = None
     replay_hangs: bool | None = None
-    """Its replay stands still for no known reason, so a promotion would not end. Patroni does not say."""
+    """The member's replay stands still for no known reason, so a promotion would not finish."""
     replay_held: bool = False
-    """Its replay is paused or delayed on purpose, which only a promotion would end."""
+    """The member's replay is paused or delayed on purpose. Only a promotion would end that."""
     checkpointer_busy: bool | None = None
-    """Its restartpoint would keep commits from waiting for a standby after a promotion. Patroni does not say."""
+    """The member's restartpoint would keep it from turning on synchronous commits after a promotion."""
     timeline: int | None = None
     wal_end: WalEnd | None = None
     """The end of the WAL on disk, for a server that is in recovery or about to start it."""
     tags: Tags = Tags()
     watchdog_failed: bool | None = None
     withdrawn: str | None = None
-    """Why it keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
+    """Why the member keeps itself out of elections, as the end of a sentence. It then also reports the tag nofailover."""
     unready_slots: tuple[str, ...] | None = None
-    """Logical slots whose consumers could not continue if it were promoted now. Patroni does not say."""
+    """The logical slots whose consumers could not continue if the member were promoted now."""
     hazard: str | None = None
-    """The `hazards.Hazard` why it would be a bad primary with all WAL. Patroni does not say."""
+    """A `hazards.Hazard` that says why the member would be a bad primary even if it had all WAL."""
     probe_failure: str = ""
-    """The `serving.Cause` why its server runs and does not serve."""
+    """A `serving.Cause` that says why the member's server runs and does not serve clients."""
     dcs_unseen_for: float = 0.0
-    """It has not read the DCS for at least so many seconds, by its own clock. This is a lower bound, so 0 proves nothing."""
+    """The seconds since the member last read the DCS, by its own clock. It is a lower bound, so 0 proves nothing."""
     senders: tuple[WalSender, ...] | None = None
-    """The standbys that are connected to it; None if that is not known."""
+    """The WAL senders of the standbys that are connected to the member."""
     holdups: tuple[str, ...] | None = None
-    """Its clients that would hold up a switchover, in words."""
+    """Descriptions of the member's clients that would delay a switchover."""
     up_to_date: bool = True
-    """False: its positions are from a cycle in which there was a leader, so it may have received more WAL since."""
+    """If False, the positions are from a cycle in which there was a leader, so the member may have received more WAL since.
+    """
     final: bool = False
-    """`lsn` is the end of all WAL that it has, and was read when there was no leader any more."""
+    """`lsn` is the end of all WAL that the member has, and was read when there was no leader any more."""
     detached: bool | None = None
-    """It has no upstream, so it confirms no commit. None: it does not say, as Patroni and earlier releases."""
+    """The member's server has no upstream, so it confirms no synchronous commit."""
     next_record_end: Lsn | None = None
-    """See `ServerState.next_record_end`."""
+    """Where the incomplete record at the end of the member's WAL would end. See `ServerState.next_record_end`."""
     last_promotion: History = History()
-    """The last line of `/history` that it has kept beside its data."""
+    """The last entry of the DCS's `/history`, as the member has recorded it in its data directory."""
     unbound: bool | None = None
-    """It knows for certain that no promise to a leader in failsafe mode binds it."""
+    """The member is certain that no promise binds it. In failsafe mode, members promise the leader not to take over."""
     may_lead_in: float | None = None
-    """Seconds until the promises have ended that it may have made before its host booted."""
+    """The seconds until any such promise has expired that the member may have made before its host booted."""
     failsafe: bool | None = None
-    """It is the leader in failsafe mode, or has promised such a leader not to take over."""
+    """The member is the leader in failsafe mode, or has promised such a leader not to take over."""
     knows_failsafe_handover: bool = False
-    """Its agent can take part in a switchover from a leader in failsafe mode. Patroni and earlier releases cannot."""
+    """The agent can take part in a switchover from a leader in failsafe mode. Patroni and earlier releases cannot."""
     live: bool = True
-    """Its positions were queried for this answer, as Patroni's always are."""
+    """The positions were queried from the server for this very answer, as Patroni's always are."""
     patroni: bool = False
     """The member runs Patroni."""
     identifier: str = ""
-    """The system identifier of its data; empty where it does not say."""
+    """The system identifier of the member's data. It is empty if it was not reported."""
     restored_to: str = ""
-    """The recovery target at which its data stands, open for reading."""
+    """The recovery target at which the member's server has stopped, open for reading. It is empty in any other state."""
     version: int = 0
     """The server's version, as server_version_num."""
     software: str = ""
-    """The agent's program and its version, as the member says; empty where it does not."""
+    """The name and version of the agent's program. It is empty if it was not reported."""
     date: str = ""
     """The time of the answer by the member's clock, as an HTTP date."""
     problem: str = ""
-    """Why it is not reachable."""
+    """Why the member is not `reachable`."""
     refused: bool = False
     """The member is running, but rejects our certificate or password."""
     access_problem: AccessProblem | None = None
     unserved: bool = False
-    """Its host is up, and no agent listens there."""
+    """The member's host is up, but refuses the connection, so no agent listens there."""
     other_agent: bool = False
-    """The agent of another member or cluster has its address."""
+    """The agent of another member or cluster has this member's address."""
     report: MemberReport = NO_REPORT
-    """All that it has said. The fields above are derived from it, or from its key in the DCS."""
+    """The member's whole report. The fields above are derived from it, or from the member's key in the DCS."""
 
     @property
     def answered(self) -> bool:
-        """Whether its agent has answered with a report, even if its server is down."""
+        """Whether the member's agent has answered with a report, even if its server is down."""
         return self.report != NO_REPORT
 
     @property
@@ -125,22 +126,26 @@ class PeerStatus:
         return tuple(sender for sender in self.senders or () if sync.is_shown_as(name, sender.application_name))
 
     def lacks(self, position: int) -> int:
-        """Bytes up to that flushed position that it does not have; 0 if no complete record is among them."""
-        return 0 if position < (self.next_record_end or 0) else lsns.lag(position, self.position)
+        """Returns the bytes of WAL that the member lacks up to this flushed position, or 0 if they complete no record."""
+        if position < (self.next_record_end or 0):
+            return 0
+        return lsns.lag(position, self.position)
 
     @property
     def why_unreachable(self) -> str:
-        """Follows its name in a sentence."""
+        """Why the member is not `reachable`, as the rest of a sentence that begins with its name."""
         if self.state:
             return f"reports no WAL position (state: {self.state})"
         return f"is unreachable ({self.problem})" if self.problem else "is unreachable"
 
     @property
     def outdated(self) -> bool:
-        """Whether it has reported a position that is only a lower bound."""
+        """Whether the member has reported a position that is only a lower bound."""
         return self.reachable and not self.up_to_date
 
     @property
     def position(self) -> Lsn:
-        """How far its WAL is known to go, whether its server runs or not. A lower bound: 0 proves nothing."""
-        return (self.lsn or Lsn(0)) if self.reachable or self.wal_end is None else self.wal_end.lsn
+        """The known end of the member's WAL, whether its server runs or not. It is a lower bound, so 0 proves nothing."""
+        if self.reachable or self.wal_end is None:
+            return self.lsn or Lsn(0)
+        return self.wal_end.lsn

@@ -1,7 +1,7 @@
 """Converts between JSON and typed values, by their annotations. Pure.
 
 A `Form` converts the values of one type. A `Codec` derives the form of a named tuple or a collection from the forms of its
-parts. Its users differ in what they make of a value that is missing or has a wrong type:
+parts. A value that is missing or has a wrong type is treated in one of three ways:
 
 - In a member's report it is unknown, because the member may run Patroni or another release (`REPORTED_FORMS`).
 - In a stored document it is the field's default, because the rest of the document must still be read (`read_stored`).
@@ -40,7 +40,7 @@ class Form(NamedTuple, Generic[T]):
 
 
 class Codec(NamedTuple):
-    """Derives the form of a type from the forms of its parts."""
+    """Derives the form of a type from the forms of its parts. A *record* is a named tuple, written as a JSON object."""
 
     forms: Mapping[object, Form[Any]]
     """The forms of the plain types, and of the types that this document writes in a special way."""
@@ -54,7 +54,8 @@ class Codec(NamedTuple):
         arguments = get_args(kind)
         if get_origin(kind) is Annotated:
             return self.form(arguments[1])
-        if type(None) in arguments and kind not in self.forms:
+        is_optional = type(None) in arguments
+        if is_optional and kind not in self.forms:
             required_form = self.form(arguments[0])
             return _allowing_null(required_form) if self.is_strict else required_form
         form = kind if isinstance(kind, Form) else self._derive_form(kind)
@@ -177,7 +178,7 @@ REPORTED_FORMS: Mapping[object, Form[Any]] = {
     Lsn: Form(json_values.position),
     Mapping[str, object]: Form(json_values.mapping),
 }
-"""The plain types in what a member reports. An empty text is news there, and a missing flag is unknown."""
+"""The forms of the plain types in a member's report. An empty text is a value there, and a missing flag is unknown."""
 
 
 # --- stored documents ---
@@ -190,7 +191,7 @@ _STORED_FORMS: Mapping[object, Form[Any]] = {
     Wall: Form(json_values.seconds),
     tuple[str, ...]: Form(json_values.texts),
 }
-"""The plain types in a stored document. An empty text counts as missing there, and a missing flag is false."""
+"""The forms of the plain types in a stored document. An empty text counts as missing there, and a missing flag is false."""
 
 
 def read_stored(kind: Callable[..., T], raw: object, **given: object) -> T:
@@ -214,5 +215,5 @@ def _stored_fields(kind: Any, given: tuple[str, ...]) -> tuple[Mapping[str, Form
 
 
 def _empty_value(field_type: Any) -> object:
-    """Returns "", 0 or (). A NewType such as `Lsn` cannot be called without an argument, so its base type is."""
+    """Returns "", 0 or (). A NewType such as `Lsn` cannot be called without an argument, so its base type is called."""
     return getattr(field_type, "__supertype__", field_type)()

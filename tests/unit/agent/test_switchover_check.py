@@ -15,7 +15,7 @@ ADDRESS = "192.0.2.2:8008"
 
 def test_the_leaders_reason_reaches_the_operator_beside_patronis_text():
     reading = read()
-    timed_out = client._status(client._silent(ApiCall("db2", f"http://{ADDRESS}/patroni"), 2.0))
+    timed_out = client._peer_status(client._timed_out(ApiCall("db2", f"http://{ADDRESS}/patroni"), 2.0))
     reply = switchover_check.refusal(
         reading.cluster, REQUEST, {**reading.answer_by_name, "db2": timed_out}, NOW, failover=False
     )

@@ -252,7 +252,7 @@ def test_connections_are_kept_and_a_dropped_one_is_replaced() -> None:
 def test_a_kept_connection_has_the_time_of_its_new_request() -> None:
     def note(connection: socket.socket) -> None:
         while read_request(connection):
-            wires.extend(exchange.wire for exchange in http._under_way)
+            wires.extend(exchange.wire for exchange in http._running_exchanges)
             connection.sendall(OK)
 
     http, wires = Http(), []
