@@ -69,7 +69,7 @@ def configuration(reader: Reader, *, source: str, run_dir: Callable[[str, str], 
     pgpass.
     """
     for section in _SECTIONS:
-        reader.section(section)
+        reader.section(section)  # reports a value that is not a mapping
     postgres_section = postgres(reader, home)
     _warn_of_unused_keys(reader)
     _report_citus(reader)
@@ -136,7 +136,8 @@ def store(reader: Reader) -> StoreSection:
 
 def ctl(reader: Reader) -> CtlSection:
     """Builds the section `ctl`. Missing values come from `restapi`."""
-    key_path = "ctl.authentication" if any(reader.username_and_password("ctl.authentication")) else "restapi.authentication"
+    has_own_account = any(reader.username_and_password("ctl.authentication"))
+    key_path = "ctl.authentication" if has_own_account else "restapi.authentication"
     verify = reader.text("ctl.verify").lower()
     if verify not in ("", "ca", "full"):
         reader.report("ctl.verify", f'must be ca or full, not "{verify}"')
@@ -357,9 +358,9 @@ def _watchdog(reader: Reader) -> WatchdogSection:
     if mode not in _WATCHDOG_MODES:
         reader.report("watchdog.mode", f'must be automatic, off or required, not "{mode}": off is used', error=False)
     key_path = "watchdog.safety_margin"
-    margin = (
-        None if reader.raw(key_path) in (None, "") else reader.number(key_path, default=5, minimum=-1, parse=parse_duration)
-    )
+    margin = None
+    if reader.raw(key_path) not in (None, ""):
+        margin = reader.number(key_path, default=5, minimum=-1, parse=parse_duration)
     return _fill_section(reader, "watchdog", WatchdogSection, mode=_WATCHDOG_MODES.get(mode, "off"), safety_margin=margin)
 
 

@@ -126,11 +126,11 @@ class Reader:
                 self.report(key_path, f'must be host:port, not "{text}"')
             return None
         host, port = host_and_port
-        return "" if host == "*" else host, port
+        return ("" if host == "*" else host), port
 
     def username_and_password(self, key_path: str) -> tuple[str, str]:
         """Reads an account, such as `restapi.authentication`. It is a problem if only one of the two is set."""
-        self.section(key_path)
+        self.section(key_path)  # reports a value that is not a mapping
         username = self.text(f"{key_path}.username")
         password = self.text(f"{key_path}.password")
         if bool(username) != bool(password):

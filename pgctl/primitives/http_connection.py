@@ -26,7 +26,7 @@ _this_thread = threading.local()
 
 
 class Exchange:
-    """One request and its answer, which `send_and_read` sends and reads.
+    """One request and its answer. `finish` runs the function `send_and_read`, and waits for it until a deadline.
 
     The deadline also holds for an unresponsive name server, a host with several addresses, and an answer that arrives byte
     by byte.
