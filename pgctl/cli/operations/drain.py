@@ -1,6 +1,7 @@
-"""The procedure that takes one member out of service. Each step may be repeated, so a command continues after Ctrl-C.
+"""This module has the procedure of `pgctl drain`, which takes one member out of service so that its host may go down.
 
-The mark is stored first, and reserves the drain. The member's agent then publishes tags, and the existing rules do the rest.
+It first stores a *mark* in the DCS, which reserves the drain. The member's agent then publishes tags such as nofailover,
+and the ordinary rules do the rest. Each step may be repeated, so the command can be run again after Ctrl-C.
 """
 
 from collections.abc import Sequence
@@ -26,12 +27,13 @@ from pgctl.verdict.reading import Reading
 
 @dataclass(frozen=True)
 class Draining:
-    """`before` is the cluster as the command has found it."""
+    """This is one drain. `before` is the cluster as it was when the command began."""
 
     options: DrainOptions
     before: Cluster
 
     def next_step(self, seen: Observation, results: Sequence[Reached]) -> DrainStep | None:
+        """Returns the step that follows the last stage reached, or None at the end."""
         options = self.options
         if not results:
             return steps.Reserve(options)
@@ -39,9 +41,7 @@ class Draining:
         match last.stage:
             case Stage.RESERVED if seen.keys.leader_name == options.name:
                 return steps.MovePrimary(options)
-            case Stage.RESERVED if options.name in self.before.drains and not conditions.has_answered(
-                seen.reading, options.name
-            ):
+            case Stage.RESERVED if self._is_drained_and_down(seen):
                 return steps.JudgeAgain(options)  # its host is down already, and only the time is extended
             case Stage.NOT_MOVED:
                 return steps.GiveUp(options, last.problem)
@@ -51,7 +51,7 @@ class Draining:
                 return steps.AwaitRoles(options, self.before)
             case Stage.WITHOUT_ROLE:
                 return steps.SendClientsAway(options, Departure())
-            case Stage.CLIENTS_LEFT:
+            case Stage.CLIENTS_REMAIN:
                 return steps.SendClientsAway(options, last.departure)
             case Stage.WITHOUT_CLIENTS:
                 return steps.Complete(options)
@@ -64,46 +64,50 @@ class Draining:
             case _:
                 assert_never(last.stage)
 
+    def _is_drained_and_down(self, seen: Observation) -> bool:
+        name = self.options.name
+        return name in self.before.drains and not conditions.has_answered(seen.reading, name)
+
 
 def preview(context: CommandContext, scope: str, options: DrainOptions, planned: Sequence[str] = ()) -> list[Stage]:
     """Returns the stages that the drain would pass, if the `planned` members were drained too. Raises PgctlError."""
     reading = survey.read(context, scope)
     if reading.store_error is not None:
         raise reading.store_error
-    _require_able_agent(context, reading, options.name)
+    _require_drain_support(context, reading, options.name)
     cluster = reading.picture.cluster
-    with_planned = cluster._replace(drains={**dict.fromkeys(planned, Drain()), **cluster.drains})
-    seen = Observation(replace(reading, cluster=with_planned), context.clock.now())
+    cluster_with_planned_drains = cluster._replace(drains={**dict.fromkeys(planned, Drain()), **cluster.drains})
+    seen = Observation(replace(reading, cluster=cluster_with_planned_drains), context.clock.now())
     results = procedure.preview(
         Draining(options, cluster).next_step, seen, lambda step: Reached(cast(DrainStep, step).reaches)
     )
     for receiver in conditions.foreign_receivers(options.name, reading):
         context.warn(f'"{receiver}" streams from {options.name} and is no member, so the drain does not move it')
-    return [each.stage for each in results]
+    return [result.stage for result in results]
 
 
-def _require_able_agent(context: CommandContext, reading: Reading, name: str) -> None:
-    """Raises PgctlError unless the member's agent would begin the drain. One that has begun may be down."""
+def _require_drain_support(context: CommandContext, reading: Reading, name: str) -> None:
+    """Raises PgctlError unless the member's agent would begin the drain. A member that is drained already may be down."""
     cluster = reading.picture.cluster
-    refused = f"{name} of {cluster.scope} cannot be drained"
+    refusal = f"{name} of {cluster.scope} cannot be drained"
     answer = reading.answer_by_name.get(name)
     runs_patroni = answer is not None and answer.answered and answer.patroni
     if name in cluster.drains and not runs_patroni:
         return
     if answer is None or not answer.answered:
-        raise RequestRefused(refused, detail=f"its agent does not answer ({answer.problem if answer else 'it is gone'})")
-    request = BeginDrain(name, 1, tuple(cluster.drains), dry_run=True)
+        raise RequestRefused(refusal, detail=f"its agent does not answer ({answer.problem if answer else 'it is gone'})")
+    request = BeginDrain(name, 1, tuple(cluster.drains), dry_run=True)  # the duration, one second, does not matter
     result = member_operations.call(context, reading.picture.members[name].member, operations.BEGIN_DRAIN, request)
     if runs_patroni or result.is_unsupported:
         program = "Patroni" if runs_patroni else "an older release of pgctl"
         hint = "Set the tags nofailover, nosync and noloadbalance in its file and reload it, or update its agent."
-        raise RequestRefused(refused, detail=f"it runs {program}, which does not know drains", hint=hint)
+        raise RequestRefused(refusal, detail=f"it runs {program}, which does not know drains", hint=hint)
     if result.status != DRAINS_CHANGED:
-        drain_marks.require_done(result, refused)
+        drain_marks.require_done(result, refusal)
 
 
 def drain(context: CommandContext, scope: str, options: DrainOptions) -> str:
-    """Returns a sentence once the member's host may go down. Raises PgctlError."""
+    """Drains the member, and returns the message for the user once its host may go down. Raises PgctlError."""
     name = options.name
     results: list[Reached] = []
 

@@ -1,4 +1,7 @@
-"""What `drain` and `undrain` wait for. Each condition returns what is still missing, or None. It does no I/O."""
+"""This module has the conditions that `pgctl drain` and `pgctl undrain` wait for. It does no I/O.
+
+A `Condition` takes the name of the drained member and a reading, and returns what is still missing, or None if it holds.
+"""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -14,21 +17,22 @@ from pgctl.verdict import drained, judge
 from pgctl.verdict.reading import Reading
 
 STEP_WITHIN = 120.0
+"""Seconds for which a step waits for its condition."""
 
 Condition = Callable[[str, Reading], str | None]
 
 
 def wait_for(condition: Condition, name: str, seen: Observation, hint: str = "") -> Wait | None:
-    """Returns None once the condition holds for that member. Raises OutcomeUnknown when the time is up."""
+    """Returns a Wait, or None once the condition holds for that member. Raises OutcomeUnknown when the time is up."""
     missing = condition(name, seen.reading) if seen.store_error is None else f"the DCS does not answer ({seen.store_error})"
     return None if missing is None else wait_or_raise(seen, "condition", missing, hint)
 
 
 def wait_or_raise(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
-    """Raises OutcomeUnknown when the time is up."""
-    if (waiting := seen.wait(subject, missing, STEP_WITHIN)) is None:
+    """Returns a Wait for what is `missing`. Raises OutcomeUnknown when the time is up."""
+    if (wait := seen.wait(subject, missing, STEP_WITHIN)) is None:
         raise OutcomeUnknown(f"the command stopped waiting, because {missing}", hint=hint)
-    return waiting
+    return wait
 
 
 def has_answered(reading: Reading, name: str) -> bool:
@@ -36,7 +40,10 @@ def has_answered(reading: Reading, name: str) -> bool:
 
 
 def role_to_give_up(before: Cluster, name: str, reading: Reading) -> str | None:
-    """Returns which role the member has yet to give up. Raises PgctlError if it is not going to."""
+    """Returns why the cluster still depends on the member, as a synchronous standby or as an upstream, or None.
+
+    Raises PgctlError if waiting cannot help, because the drain has ended or the member has become the leader.
+    """
     cluster = reading.picture.cluster
     member = cluster.member(name)
     if name not in cluster.drains:
@@ -45,10 +52,12 @@ def role_to_give_up(before: Cluster, name: str, reading: Reading) -> str | None:
         raise PgctlError(f"{name} has become the leader meanwhile")
     if member is None or not member.drained:
         return f"the agent of {name} has not applied the drain"
-    leader = reading.answer_by_name.get(reading.last_leader)
-    senders = leader.report.replication if leader else None
-    confirms = any(each.application_name == name and each.sync_state in ("sync", "quorum") for each in senders or ())
-    if cluster.synchronous and (cluster.sync.lists(name) or confirms):
+    leader_status = reading.answer_by_name.get(reading.last_leader)
+    senders = leader_status.report.replication if leader_status else None
+    confirms_commits = any(
+        sender.application_name == name and sender.sync_state in ("sync", "quorum") for sender in senders or ()
+    )
+    if cluster.synchronous and (cluster.sync.lists(name) or confirms_commits):
         return f"{name} is still a synchronous standby"
     for standby in _cascading_standbys(name, reading):
         if standby.upstream != name and _is_receiver(standby.name, name, reading):
@@ -60,47 +69,61 @@ def role_to_give_up(before: Cluster, name: str, reading: Reading) -> str | None:
 
 def _cascading_standbys(name: str, reading: Reading) -> list[MemberPicture]:
     """Returns the standbys whose tag replicatefrom names that member."""
-    return [each for each in reading.picture.standbys if each.member.tags.replicatefrom == name and each.name != name]
+    return [
+        standby for standby in reading.picture.standbys if standby.member.tags.replicatefrom == name and standby.name != name
+    ]
 
 
 def _receivers(name: str, reading: Reading) -> list[str]:
     """Returns the application names of all that stream from that member."""
     senders = reading.answer_by_name[name].report.replication if has_answered(reading, name) else None
-    return [each.application_name for each in senders or () if each.state == "streaming"]
+    return [sender.application_name for sender in senders or () if sender.state == "streaming"]
 
 
-def _is_receiver(standby: str, name: str, reading: Reading) -> bool:
-    return any(sync.is_shown_as(standby, each) for each in _receivers(name, reading))
+def _is_receiver(standby: str, upstream: str, reading: Reading) -> bool:
+    return any(sync.is_shown_as(standby, receiver) for receiver in _receivers(upstream, reading))
 
 
 def staying_standbys(name: str, reading: Reading) -> list[str]:
     """Returns the standbys that would keep streaming from the drained member, because Patroni knows no drains."""
-    streaming = (each.name for each in _cascading_standbys(name, reading) if each.streams)
     cluster = reading.picture.cluster
-    return [each for each in streaming if agent_advice.programs(cluster, each, reading.answers) == (agent_advice.PATRONI,)]
+    return [
+        standby.name
+        for standby in _cascading_standbys(name, reading)
+        if standby.streams and agent_advice.programs(cluster, standby.name, reading.answers) == (agent_advice.PATRONI,)
+    ]
 
 
 def foreign_receivers(name: str, reading: Reading) -> list[str]:
     """Returns what streams from a standby and is no member, such as a standby cluster or a logical consumer."""
     receivers = () if name == reading.last_leader else _receivers(name, reading)
-    return [each for each in receivers if not any(sync.is_shown_as(member, each) for member in reading.picture.members)]
+    return [
+        receiver
+        for receiver in receivers
+        if not any(sync.is_shown_as(member, receiver) for member in reading.picture.members)
+    ]
 
 
 def why_address_not_moved(name: str, reading: Reading) -> str | None:
-    """Returns a reason while no other host has the virtual address. One whose agent does not answer may have it."""
+    """Returns why the virtual address has not moved to another host yet, or None. An unreachable host may have it."""
     proxy = reading.picture.cluster.settings.proxy
-    others = [each for each in (proxy.hosts if proxy else ()) if each != name]
+    other_hosts = [host for host in (proxy.hosts if proxy else ()) if host != name]
     if name in reading.answer_by_name and reading.answer_by_name[name].report.holds_address:
         return f"pgctl-proxy.service on {name} has not given up the virtual address"
-    is_taken = any(not has_answered(reading, each) or reading.answer_by_name[each].report.holds_address for each in others)
-    return None if is_taken or not others else "no other host has taken the virtual address"
+    is_taken = any(
+        not has_answered(reading, host) or reading.answer_by_name[host].report.holds_address for host in other_hosts
+    )
+    return None if is_taken or not other_hosts else "no other host has taken the virtual address"
 
 
 def why_still_absent(name: str, reading: Reading) -> str | None:
-    """Returns what of the member's host is not back yet. A cluster that is down may need the member as it is."""
+    """Returns why the member's host is not fully back yet, judged as if there were no drain, or None.
+
+    A cluster that is down does not wait, because it may need the member as it is.
+    """
     cluster = reading.picture.cluster
     # What a member reports of itself, such as a value with which it did not start, does not pass by waiting.
-    members = tuple(each._replace(problems=()) for each in cluster.members)
+    members = tuple(member._replace(problems=()) for member in cluster.members)
     verdict = judge.judge(replace(reading, cluster=cluster._replace(members=members, drains={})))
     if verdict.level is judge.Level.DOWN or name == reading.last_leader:
         return None
@@ -108,12 +131,12 @@ def why_still_absent(name: str, reading: Reading) -> str | None:
         return f"{name} is unreachable"
     if reading.answer_by_name[name].may_lead_in:
         return f"{name} has just booted, and may not take over yet"
-    of_absence = (each for each in verdict.needs_person if each.check in drained.ABSENCE_CHECKS)
-    return next((each.problem for each in of_absence if each.member == name), None)
+    absence_findings = (finding for finding in verdict.needs_person if finding.check in drained.ABSENCE_CHECKS)
+    return next((finding.problem for finding in absence_findings if finding.member == name), None)
 
 
 def why_not_serving(name: str, reading: Reading) -> str | None:
-    """Returns what the member does not do yet, of all that its own configuration allows."""
+    """Returns why the member is not back in service, as far as its own configuration allows that, or None."""
     cluster = reading.picture.cluster
     member = cluster.member(name)
     if member is None or not has_answered(reading, name):

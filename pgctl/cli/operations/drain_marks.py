@@ -1,4 +1,4 @@
-"""Sends the requests that write and remove the mark of a drain."""
+"""This module sends the requests that write and remove a *mark*: the entry in the DCS that says a member is drained."""
 
 from typing import Any
 
@@ -19,11 +19,11 @@ _CONTENDED_FOR = 15.0
 
 
 def send(context: CommandContext, cluster: Cluster, name: str, operation: Operation[Q, Any], request: Q) -> MemberResult:
-    """Asks the member's own agent, or else the first one that is reached and knows drains."""
+    """Sends the request to the agent of member `name`, or else to the first other agent that answers and supports drains."""
     failure = MemberResult(name, RequestOutcome.UNREACHABLE, "no agent answers that knows drains")
-    for member in sorted(cluster.members, key=lambda each: each.name != name):
+    for member in sorted(cluster.members, key=lambda candidate: candidate.name != name):
         result = member_operations.call(context, member, operation, request)
-        if result.status == 401:  # Patroni knows no access files
+        if result.status == 401:  # Patroni does not know pgctl's access files, so another agent may accept the login
             failure = result
         elif result.outcome is not RequestOutcome.UNREACHABLE and not result.is_unsupported:
             return result
@@ -52,6 +52,7 @@ def again_if_contended(seen: Observation, result: MemberResult, problem: str) ->
 
 
 def require_done(result: MemberResult, problem: str) -> None:
+    """Raises OutcomeUnknown if there was no answer, and RequestRefused with `problem` if the request was not carried out."""
     if result.outcome is RequestOutcome.UNKNOWN:
         raise OutcomeUnknown(f"{result.member} did not answer", detail=result.text, hint="`pgctl list` shows the drains.")
     if result.outcome is not RequestOutcome.DONE:

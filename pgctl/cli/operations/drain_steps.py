@@ -1,6 +1,10 @@
-"""The steps of a drain. Each returns how far the drain has come, or raises PgctlError. `drain` chooses among them."""
+"""This module has the steps of a drain, which takes a member out of service. `drain.Draining` chooses among them.
 
-from collections.abc import Iterator, Mapping, Sequence
+Each step returns the `Stage` that it has reached, or raises PgctlError. The *mark* is the entry in the DCS that says that
+the member is drained.
+"""
+
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
@@ -11,7 +15,7 @@ from pgctl.cli.operations import drain_conditions as conditions
 from pgctl.cli.operations import drain_marks, member_operations, outcome, switchover
 from pgctl.cli.operations.member_operations import MemberResult
 from pgctl.cli.operations.procedure import Again, Detail, Observation, SentRequest, Sources, Step, Wait
-from pgctl.cli.operations.switchover import Switchover
+from pgctl.cli.operations.switchover import StepBySwitchover, Switchover
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.errors import ExitCode, OutcomeUnknown, PgctlError, RequestRefused
@@ -27,10 +31,14 @@ _BALANCERS_WITHIN = 480.0
 _IDLE_FIRST = 3.0
 """For so many seconds only idle sessions are ended, because a pooler replaces those without an error for its client."""
 _ASKED_EVERY = 0.5
+"""Seconds between two requests to end the sessions."""
 
 
 class DrainOptions(NamedTuple):
-    """The member is to be absent for `seconds`. With `has_own_etcd` its host may be needed for etcd's quorum."""
+    """The member `name` is to be out of service for `seconds`. Its open transactions get `grace` seconds to end.
+
+    With `has_own_etcd`, the cluster's hosts run etcd too, so the member's host may be needed for the quorum.
+    """
 
     name: str
     seconds: float
@@ -44,28 +52,42 @@ class DrainOptions(NamedTuple):
 
 
 class Stage(Enum):
+    """This says how far a drain has come."""
+
     RESERVED = auto()
+    """The mark is stored in the DCS."""
     NOT_MOVED = auto()
     """The switchover is known to have failed."""
     GIVEN_UP = auto()
+    """The mark is removed again, after a failed switchover."""
     MOVED = auto()
+    """Another member has become the leader."""
     SERVED_BY_ANOTHER = auto()
+    """The new primary accepts writes, and the standbys stream from it."""
     WITHOUT_ROLE = auto()
-    CLIENTS_LEFT = auto()
+    """The member is neither a synchronous standby nor another standby's upstream."""
+    CLIENTS_REMAIN = auto()
+    """The member still has sessions, or a load balancer may still send it clients."""
     WITHOUT_CLIENTS = auto()
     COMPLETE = auto()
+    """The mark says that the drain is complete."""
     WITHOUT_ADDRESS = auto()
+    """The virtual address has left the member's host."""
     SPARED = auto()
+    """A last check has shown that the cluster does not need the host."""
 
 
 class Departure(NamedTuple):
-    """How the member's clients have left so far. `clients` is its agent's last answer, to a request at `asked_at`."""
+    """This records how far the clients have left. `clients` is the agent's last answer, to a request sent at `asked_at`."""
 
     clients: Clients = Clients(0, 0, holds_address=False)
     asked_at: float | None = None
     began_at: float | None = None
+    """When the agent was first asked to end the sessions."""
     grace_began_at: float | None = None
-    cut: frozenset[int] = frozenset()
+    """When no load balancer was waited for any more. --grace counts from then."""
+    cut_pids: frozenset[int] = frozenset()
+    """The backends whose connection a load balancer or the client closed during a query."""
 
 
 class Reached(NamedTuple):
@@ -97,7 +119,7 @@ class DrainStep(Step[Reached]):
 
 
 class Reserve(DrainStep):
-    """It stores the mark. If another drain comes first, the cluster is judged again."""
+    """This step stores the mark, if the cluster can spare the host. If another drain comes first, it checks again."""
 
     reaches = Stage.RESERVED
 
@@ -108,8 +130,8 @@ class Reserve(DrainStep):
             raise RequestRefused(
                 self._refusal(seen), detail="; ".join(reasons), hint=f"`{seen.reading.command('status')}` says more."
             )
-        if staying := conditions.staying_standbys(self.name, seen.reading):
-            detail = f"Patroni would keep {show_list(staying)} streaming from it, by the tag replicatefrom"
+        if staying_standbys := conditions.staying_standbys(self.name, seen.reading):
+            detail = f"Patroni would keep {show_list(staying_standbys)} streaming from it, by the tag replicatefrom"
             raise RequestRefused(self._refusal(seen), detail=detail, hint="Remove that tag for now, and reload Patroni.")
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
@@ -126,30 +148,17 @@ class Reserve(DrainStep):
         return f"{self.name} of {seen.keys.scope} cannot be drained"
 
 
-class MovePrimary(DrainStep):
+class MovePrimary(StepBySwitchover[Reached], DrainStep):
+    """This step switches over to another member, if the drained one is the leader."""
+
     reaches = Stage.MOVED
 
     @property
-    def _switchover(self) -> Switchover:
+    def switchover_step(self) -> Switchover:
         return Switchover(FailoverRequest(self.name))
 
-    def titles(self) -> tuple[str, str]:
-        return self._switchover.titles()
-
-    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
-        return self._switchover.send(context, seen)
-
-    def sources(self, seen: Observation, request: SentRequest) -> Sources:
-        return self._switchover.sources(seen, request)
-
-    def phases(self, seen: Observation, request: SentRequest) -> Mapping[str, str]:
-        return self._switchover.phases(seen, request)
-
-    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
-        return self._switchover.withdrawal(seen, request)
-
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
-        result = self._switchover.end(seen, request)
+        result = self.switchover_step.end(seen, request)
         if isinstance(result, Wait):
             return result
         problem = switchover.describe(seen.keys.scope, "switchover", result)
@@ -160,7 +169,7 @@ class MovePrimary(DrainStep):
 
 @dataclass(frozen=True)
 class GiveUp(DrainStep):
-    """It removes the mark, so that the member is in service as before."""
+    """This step removes the mark after a failed switchover, so that the member is in service as before."""
 
     reaches = Stage.GIVEN_UP
     problem: str
@@ -175,6 +184,8 @@ class GiveUp(DrainStep):
 
 @dataclass(frozen=True)
 class AwaitService(DrainStep):
+    """This step waits until the cluster serves again after the switchover."""
+
     reaches = Stage.SERVED_BY_ANOTHER
     before: Cluster
 
@@ -189,31 +200,32 @@ class AwaitService(DrainStep):
 
 @dataclass(frozen=True)
 class AwaitRoles(DrainStep):
+    """This step waits until the member is no synchronous standby, and no other standby streams from it."""
+
     reaches = Stage.WITHOUT_ROLE
     before: Cluster
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
         note = "it gets no new readers, and is not promoted or synchronous"
-        return conditions.wait_for(partial(conditions.role_to_give_up, self.before), self.name, seen) or Reached(
-            self.reaches, note
-        )
+        wait = conditions.wait_for(partial(conditions.role_to_give_up, self.before), self.name, seen)
+        return wait or Reached(self.reaches, note)
 
 
 @dataclass(frozen=True)
 class SendClientsAway(DrainStep):
-    """It is repeated: first until the load balancers have noticed, and then until no session is left."""
+    """This step has the agent end the sessions. It is repeated until the load balancers have noticed, and none is left."""
 
     reaches = Stage.WITHOUT_CLIENTS
-    so_far: Departure
+    departure: Departure
 
     def precondition(self, seen: Observation) -> Wait | None:
-        is_too_soon = self.so_far.asked_at is not None and seen.now - self.so_far.asked_at < _ASKED_EVERY
+        is_too_soon = self.departure.asked_at is not None and seen.now - self.departure.asked_at < _ASKED_EVERY
         return seen.wait("clients", f"{self.name} still has clients", _ASKED_EVERY) if is_too_soon else None
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         request = EndSessions(after_balancers=True)
-        if self.so_far.grace_began_at is not None:
-            waited = seen.now - self.so_far.grace_began_at
+        if self.departure.grace_began_at is not None:
+            waited = seen.now - self.departure.grace_began_at
             grace = self.options.grace
             request = EndSessions(in_use=waited >= grace, just_begun=waited >= _IDLE_FIRST, grace=grace)
         member = seen.picture.members[self.name].member
@@ -223,9 +235,15 @@ class SendClientsAway(DrainStep):
         clients = request.answers[0].read(operations.END_SESSIONS)
         if clients is None:
             raise PgctlError(f"could not end the sessions on {self.name}", detail=str(request.answers[0].failure))
-        began_at = self.so_far.began_at or request.at
-        grace_began_at = None if clients.balancers else self.so_far.grace_began_at or request.at
-        departure = Departure(clients, request.at, began_at, grace_began_at, self.so_far.cut.union(clients.cut))
+        began_at = self.departure.began_at or request.at
+        grace_began_at = None if clients.balancers else (self.departure.grace_began_at or request.at)
+        departure = Departure(
+            clients,
+            asked_at=request.at,
+            began_at=began_at,
+            grace_began_at=grace_began_at,
+            cut_pids=self.departure.cut_pids.union(clients.cut),
+        )
         if grace_began_at is None:
             awaited = f"the load balancer at {show_list(clients.balancers or ())}"
             note = f"waiting until {awaited} has noticed"
@@ -238,21 +256,21 @@ class SendClientsAway(DrainStep):
             return Reached(self.reaches, warnings=list(self._warnings(departure)), departure=departure)
         if seen.now >= (seen.time_limit or deadline):
             raise OutcomeUnknown(f"the command stopped waiting for {awaited} on {self.name}")
-        return Reached(Stage.CLIENTS_LEFT, note, departure=departure)
+        return Reached(Stage.CLIENTS_REMAIN, note, departure=departure)
 
     def _warnings(self, departure: Departure) -> Iterator[str]:
-        """Yields one for each way in which clients have lost work, or may."""
+        """Yields a warning for each way in which clients have lost work, or still may."""
         clients = departure.clients
         if clients.balancers is None:
             yield f"the agent of {self.name} is too old to observe load balancers: they may still send readers"
-        if departure.cut:
+        if departure.cut_pids:
             yield (
-                f"{self._transactions(len(departure.cut))} outlasted the connection, "
+                f"{self._transactions(len(departure.cut_pids))} outlasted the connection, "
                 "which a load balancer or the client closed. "
                 "HAProxy does that with `on-marked-down shutdown-sessions`, whatever --grace says"
             )
-        if long := clients.interrupted - clients.short:
-            yield f"{self._transactions(long)} outlasted --grace, and had to be ended"
+        if long_transactions := clients.interrupted - clients.short:
+            yield f"{self._transactions(long_transactions)} outlasted --grace, and had to be ended"
         if clients.short:
             yield f"{self._transactions(clients.short)} began during --grace, and had to be ended with it"
 
@@ -261,7 +279,7 @@ class SendClientsAway(DrainStep):
 
 
 class Complete(DrainStep):
-    """Only now does the virtual address leave the member's host, because that cuts the sessions through it."""
+    """This step marks the drain as complete. Only now may the virtual address move, because that cuts its sessions."""
 
     reaches = Stage.COMPLETE
 
@@ -274,6 +292,8 @@ class Complete(DrainStep):
 
 
 class AwaitAddress(DrainStep):
+    """This step waits until another host has the virtual address."""
+
     reaches = Stage.WITHOUT_ADDRESS
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Reached:
@@ -282,7 +302,7 @@ class AwaitAddress(DrainStep):
 
 
 class JudgeAgain(DrainStep):
-    """The cluster may have lost another member meanwhile."""
+    """This step checks once more that the host may go down, because another member may have failed meanwhile."""
 
     reaches = Stage.SPARED
 

@@ -1,6 +1,7 @@
-"""`pgctl restart --pending --all`: restarts one cluster after another, and stops at a server that does not start again.
+"""This module carries out `pgctl restart --pending --all`, which restarts one cluster after another.
 
-Runs that overlap take the clusters in the same order, and each waits for a restart that it finds under way.
+It skips a cluster that is not healthy enough, and stops at a server that does not start again. Runs that overlap, such as
+cron jobs on several hosts, take the clusters in the same order, and each waits for a restart that it finds under way.
 """
 
 from collections.abc import Sequence
@@ -61,43 +62,45 @@ class FleetRestart:
     """This is one run over the clusters that match."""
 
     def __init__(self, context: CommandContext, patterns: Sequence[str], role: str, options: RestartOptions) -> None:
-        """Reads the clusters. Raises as `fleet.read` does."""
+        """Reads the clusters, and decides which are due for a restart and which are skipped. Raises as `fleet.read`."""
         self._context = context
         self._role = role
         self._options = options
-        self._due: list[Cluster] = []
-        self._unfit: list[ClusterResult] = []
-        self._failed: dict[str, Cluster] = {}
+        self._due_clusters: list[Cluster] = []
+        self._skipped_results: list[ClusterResult] = []
+        self._failed_clusters: dict[str, Cluster] = {}
         """The clusters in which a server was last seen not to start."""
         entries = list(fleet.read(context, patterns, event_history=False))
-        answered = _with_answers_of_patroni(context, [each.cluster for each in entries if isinstance(each, fleet.Entry)])
+        clusters = [entry.cluster for entry in entries if isinstance(entry, fleet.Entry)]
+        refreshed_clusters = _with_answers_of_patroni(context, clusters)
         for entry in entries:
             if isinstance(entry, fleet.Unread):
-                self._unfit.append(_skipped(*entry))
+                self._skipped_results.append(_skipped(*entry))
                 continue
-            cluster = answered.get(entry.cluster.scope, entry.cluster)
+            cluster = refreshed_clusters.get(entry.cluster.scope, entry.cluster)
             self._note_failures(cluster)
             if entry.malformed:
-                self._unfit.append(_skipped(cluster.scope, entry.malformed[0]))
-            elif self._pending(cluster) or self._is_busy(cluster):
-                self._due.append(cluster)
+                self._skipped_results.append(_skipped(cluster.scope, entry.malformed[0]))
+            elif self._pending_members(cluster) or self._is_busy(cluster):
+                self._due_clusters.append(cluster)
             elif why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
-                self._unfit.append(_skipped(cluster.scope, why))
+                self._skipped_results.append(_skipped(cluster.scope, why))
 
     # --- beforehand ---
 
     def predict(self) -> CommandOutput:
         """Returns the answer to --dry-run."""
-        skipped = list(self._unfit)
+        skipped = list(self._skipped_results)
         lines = []
         rows = []
-        for scope in (cluster.scope for cluster in self._due):
+        for scope in (cluster.scope for cluster in self._due_clusters):
             self._context.print_status(f"asking the members of {scope}")
             try:
-                seen = Runner(self._context, Cluster(scope)).wait(_answered)
-                if (restart := self._checked(seen, is_dry_run=True)).members:
-                    expected = restart_forecast.predict(self._context, restart, seen, {})
-                    sentences = (*expected.steps, expected.writes.text)
+                seen = Runner(self._context, Cluster(scope)).wait(_require_dcs)
+                restart = self._plan_restart(seen, is_dry_run=True)
+                if restart.members:
+                    forecast = restart_forecast.predict(self._context, restart, seen, {})
+                    sentences = (*forecast.steps, forecast.writes.text)
                     lines += [f"{scope}:", *(f"  {sentence}" for sentence in sentences)]
                     rows.append((scope, "possible", " ".join(sentences)))
             except PgctlError as error:
@@ -105,9 +108,9 @@ class FleetRestart:
             finally:
                 self._context.close()
         total = f"{show_count(len(rows), 'cluster')} would be restarted. Nothing was changed."
-        rows += [(each.scope, each.outcome, each.detail) for each in skipped]
+        rows += [(result.scope, result.outcome, result.detail) for result in skipped]
         return CommandOutput(
-            (*lines, *(each.line for each in skipped), total if rows else _NOTHING_PENDING),
+            (*lines, *(result.line for result in skipped), total if rows else _NOTHING_PENDING),
             Table(("Cluster", "Result", "Detail"), tuple(rows)),
             [dict(zip(("cluster", "result", "detail"), row, strict=True)) for row in rows],
             code=ExitCode.FAILED if skipped else ExitCode.DONE,
@@ -115,44 +118,48 @@ class FleetRestart:
 
     def confirm(self) -> None:
         """Lists the pending restarts, and asks once for all. Raises as `prompt.confirm` does."""
-        if not self._due:
+        if not self._due_clusters:
             return
-        for cluster in self._due:
-            turns = restarts.restart_order(cluster, self._pending(cluster))
-            names = ", ".join(f"{each.name} (the leader)" if each == cluster.leader_member else each.name for each in turns)
+        for cluster in self._due_clusters:
+            turns = restarts.restart_order(cluster, self._pending_members(cluster))
+            names = ", ".join(
+                f"{member.name} (the leader)" if member == cluster.leader_member else member.name for member in turns
+            )
             self._context.print_message(f"{cluster.scope}: {names or 'a restart or switchover is under way'}")
         cost = "for a switchover" if self._options.switchover else "while its leader restarts"
         self._context.print_message(f"In each cluster, writes pause {cost}. A cluster that is not fit is skipped.")
-        prompt.confirm(f"Restart these servers of {show_count(len(self._due), 'cluster')}, one at a time?")
+        prompt.confirm(f"Restart these servers of {show_count(len(self._due_clusters), 'cluster')}, one at a time?")
 
     # --- the restarts ---
 
     def run(self) -> CommandOutput:
         """Restarts the clusters, and warns of each one that is skipped or fails."""
         context = self._context
-        results = list(self._unfit)
-        context.warn(*(each.line for each in results))
-        scopes = [cluster.scope for cluster in self._due]
+        results = list(self._skipped_results)
+        context.warn(*(skipped.line for skipped in results))
+        scopes = [cluster.scope for cluster in self._due_clusters]
         for number, scope in enumerate(scopes, 1):
             context.print_message(f"Cluster {number} of {len(scopes)}: {scope}")
-            result = self._take_turn(scope)
+            result = self._restart_cluster(scope)
             results.append(result)
             if result.outcome not in SUCCESSFUL:
                 context.warn(result.line)
-            if result.why_stop is not None and (later := scopes[number:]):
-                context.warn(f"the run has stopped, because {result.why_stop}. Not restarted: {', '.join(later)}.")
-                results += [_skipped(each, result.why_stop) for each in later]
+            if result.why_stop is not None and (later_scopes := scopes[number:]):
+                context.warn(f"the run has stopped, because {result.why_stop}. Not restarted: {', '.join(later_scopes)}.")
+                results += [_skipped(later_scope, result.why_stop) for later_scope in later_scopes]
                 break
         return _render(results)
 
-    def _take_turn(self, scope: str) -> ClusterResult:
+    def _restart_cluster(self, scope: str) -> ClusterResult:
         context = self._context
         if fleet.is_time_up(context):
             return _skipped(scope, fleet.TIME_IS_UP)._replace(why_stop=fleet.TIME_IS_UP)
         try:
             runner = Runner(context, Cluster(scope))
-            restart = self._checked(runner.wait(self._await_calm), is_dry_run=False)
-            return self._restart(restart, runner) if restart.members else ClusterResult(scope, RequestOutcome.ALREADY)
+            restart = self._plan_restart(runner.wait(self._await_stable_cluster), is_dry_run=False)
+            return (
+                self._restart_members(restart, runner) if restart.members else ClusterResult(scope, RequestOutcome.ALREADY)
+            )
         except StoreUnreachable as error:
             return _skipped(scope, error.with_hint)._replace(why_stop="the DCS does not answer")
         except PgctlError as error:
@@ -160,22 +167,28 @@ class FleetRestart:
         finally:
             context.close()  # or the connections of all clusters would add up
 
-    def _await_calm(self, seen: Observation) -> Wait | Observation:
-        """Waits for the end of what another run causes for a moment, so that it does not make the cluster unfit."""
-        cluster = current_cluster(_answered(seen))
+    def _await_stable_cluster(self, seen: Observation) -> Wait | Observation:
+        """Waits out what another run causes for a moment, such as a starting server, which would get the cluster skipped.
+
+        Returns the observation once there is nothing to wait for, or the time is up.
+        """
+        cluster = current_cluster(_require_dcs(seen))
         settings = cluster.settings
-        others = restart_turn.await_others(seen, self._options)
-        if others is not None:
-            return others if isinstance(others, Wait) else seen
+        wait_for_others = restart_turn.await_others(seen, self._options)
+        if wait_for_others is not None:
+            return wait_for_others if isinstance(wait_for_others, Wait) else seen
         has_waited = bool(seen.waits) or cluster.failover_request is not None
-        unsettled = [each for each in cluster.members if each.state != State.RUNNING and not restarts.has_failed_start(each)]
-        if _in_transition(cluster) or (has_waited and (unsettled or fleet_restarts.outage(cluster))):
+        not_running = [
+            member for member in cluster.members if member.state != State.RUNNING and not restarts.has_failed_start(member)
+        ]
+        is_recovering = has_waited and bool(not_running or fleet_restarts.outage(cluster))
+        if _in_transition(cluster) or is_recovering:
             return seen.wait_at_most("start", "a server has yet to start", 2 * settings.loop_wait) or seen
-        if not self._pending(cluster):
+        if not self._pending_members(cluster):
             return seen
         return restart_forecast.await_streams(seen) or rolling_restart.await_late_members(seen, self._options) or seen
 
-    def _restart(self, restart: RollingRestart, runner: Runner) -> ClusterResult:
+    def _restart_members(self, restart: RollingRestart, runner: Runner) -> ClusterResult:
         """Restarts the members, and waits until the cluster serves. Only then may the next cluster follow."""
         context = self._context
         cluster = restart.before
@@ -187,35 +200,38 @@ class FleetRestart:
         results: Sequence[MemberResult] = ()
         try:
             results = restart.run(context, runner)
-            why_stop = _why_stop(current_cluster(_answered(runner.seen)), results)
-            unseen = None if why_stop else outcome.await_service(context, cluster)
+            why_stop = _why_stop(current_cluster(_require_dcs(runner.seen)), results)
+            missing = None if why_stop else outcome.await_service(context, cluster)
         except PgctlError as error:
             why_stop = None
-            unseen = str(error)
-        if unseen is not None:
-            detail = f"the command stopped waiting for its result: {unseen}"
+            missing = str(error)
+        if missing is not None:
+            detail = f"the command stopped waiting for its result: {missing}"
             return ClusterResult(scope, RequestOutcome.UNKNOWN, detail, results, f"{scope} is not known to serve as before")
-        if failures := [each for each in results if each.outcome not in SUCCESSFUL]:
-            kind = RequestOutcome.FAILED if failures[0].outcome is RequestOutcome.SKIPPED else failures[0].outcome
-            return ClusterResult(scope, kind, " ".join(map(member_operations.describe, failures)), results, why_stop)
+        if failures := [result for result in results if result.outcome not in SUCCESSFUL]:
+            # The cluster as a whole was tried, so a skipped member makes it a failure.
+            cluster_outcome = RequestOutcome.FAILED if failures[0].outcome is RequestOutcome.SKIPPED else failures[0].outcome
+            return ClusterResult(
+                scope, cluster_outcome, " ".join(map(member_operations.describe, failures)), results, why_stop
+            )
         if why_stop is not None:
             return ClusterResult(scope, RequestOutcome.FAILED, why_stop, results, why_stop)
-        has_restarted = any(each.outcome is RequestOutcome.DONE for each in results)
+        has_restarted = any(result.outcome is RequestOutcome.DONE for result in results)
         return ClusterResult(scope, RequestOutcome.DONE if has_restarted else RequestOutcome.ALREADY, members=results)
 
-    # --- whether a cluster is fit ---
+    # --- whether a cluster may be restarted ---
 
-    def _checked(self, seen: Observation, *, is_dry_run: bool) -> RollingRestart:
-        """Returns the turns of the cluster's members. Raises RequestRefused if it is not fit."""
+    def _plan_restart(self, seen: Observation, *, is_dry_run: bool) -> RollingRestart:
+        """Returns the rolling restart of the cluster's pending members. Raises RequestRefused if it must be skipped."""
         cluster = current_cluster(seen)
         self._note_failures(cluster)
         if why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
             raise RequestRefused(why)
-        restart = RollingRestart.of(seen, self._pending(cluster), self._options)
+        restart = RollingRestart.of(seen, self._pending_members(cluster), self._options)
         members = restart.members
         if not members:
             return restart
-        if why := fleet_restarts.obstacle(cluster) or self._why_held(cluster) or self._why_down(seen):
+        if why := fleet_restarts.obstacle(cluster) or self._why_held_back(cluster) or self._describe_down_members(seen):
             raise RequestRefused(why)
         permission.check(self._context, members, schema.RESTART)
         # In a real run the switchover is checked at its turn, once the restarted standbys have caught up.
@@ -224,60 +240,73 @@ class FleetRestart:
             raise RequestRefused(why)
         return restart
 
-    def _why_down(self, seen: Observation) -> str | None:
+    def _describe_down_members(self, seen: Observation) -> str | None:
         down = {name: f"{name} {why}" for name, why in restart_forecast.unreachable_members(seen).items()}
-        down |= {each.name: f"{each.name} {state_phrase(each.state)}" for each in _in_transition(current_cluster(seen))}
+        down |= {
+            member.name: f"{member.name} {state_phrase(member.state)}" for member in _in_transition(current_cluster(seen))
+        }
         down |= restart_forecast.down_members(self._context, seen)
         return show_list([down[name] for name in sorted(down)]) if down else None
 
-    def _why_held(self, cluster: Cluster) -> str | None:
-        """Returns why another cluster's failed start holds this one back. That one is read again: it may be up by now."""
-        for scope, other in tuple(self._failed.items()):
-            if scope != cluster.scope and fleet_restarts.why_held_back(cluster, other):
+    def _why_held_back(self, cluster: Cluster) -> str | None:
+        """Returns why a failed start in another cluster forbids this one's restarts, or None.
+
+        The other cluster is read again first, because its server may be up by now.
+        """
+        for scope, failed_cluster in tuple(self._failed_clusters.items()):
+            if scope != cluster.scope and fleet_restarts.why_held_back(cluster, failed_cluster):
                 keys = self._context.store(scope).read(budget=self._context.budget(), event_history=False)
-                now = member_operations.read_picture(self._context, keys).cluster
-                self._note_failures(now)
-                if why := fleet_restarts.why_held_back(cluster, now):
+                reread_cluster = member_operations.read_picture(self._context, keys).cluster
+                self._note_failures(reread_cluster)
+                if why := fleet_restarts.why_held_back(cluster, reread_cluster):
                     return why
         return None
 
     def _note_failures(self, cluster: Cluster) -> None:
         if fleet_restarts.failed_members(cluster):
-            self._failed[cluster.scope] = cluster
+            self._failed_clusters[cluster.scope] = cluster
         else:
-            self._failed.pop(cluster.scope, None)
+            self._failed_clusters.pop(cluster.scope, None)
 
-    def _pending(self, cluster: Cluster) -> list[Member]:
+    def _pending_members(self, cluster: Cluster) -> list[Member]:
         return [
-            each for each in cluster.members if restarts.is_due(cluster, each) and target.has_role(cluster, each, self._role)
+            member
+            for member in cluster.members
+            if restarts.is_due(cluster, member) and target.has_role(cluster, member, self._role)
         ]
 
     def _is_busy(self, cluster: Cluster) -> bool:
         is_leader_busy = cluster.leader_member in _in_transition(cluster)
-        return is_leader_busy or bool(restarts.restarting_members(cluster)) or self._switches(cluster)
+        return is_leader_busy or bool(restarts.restarting_members(cluster)) or self._has_switchover_under_way(cluster)
 
-    def _switches(self, cluster: Cluster) -> bool:
+    def _has_switchover_under_way(self, cluster: Cluster) -> bool:
         return bool(cluster.members) and request_conflicts.under_way(cluster, self._context.local_time()) is not None
 
 
 def _in_transition(cluster: Cluster) -> list[Member]:
-    return [each for each in cluster.members if each.state in restarts.IN_TRANSITION]
+    return [member for member in cluster.members if member.state in restarts.IN_TRANSITION]
 
 
 def _with_answers_of_patroni(context: CommandContext, clusters: Sequence[Cluster]) -> dict[str, Cluster]:
-    """Returns the clusters that may have members of Patroni, as those report them now. Their keys are a cycle behind."""
+    """Returns the clusters that may have Patroni members, by name, updated with their members' fresh answers.
+
+    Patroni's keys in the DCS are a cycle behind, so they may not show a pending restart yet.
+    """
 
     def ask(cluster: Cluster) -> Cluster:
         answers = context.client.status(cluster.members, budget=context.budget(3.0))
-        return restarts.with_answers(pictures.draw(cluster, answers).cluster, {each.name: each for each in answers})
+        return restarts.with_answers(pictures.draw(cluster, answers).cluster, {answer.name: answer for answer in answers})
 
-    asked = [each for each in clusters if agent_advice.PATRONI in agent_advice.programs(each)]
-    if asked:
+    patroni_clusters = [cluster for cluster in clusters if agent_advice.PATRONI in agent_advice.programs(cluster)]
+    if patroni_clusters:
         _ = context.client  # made here, so that all threads share it
-    return {each.scope: each for each in threads.as_completed(ask, asked, "cluster", max_parallel=survey.CLUSTERS_AT_ONCE)}
+    return {
+        cluster.scope: cluster
+        for cluster in threads.as_completed(ask, patroni_clusters, "cluster", max_parallel=survey.CLUSTERS_AT_ONCE)
+    }
 
 
-def _answered(seen: Observation) -> Observation:
+def _require_dcs(seen: Observation) -> Observation:
     """Returns the observation if the DCS has answered. Raises StoreUnreachable."""
     if seen.store_error is not None:
         raise seen.store_error
@@ -286,29 +315,31 @@ def _answered(seen: Observation) -> Observation:
 
 def _why_stop(now: Cluster, results: Sequence[MemberResult]) -> str | None:
     """Returns why these results forbid the next cluster. The restart that failed may have been another run's."""
-    if any(each.answer is ApiAnswer.WITHDRAWN for each in results):
+    if any(result.answer is ApiAnswer.WITHDRAWN for result in results):
         return f"a restart in {now.scope} was withdrawn"
-    names = [each.member for each in results if restart_turn.may_have_left_server_down(each)]
-    names += [each.name for each in now.members if restarts.has_failed_start(each)]
+    names = [result.member for result in results if restart_turn.may_have_left_server_down(result)]
+    names += [member.name for member in now.members if restarts.has_failed_start(member)]
     return f"the server of {names[0]} in {now.scope} was not seen to start with its new settings" if names else None
 
 
 def _render(results: Sequence[ClusterResult]) -> CommandOutput:
     value = [
         {
-            "cluster": each.scope,
-            "result": each.outcome,
-            "detail": each.detail,
-            "members": member_operations.render(each.members).value,
+            "cluster": result.scope,
+            "result": result.outcome,
+            "detail": result.detail,
+            "members": member_operations.render(result.members).value,
         }
-        for each in results
+        for result in results
     ]
-    done = sum(each.outcome is RequestOutcome.DONE for each in results)
-    left = sum(each.outcome not in SUCCESSFUL for each in results)
-    total = f"Clusters restarted: {done}" + (f", skipped or failed: {left}." if left else ".")
+    restarted_count = sum(result.outcome is RequestOutcome.DONE for result in results)
+    unsuccessful_count = sum(result.outcome not in SUCCESSFUL for result in results)
+    total = f"Clusters restarted: {restarted_count}" + (
+        f", skipped or failed: {unsuccessful_count}." if unsuccessful_count else "."
+    )
     return CommandOutput(
-        (total if done or left else _NOTHING_PENDING,),
-        Table(("Cluster", "Result", "Detail"), tuple((each.scope, each.outcome, each.detail) for each in results)),
+        (total if restarted_count or unsuccessful_count else _NOTHING_PENDING,),
+        Table(("Cluster", "Result", "Detail"), tuple((result.scope, result.outcome, result.detail) for result in results)),
         value,
-        code=member_operations.exit_code([MemberResult(each.scope, each.outcome) for each in results]),
+        code=member_operations.exit_code([MemberResult(result.scope, result.outcome) for result in results]),
     )

@@ -1,10 +1,12 @@
-"""Decides which clusters an unattended restart of many leaves alone. Pure.
+"""This module decides which clusters `pgctl restart --pending --all` must skip. It does no I/O.
 
-A run stops at a server that does not start again. That alone would let the next run, or one that overlaps, pass the failed
-cluster and try the same value on the next. So a failed cluster holds back all others that wait for one of its changes.
+A run stops at a server that does not start again. But the next run, or one that overlaps, would skip the failed cluster and
+try the same bad value on the next one. So a failed cluster *holds back* every cluster in which one of the same changes is
+pending. Where a member does not say which parameters are pending, `restarts.UNNAMED_CHANGE` stands for them.
 """
 
 from collections.abc import Iterable
+from itertools import chain
 
 from pgctl.model.members.member import Member, PendingParameter, State, state_phrase
 from pgctl.model.overview import agent_advice, restarts
@@ -18,7 +20,7 @@ _BETWEEN_ATTEMPTS = (State.STARTING, State.STOPPED, State.CRASHED)
 
 
 def outage(cluster: Cluster) -> str | None:
-    """Returns why the cluster has no working leader, or None if it has one or that is being restarted."""
+    """Returns why the cluster has no working leader, or None if it has one. A restarting leader counts as working."""
     leader = cluster.leader_member
     if cluster.leader_name is None and not cluster.members:
         remove = f"pgctl remove {restarts.shell_word(cluster.scope)}"
@@ -31,21 +33,21 @@ def outage(cluster: Cluster) -> str | None:
 
 
 def obstacle(cluster: Cluster) -> str | None:
-    """Returns why the cluster is unfit although its members may be sound, or None."""
+    """Returns why the cluster must not be restarted although its members may be healthy, or None."""
     if cluster.settings.pause:
         return "it is in maintenance mode"
     return "an upgrade is under way" if cluster.upgrade.open else None
 
 
 def failed_members(cluster: Cluster) -> list[Member]:
-    """Returns the members whose servers do not start, or may not."""
+    """Returns the members whose servers have failed to start, or seem to be failing."""
     return [
         member for member in cluster.members if restarts.has_failed_start(member) or _is_between_attempts(cluster, member)
     ]
 
 
 def _is_between_attempts(cluster: Cluster, member: Member) -> bool:
-    """Returns whether Patroni may be trying again and again. Its key then shows the failure only for moments."""
+    """Returns whether Patroni may be retrying a failed start. Its key then shows the failure only for moments."""
     is_down = member.state in _BETWEEN_ATTEMPTS and not cluster.settings.pause
     return is_down and agent_advice.PATRONI in agent_advice.programs(cluster, member.name)
 
@@ -53,34 +55,50 @@ def _is_between_attempts(cluster: Cluster, member: Member) -> bool:
 def why_held_back(cluster: Cluster, other: Cluster) -> str | None:
     """Returns why a failed start in `other` forbids the pending restarts of the cluster, or None."""
     failed = failed_members(other)
-    shared = _pending_changes(cluster) & _suspect_changes(other) if failed else frozenset()
-    if not shared:
+    if not failed:
         return None
-    is_certain = restarts.UNNAMED_CHANGE not in _pending_changes(cluster) | _suspect_changes(other)
-    change = (
-        f"the same value of {', '.join(sorted({name for name, _ in shared}))} is" if is_certain else "the same change may be"
-    )
+    pending = _pending_changes(cluster)
+    suspects = _suspect_changes(other)
+    shared_changes = pending & suspects
+    if not shared_changes:
+        return None
+    if restarts.UNNAMED_CHANGE in pending | suspects:
+        change = "the same change may be"
+    else:
+        names = sorted({name for name, _ in shared_changes})
+        change = f"the same value of {', '.join(names)} is"
     return f"{failed[0].name} of {other.scope} has not started with its settings, and {change} pending here"
 
 
 def _suspect_changes(cluster: Cluster) -> _Changes:
-    """Returns the changes that may keep a server from starting. There are none if another one runs with them all."""
-    if named := [each for member in cluster.members if member.failed_start for each in member.failed_start.parameters]:
-        return _new_values(cluster, named)
+    """Returns the changes that may be what keeps a server of this cluster from starting.
+
+    These are the parameters that the failed members report. Otherwise, if another server runs, they are the changes that
+    are still pending. If none runs, every configured value is suspect.
+    """
+    reported_parameters: list[PendingParameter] = []
+    for member in cluster.members:
+        if member.failed_start:
+            reported_parameters += member.failed_start.parameters
+    if reported_parameters:
+        return _new_values(cluster, reported_parameters)
     if any(member.state == State.RUNNING for member in cluster.members):
         return _pending_changes(cluster)
     return _configured_values(cluster) | {restarts.UNNAMED_CHANGE}
 
 
 def _pending_changes(cluster: Cluster) -> _Changes:
-    reasons = [member.pending_restart_reason for member in cluster.members if member.pending_restart]
-    named = _new_values(cluster, (each for reason in reasons for each in reason))
-    return named if all(reasons) else named | _configured_values(cluster) | {restarts.UNNAMED_CHANGE}
+    """Returns the changes that wait for a restart. If a member does not name its own, they may be any configured value."""
+    parameters_by_member = [member.pending_restart_reason for member in cluster.members if member.pending_restart]
+    named_changes = _new_values(cluster, chain.from_iterable(parameters_by_member))
+    if all(parameters_by_member):
+        return named_changes
+    return named_changes | _configured_values(cluster) | {restarts.UNNAMED_CHANGE}
 
 
 def _new_values(cluster: Cluster, parameters: Iterable[PendingParameter]) -> _Changes:
     """Returns the new values as members report them and as they are configured, because the units may differ."""
-    reported = frozenset((each.name, each.new) for each in parameters)
+    reported = frozenset((parameter.name, parameter.new) for parameter in parameters)
     names = {name for name, _ in reported}
     return reported | {(name, value) for name, value in _configured_values(cluster) if name in names}
 

@@ -25,9 +25,13 @@ def render(scope: str, forecast: Forecast) -> CommandOutput:
         *costs(forecast),
         f"The request is {'not possible now' if forecast.problems else 'possible'}. Nothing was changed.",
     )
-    cells = ("; ".join(map(str, cell)) if isinstance(cell, list) else str(cell or "") for cell in value.values())
+    table = Table(tuple(value), (tuple(_cell_text(field) for field in value.values()),))
     code = ExitCode.FAILED if forecast.problems else ExitCode.DONE
-    return CommandOutput(lines, Table(tuple(value), (tuple(cells),)), value, forecast.problems, code)
+    return CommandOutput(lines, table, value, forecast.problems, code)
+
+
+def _cell_text(field: object) -> str:
+    return "; ".join(map(str, field)) if isinstance(field, list) else str(field or "")
 
 
 def costs(forecast: Forecast) -> tuple[str, str]:
@@ -47,13 +51,13 @@ def confirm(context: CommandContext, cluster: Cluster, question: str, *steps: st
 
 
 def find_unready_members(context: CommandContext, members: Sequence[Member], *, busy: bool = True) -> dict[str, str]:
-    """Returns name → why a member would not accept a request now: it does not answer, or, with `busy`, it runs a job."""
+    """Returns why members would not accept a request now, by name: they do not answer, or, with `busy`, they run a job."""
     calls = [member_operations.get_call(member, schema.EXPLAIN) for member in members]
-    found = {}
+    reasons = {}
     for answer in context.client.call_all(calls, budget=context.budget(3.0)):
         if answer.response is None:
-            found[answer.call.name] = f"is unreachable ({answer.problem})" if answer.call.api_url else "has no API"
+            reasons[answer.call.name] = f"is unreachable ({answer.problem})" if answer.call.api_url else "has no API"
             continue
         if busy and (job := member_operations.describe_job(explanation_document.read(answer.document))) is not None:
-            found[answer.call.name] = f"is busy: {job}"
-    return found
+            reasons[answer.call.name] = f"is busy: {job}"
+    return reasons

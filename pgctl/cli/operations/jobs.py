@@ -15,7 +15,7 @@ from pgctl.model.stored.cluster import Cluster
 JobState = tuple[RequestOutcome, str]
 """An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
 Judge = Callable[[PeerStatus, Explanation], JobState]
-"""It reads the state of a member's work from its status and its explanation."""
+"""A judge derives the state of a member's work from its status and its explanation."""
 WITHOUT_NEWS = 90.0
 """Seconds after which the command stops waiting for a member that does not answer or does not begin."""
 
@@ -28,12 +28,15 @@ def follow(context: CommandContext, cluster: Cluster, members: Sequence[Member],
     runner = Runner(context, cluster)
     results: dict[str, MemberResult] = {}
     while waiting := [member for member in members if member.name not in results]:
-        results |= runner.wait(partial(_ended, judge), explained=waiting)
+        results |= runner.wait(partial(_await_any_result, judge), explained=waiting)
     return results
 
 
-def _ended(judge: Judge, seen: Observation) -> Wait | dict[str, MemberResult]:
-    """Returns the results as soon as any member has one, because its agent may try again and hide a failure."""
+def _await_any_result(judge: Judge, seen: Observation) -> Wait | dict[str, MemberResult]:
+    """Returns the results of the members whose work has ended, or a Wait while there is none.
+
+    It does not wait for the others, because a member's agent may try again meanwhile, and so hide a failure.
+    """
     states = {name: judge(seen.answer(name), explanation) for name, explanation in seen.explanations.items()}
     results = {name: MemberResult(name, outcome, text) for name, (outcome, text) in states.items()}
     under_way = (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)

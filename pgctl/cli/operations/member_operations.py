@@ -1,4 +1,4 @@
-"""Requests to members' agents, and their results."""
+"""This module sends the command line's requests to members' agents, and turns the answers into results for the user."""
 
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
@@ -25,6 +25,8 @@ from pgctl.rest.operation import A, Operation, Q
 
 
 class RequestOutcome(StrEnum):
+    """This says how a request to one member has ended. The values appear in the output."""
+
     DONE = "done"
     ALREADY = "already so"
     STARTED = "started"
@@ -80,11 +82,12 @@ class MemberResult(NamedTuple):
 
 
 def get_call(member: Member, path: str) -> ApiCall:
+    """Returns a GET request for that path on the member's REST API. It sends nothing."""
     return ApiCall.for_path(member, "GET", path)
 
 
 def longest_restart(settings: Settings, start_timeout: float) -> float:
-    """Seconds that a member may take to answer a request to restart."""
+    """Returns the seconds that a member may take to answer a request to restart."""
     return holdups.longest_restart(settings, start_timeout) + 10.0
 
 
@@ -105,20 +108,20 @@ def read_picture(context: CommandContext, cluster: Cluster) -> Picture:
 
 
 def ask_cluster_after_trials(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
-    """Does what `ask_cluster` does, after each member has tried again what a change of primary needs."""
+    """Has each member that has an API repeat its trials, and returns the statuses by name."""
     members = [member for member in cluster.members if member.api_url]
     return {status.name: status for status in ask_status_after_trials(context, members)}
 
 
 def ask_status_after_trials(context: CommandContext, members: Sequence[Member]) -> tuple[PeerStatus, ...]:
-    """Has these members repeat their trials, and returns their answers."""
+    """Has these members repeat their trials, which test what a change of primary needs, and returns their statuses."""
     context.print_status("waiting for the members to try their databases")
     return context.client.after_trials(members, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
 
 
 def explain(context: CommandContext, *members: Member) -> list[Explanation]:
-    """Asks the members for their explanations. That of a member that does not answer is `NO_EXPLANATION`."""
-    answers = context.client.call_all([get_call(each, schema.EXPLAIN) for each in members], budget=Seconds(2.0))
+    """Asks the members what their agents are doing, and why. A member that does not answer gets `NO_EXPLANATION`."""
+    answers = context.client.call_all([get_call(member, schema.EXPLAIN) for member in members], budget=Seconds(2.0))
     return [explanation_document.read(answer.document) for answer in answers]
 
 
@@ -187,7 +190,7 @@ _SETTING_TO_CHECK: Mapping[ApiAnswer | None, str] = {
     ApiAnswer.FILE_REFUSED: "",
     ApiAnswer.ACCESS_DENIED: "the member's restapi.allowlist",
 }
-"""A refusal by pgctl or Patroni → the setting that causes it."""
+"""For each refusal by pgctl or Patroni, the setting that the user should check. It is empty if there is none."""
 
 
 def read_answer(answer: CallResult) -> MemberResult:
@@ -196,16 +199,17 @@ def read_answer(answer: CallResult) -> MemberResult:
     if not answer.call.api_url:
         return MemberResult(name, RequestOutcome.UNREACHABLE, NO_ADDRESS)
     if answer.response is None:
-        outcome = RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE
-        return MemberResult(name, RequestOutcome.REFUSED if answer.refused else outcome, answer.problem)
+        if answer.refused:
+            return MemberResult(name, RequestOutcome.REFUSED, answer.problem)
+        return MemberResult(name, RequestOutcome.UNKNOWN if answer.unknown else RequestOutcome.UNREACHABLE, answer.problem)
     status = answer.response.status
     body = answer.response.text
     text = body.strip().split("\n", 1)[0][:2000]
-    result = MemberResult(name, RequestOutcome.DONE, text, status, body, api_answers.recognize(text))
+    result = MemberResult(name, RequestOutcome.DONE, text, status=status, body=body, answer=api_answers.recognize(text))
     error = failure_in(answer.response) if text else None
     if status in (401, 403):
-        check = _SETTING_TO_CHECK.get(result.answer, "ctl.authentication" if status == 401 else "")
-        hint = f" (check {check} in the configuration)" if check else ""
+        setting = _SETTING_TO_CHECK.get(result.answer, "ctl.authentication" if status == 401 else "")
+        hint = f" (check {setting} in the configuration)" if setting else ""
         return result._replace(outcome=RequestOutcome.REFUSED, text=f"{text or status}{hint}", error=None if hint else error)
     if status == 202:
         return result._replace(outcome=RequestOutcome.SCHEDULED)
@@ -216,7 +220,7 @@ def read_answer(answer: CallResult) -> MemberResult:
 
 
 def exit_code(results: Sequence[MemberResult]) -> ExitCode:
-    """1 when any was refused or failed, else 3 when any outcome is unknown, else 0."""
+    """Returns exit status 1 if any request was refused or failed, else 3 if any outcome is unknown, else 0."""
     outcomes = {result.outcome for result in results}
     if outcomes - SUCCESSFUL - {RequestOutcome.UNKNOWN}:
         return ExitCode.FAILED
@@ -238,8 +242,10 @@ _GENERAL_SENTENCES = {
 
 def describe(result: MemberResult) -> str:
     """Returns the result for people, such as `The server on a was restarted.`"""
-    general = _GENERAL_SENTENCES[result.outcome].format(result.member)
-    return result.sentence or (f"{general}: {describe_answer(result)}" if result.text else f"{general}.")
+    if result.sentence:
+        return result.sentence
+    general_sentence = _GENERAL_SENTENCES[result.outcome].format(result.member)
+    return f"{general_sentence}: {describe_answer(result)}" if result.text else f"{general_sentence}."
 
 
 def describe_answer(result: MemberResult) -> str:
@@ -251,11 +257,7 @@ def describe_answer(result: MemberResult) -> str:
 def render(results: Sequence[MemberResult], *, already_printed: bool = False) -> CommandOutput:
     """Returns the results as output: a line for each member unless `already_printed`, and a warning that names failures."""
     rows = tuple((result.member, str(result.outcome), result.text) for result in results)
-    value = [
-        {"member": result.member, "result": str(result.outcome), "detail": result.text}
-        | ({} if result.status is None else {"status": result.status})
-        for result in results
-    ]
+    value = [_as_json(result) for result in results]
     failed = [result for result in results if result.outcome not in SUCCESSFUL]
     warnings: tuple[str, ...] = ()
     if failed and (already_printed or len(failed) < len(results)):
@@ -267,3 +269,10 @@ def render(results: Sequence[MemberResult], *, already_printed: bool = False) ->
         warnings,
         exit_code(results),
     )
+
+
+def _as_json(result: MemberResult) -> dict[str, object]:
+    document: dict[str, object] = {"member": result.member, "result": str(result.outcome), "detail": result.text}
+    if result.status is not None:
+        document["status"] = result.status
+    return document

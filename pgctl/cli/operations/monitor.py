@@ -12,16 +12,16 @@ from pgctl.primitives.units import Instant
 
 
 def split_standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
-    """Splits the members that streamed or led before into those that stream from the current leader, and the rest.
+    """Returns the names of the standbys that stream from the current leader, and of those that should but do not yet.
 
-    A member that is not expected to stream now, such as a delayed standby, is in neither.
+    A member should stream if it streamed or was the leader `before`, unless it is not expected to now, as a delayed standby.
     """
-    streamed = {member.name for member in before.members if is_streaming(member)}
-    excused = {member.name for member in now.members if not expectations.of_member(now, member).is_to_stream}
-    expected = sorted(filter(None, {*streamed, before.leader_name} - {now.leader_name, *excused}))
+    streamed_before = {member.name for member in before.members if is_streaming(member)}
+    exempt = {member.name for member in now.members if not expectations.of_member(now, member).is_to_stream}
+    expected = sorted(filter(None, {*streamed_before, before.leader_name} - {now.leader_name, *exempt}))
     timeline = now.leader_member.timeline if now.leader_member else None
-    streams = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}
-    return [name for name in expected if name in streams], [name for name in expected if name not in streams]
+    streaming = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}
+    return [name for name in expected if name in streaming], [name for name in expected if name not in streaming]
 
 
 @dataclass

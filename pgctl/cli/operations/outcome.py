@@ -26,7 +26,7 @@ from pgctl.verdict.reading import Reading
 WITHOUT_PROGRESS = 60.0
 """The command gives up when no standby has come closer to the leader for so many seconds."""
 _REPORTED_WITHIN = 5.0
-"""The members have so many seconds, and two `loop_wait`, to publish what they have answered."""
+"""Seconds, in addition to twice `loop_wait`, for the members' keys in the DCS to catch up with their answers."""
 _TRANSIENT_CHECKS = frozenset({"leader", "standby", "unfit", "replay", "standby-cluster", "remote-primary"})
 """These checks have findings for a moment after a server has started."""
 
@@ -47,10 +47,10 @@ def conclude(context: CommandContext, output: CommandOutput, before: Cluster, st
 
 def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> ExitCode:
     """Waits as `await_service` does, warns of what it has not seen, and returns the command's exit code."""
-    unseen = await_service(context, before, started)
-    if unseen is None:
+    missing = await_service(context, before, started)
+    if missing is None:
         return ExitCode.DONE
-    context.warn(f"the command stopped waiting for its result: {unseen}. `pgctl status` says more.")
+    context.warn(f"the command stopped waiting for its result: {missing}. `pgctl status` says more.")
     return ExitCode.UNKNOWN
 
 
@@ -67,73 +67,90 @@ def await_service(context: CommandContext, before: Cluster, started: Collection[
 
 
 def judge_service(before: Cluster, started: Collection[str], seen: Observation) -> Wait | ServiceResult:
-    """This is the condition of `await_service`."""
+    """Returns a Wait until the cluster serves again or the time is up, and then the result. See `await_service`."""
     if seen.store_error is not None:
-        unseen: str | None = f"the DCS does not answer ({seen.store_error})"
+        missing: str | None = f"the DCS does not answer ({seen.store_error})"
     else:
-        unseen = missing(before, seen.keys, seen.reading, started)
-    if unseen is not None:
-        return seen.wait("service", unseen, WITHOUT_PROGRESS, distances=replay_lags(seen)) or ServiceResult(unseen)
+        missing = _why_not_serving(before, seen.keys, seen.reading, started)
+    if missing is not None:
+        return seen.wait("service", missing, WITHOUT_PROGRESS, distances=replay_lags(seen)) or ServiceResult(missing)
     if wait := _await_possible_delays(before, started, seen):
         return wait
-    remaining = aftermath(before, seen.keys, seen.reading, started)
+    problems = _new_problems(before, seen.keys, seen.reading, started)
     reported_within = 2 * seen.keys.settings.loop_wait + _REPORTED_WITHIN
-    return (seen.wait_at_most("reports", remaining[0], reported_within) if remaining else None) or ServiceResult(
-        None, remaining
-    )
+    if problems and (wait := seen.wait_at_most("reports", problems[0], reported_within)):
+        return wait
+    return ServiceResult(missing=None, warnings=problems)
 
 
 def _await_possible_delays(before: Cluster, started: Collection[str], seen: Observation) -> Wait | None:
-    """Waits for a standby of Patroni that may be delayed, for as long as its replay gains on the leader."""
-    in_service = _in_service(before)
-    unknown = (each.name for each in seen.picture.standbys if each.expected is Expected.UNKNOWN)
-    names = [name for name in unknown if name in started or name in in_service]
+    """Waits for standbys that may have a replay delay, which Patroni does not report, while their replay catches up."""
+    in_service = _members_in_service(before)
+    possibly_delayed = (standby.name for standby in seen.picture.standbys if standby.expected is Expected.UNKNOWN)
+    names = [name for name in possibly_delayed if name in started or name in in_service]
     lags = {name: lag for name, lag in replay_lags(seen).items() if name in names}
     return seen.wait_at_most("replay", f"{names[0]} has WAL to replay", _REPORTED_WITHIN, distances=lags) if names else None
 
 
-def missing(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
+def _why_not_serving(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
     """Returns why the cluster does not serve as it should after the command, or None if it does."""
     if not membership.is_leading(now.leader_member):
         return f"the server of {now.leader_name} does not serve" if now.leader else "there is no leader"
     writes = judge.writes(reading)
     if not writes.work and now.settings.standby_cluster is None:
         return writes.why
-    in_service = _in_service(before)
-    late = [f"{name} is unreachable" for name in started if now.member(name) is None]
+    in_service = _members_in_service(before)
+    reasons = [f"{name} is unreachable" for name in started if now.member(name) is None]
     for member in now.members:
-        is_awaited = member.name in started or (member.name in in_service and _answers(reading, member.name))
-        shown = reading.picture.members[member.name]
-        if is_awaited and member.name != now.leader_name and shown.expected.is_to_stream and not shown.streams:
-            said = reading.answer_by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
-            late.append(f"{member.name} does not stream" + (f" ({said[-1].message})" if said else ""))
-    return "; ".join(late) or None
+        is_awaited = member.name in started or (member.name in in_service and _has_answered(reading, member.name))
+        member_picture = reading.picture.members[member.name]
+        if (
+            is_awaited
+            and member.name != now.leader_name
+            and member_picture.expected.is_to_stream
+            and not member_picture.streams
+        ):
+            errors = reading.answer_by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
+            reasons.append(f"{member.name} does not stream" + (f" ({errors[-1].message})" if errors else ""))
+    return "; ".join(reasons) or None
 
 
-def aftermath(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> list[str]:
+def _new_problems(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> list[str]:
     """Returns the problems that the command has caused, and that should pass by themselves."""
-    earlier = judge.judge(Reading(before.scope, reading.now, before)).needs_person
-    known = {finding.problem for finding in earlier if finding.member not in started}
-    findings = (each for each in judge.judge(reading).needs_person if each.check in _TRANSIENT_CHECKS)
-    reporting = {answer.name for answer in reading.answers if answer.answered}
-    reporting -= {
-        name for name in reporting if now.upgrade.is_upgrade_subscriber(name)
-    }  # it keeps another major version on purpose
-    problems = [each.problem for each in findings if not each.member or each.member in reporting]
-    stored = availability.problems_by_member(pictures.draw(now))  # what `pgctl list` would show
-    known.update(
-        *(found for name, found in availability.problems_by_member(pictures.draw(before)).items() if name not in started)
-    )
-    problems += [problem for name, found in stored.items() if name in reporting for problem in found]
-    new = [problem for problem in dict.fromkeys(problems) if problem not in known]
-    return [*new, "no standby is synchronous yet"] if lacks_synchronous_standby(reading.picture.cluster) else new
+    earlier_problems = _earlier_problems(before, reading, started)
+    answering = {answer.name for answer in reading.answers if answer.answered}
+    # The subscriber of an upgrade has another major version on purpose.
+    judged_members = {name for name in answering if not now.upgrade.is_upgrade_subscriber(name)}
+
+    problems = []
+    for finding in judge.judge(reading).needs_person:
+        if finding.check in _TRANSIENT_CHECKS and (not finding.member or finding.member in judged_members):
+            problems.append(finding.problem)
+    for name, listed_problems in availability.problems_by_member(pictures.draw(now)).items():  # as `pgctl list` shows them
+        if name in judged_members:
+            problems += listed_problems
+
+    new_problems = [problem for problem in dict.fromkeys(problems) if problem not in earlier_problems]
+    if lacks_synchronous_standby(reading.picture.cluster):
+        new_problems.append("no standby is synchronous yet")
+    return new_problems
 
 
-def _in_service(cluster: Cluster) -> set[str]:
-    return {each.name for each in cluster.members if membership.is_streaming(each) or membership.is_leading(each)}
+def _earlier_problems(before: Cluster, reading: Reading, started: Collection[str]) -> set[str]:
+    """Returns the problems that existed before the command, except those of the members that it has started."""
+    findings = judge.judge(Reading(before.scope, reading.now, before)).needs_person
+    problems = {finding.problem for finding in findings if finding.member not in started}
+    for name, listed_problems in availability.problems_by_member(pictures.draw(before)).items():
+        if name not in started:
+            problems.update(listed_problems)
+    return problems
 
 
-def _answers(reading: Reading, name: str) -> bool:
+def _members_in_service(cluster: Cluster) -> set[str]:
+    return {member.name for member in cluster.members if membership.is_streaming(member) or membership.is_leading(member)}
+
+
+def _has_answered(reading: Reading, name: str) -> bool:
     return name in reading.answer_by_name and reading.answer_by_name[name].answered
 
 
@@ -142,15 +159,16 @@ def lacks_synchronous_standby(cluster: Cluster) -> bool:
     if not cluster.synchronous or cluster.settings.pause or cluster.leader is None:
         return False
     streaming = (member for member in cluster.members if membership.is_streaming(member))
-    allowed = (member for member in streaming if sync_eligibility.site_allows(cluster, member.name))
-    able = [member for member in allowed if sync_eligibility.obstacle(cluster, member) is None]
+    at_allowed_site = (member for member in streaming if sync_eligibility.site_allows(cluster, member.name))
+    eligible = [member for member in at_allowed_site if sync_eligibility.obstacle(cluster, member) is None]
+    # The leader prefers a standby that can be promoted, unless the standby's site matters more.
     site_comes_first = cluster.settings.synchronous_cross_site is not None
-    awaited = [member for member in able if site_comes_first or not member.tags.nofailover] or able
-    is_listed = cluster.sync.leads(cluster.leader.name) and any(cluster.sync.is_standby(each.name) for each in awaited)
-    return bool(able) and not is_listed
+    preferred = [member for member in eligible if site_comes_first or not member.tags.nofailover] or eligible
+    is_listed = cluster.sync.leads(cluster.leader.name) and any(cluster.sync.is_standby(member.name) for member in preferred)
+    return bool(eligible) and not is_listed
 
 
 def replay_lags(seen: Observation) -> dict[str, int]:
     """Returns how many bytes each standby has yet to replay."""
-    end = seen.keys.status.optime
-    return {answer.name: lsns.lag(end, answer.replayed) for answer in seen.reading.answers if answer.replayed}
+    leader_lsn = seen.keys.status.optime
+    return {answer.name: lsns.lag(leader_lsn, answer.replayed) for answer in seen.reading.answers if answer.replayed}

@@ -22,5 +22,5 @@ def check(context: CommandContext, members: Sequence[Member], path: str) -> None
 
 
 def check_leader(context: CommandContext, cluster: Cluster, path: str) -> None:
-    """Does the same for a request that goes to the leader, or without one to any member."""
+    """Raises RequestRefused if the leader would refuse this account a POST to that path. Without one, all are asked."""
     check(context, (cluster.leader_member,) if cluster.leader_member else cluster.members, path)

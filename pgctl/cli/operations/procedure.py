@@ -1,8 +1,9 @@
-"""The parts of a procedure, which is a command that changes members step by step and waits. It does no I/O.
+"""This module defines the parts of a *procedure*: a command that changes members step by step, and waits. It does no I/O.
 
-A procedure is a pure function that chooses the next `Step`, from an `Observation` and the results so far. A step has a
-precondition, a request and an end condition. A condition returns a result, or a `Wait`. The `runner` reads, sends, waits
-and prints. `preview` calls the same function without sending anything, for --dry-run and for the question.
+A procedure is a pure function that chooses the next `Step`, from an `Observation` of the cluster and the results so far. A
+step has a precondition, a request and an end condition. A condition returns a result, or a `Wait` if it does not hold yet.
+The `runner` reads, sends, waits and prints. `preview` calls the same function without sending anything, for --dry-run and
+for the confirmation prompt.
 """
 
 import math
@@ -28,9 +29,10 @@ R = TypeVar("R")
 
 
 class Detail(Enum):
-    """What the runner reads, besides the keys in the DCS."""
+    """This says how much the runner reads for an observation. Each level includes the ones above it."""
 
     KEYS = auto()
+    """The cluster's keys in the DCS."""
     STATUSES = auto()
     """The status of every member that has a key."""
     VERDICT = auto()
@@ -40,29 +42,31 @@ class Detail(Enum):
 
 
 class Sources(NamedTuple):
-    """What a condition needs to be read. The `explained` members are also asked what their agents are doing."""
+    """This says what the runner reads for a condition. The `explained` members are also asked what they are doing."""
 
     detail: Detail = Detail.STATUSES
     explained: Sequence[Member] = ()
 
 
 class Progress(NamedTuple):
-    """A wait began or last made progress `at` that time, with that `reading`. It has come as close as `distances`."""
+    """This records when a wait began or last made progress (`at`), and the `reading` of that moment."""
 
     at: Instant
     reading: Reading
     distances: Mapping[str, int]
+    """The smallest distance from the goal that each member has had so far, such as the bytes of WAL to replay."""
 
 
 class Wait(NamedTuple):
     """A condition does not hold yet, and there is time left. Only `Observation.wait` and `wait_at_most` make one."""
 
     subject: str
+    """This key identifies the wait from one observation to the next, so that its time keeps running."""
     reason: str
-    """It completes "waiting, because", on the last line of a terminal."""
+    """A terminal shows this on its last line, after "waiting, because"."""
     progress: Progress
     notes: Mapping[str, str]
-    """Each member's line is printed when it changes."""
+    """A line of progress for each member, by name. It is printed whenever it changes."""
 
 
 class Again(NamedTuple):
@@ -72,30 +76,31 @@ class Again(NamedTuple):
 
 
 class SentRequest(NamedTuple):
-    """A step's request was sent `at` that time, on the strength of the reading `before`."""
+    """A step's request was sent `at` that time. `before` is the last reading before it."""
 
     at: Instant
     before: Reading
     answers: Sequence[MemberResult]
-    """It is empty until the answer has come."""
+    """This is empty until the answer has come."""
     was_answered_at_once: bool
 
     @property
     def keys(self) -> Cluster:
-        """The keys before the request."""
+        """The cluster as the DCS showed it before the request."""
         assert self.before.cluster is not None, "the runner keeps the last keys"
         return self.before.cluster
 
 
 @dataclass(frozen=True)
 class Observation:
-    """What the runner has just read, and what has happened so far. While there is a `store_error`, the keys are old ones."""
+    """This is what the runner has just read, and what has happened so far. Parameters of this type are called `seen`."""
 
     reading: Reading
     now: Instant
     time_limit: Instant | None = None
     """The end of --timeout, if that is given."""
     store_error: StoreUnreachable | None = None
+    """Why the DCS could not be read. `keys` is then from the last successful read."""
     explanations: Mapping[str, Explanation] = field(default_factory=dict)
     restarted: frozenset[str] = frozenset()
     """These members were seen restarting on somebody else's request."""
@@ -104,11 +109,13 @@ class Observation:
 
     @property
     def keys(self) -> Cluster:
+        """The cluster as its keys in the DCS show it."""
         assert self.reading.cluster is not None, "the runner keeps the last keys"
         return self.reading.cluster
 
     @property
     def picture(self) -> Picture:
+        """The cluster as the DCS and the members' answers show it together."""
         return self.reading.picture
 
     def answer(self, name: str) -> PeerStatus:
@@ -129,13 +136,18 @@ class Observation:
         is_at_work: bool = False,
         notes: Mapping[str, str] | None = None,
     ) -> Wait | None:
-        """Returns a Wait, or None once there was no progress for `patience` seconds. --timeout takes the place of that.
+        """Returns a Wait, or None once there was no progress for `patience` seconds. --timeout replaces that limit.
 
         It is progress if one of the `distances` is smaller than ever before, or if an agent says that it `is_at_work`.
         """
-        last = self.since(subject)
-        gains = {name: left for name, left in (distances or {}).items() if left < last.distances.get(name, math.inf)}
-        progress = Progress(self.now, self.reading, {**last.distances, **gains}) if gains or is_at_work else last
+        progress = self.since(subject)
+        shorter_distances = {
+            name: distance
+            for name, distance in (distances or {}).items()
+            if distance < progress.distances.get(name, math.inf)
+        }
+        if shorter_distances or is_at_work:
+            progress = Progress(self.now, self.reading, {**progress.distances, **shorter_distances})
         deadline = progress.at + patience if self.time_limit is None else self.time_limit
         return Wait(subject, reason, progress, notes or {}) if self.now < deadline else None
 
@@ -148,7 +160,10 @@ class Observation:
         distances: Mapping[str, int] | None = None,
         notes: Mapping[str, str] | None = None,
     ) -> Wait | None:
-        """Returns a Wait for something that the procedure can do without. A long --timeout does not prolong it."""
+        """Returns a Wait for something that the procedure can do without, or None after `longest` seconds of no progress.
+
+        Unlike with `wait`, a long --timeout does not prolong that.
+        """
         wait = self.wait(subject, reason, longest, distances=distances, notes=notes)
         return wait if wait is not None and self.now < wait.progress.at + longest else None
 
@@ -186,11 +201,14 @@ class Step(ABC, Generic[R]):
 
 
 Procedure = Callable[[Observation, Sequence[R]], Step[R] | None]
-"""It returns the next step, or None when there is none left."""
+"""A procedure returns the next step, or None when there is none left."""
 
 
 def preview(procedure: Procedure[R], seen: Observation, success: Callable[[Step[R]], R]) -> list[R]:
-    """Returns the results that the procedure would have if every request had its `success`. What it waits for will come."""
+    """Returns the results that the procedure would have if every request succeeded and every wait ended.
+
+    `success` returns the result that a step has if it succeeds.
+    """
     results: list[R] = []
     while (step := procedure(seen, results)) is not None:
         obstacle = step.precondition(seen)

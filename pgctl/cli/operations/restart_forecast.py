@@ -1,4 +1,4 @@
-"""What a person should know before servers restart: the steps, their cost, and which other members are down."""
+"""This module tells the user what a restart will do: its steps, the write downtime, and which other members are down."""
 
 from collections.abc import Mapping, Sequence
 
@@ -37,13 +37,13 @@ def down_members(context: CommandContext, seen: Observation) -> dict[str, str]:
 
 
 def unreachable_members(seen: Observation) -> dict[str, str]:
-    """Returns why members have not answered. A host that has just failed keeps its key in the DCS for a ttl."""
-    silent = (each for each in seen.reading.answers if not each.answered and not each.refused)
-    return {each.name: each.why_unreachable for each in silent}
+    """Returns why members have not answered, by name. A host that has just failed keeps its key in the DCS for a ttl."""
+    silent = (answer for answer in seen.reading.answers if not answer.answered and not answer.refused)
+    return {answer.name: answer.why_unreachable for answer in silent}
 
 
 def await_streams(seen: Observation) -> Wait | None:
-    """Gives a standby time to stream again. Another host's cron job may just have restarted it, which needs no mail."""
+    """Gives a standby time to stream again. Another host's cron job may just have restarted it, which needs no warning."""
     names = _not_streaming(seen)
     longest = _RECONNECT_WITHIN + seen.keys.settings.loop_wait
     return seen.wait_at_most("streams", f"{names[0]} does not stream", longest) if names else None
@@ -53,7 +53,7 @@ def _not_streaming(seen: Observation) -> list[str]:
     """Returns the running standbys that should stream and do not. While the leader's server is down, none can."""
     if not membership.is_leading(seen.picture.cluster.leader_member):
         return []
-    return [each.name for each in seen.picture.standbys if each.lacks_stream]
+    return [standby.name for standby in seen.picture.standbys if standby.lacks_stream]
 
 
 def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
@@ -68,24 +68,24 @@ def _lost_hosts(context: CommandContext, cluster: Cluster) -> list[str]:
 def warnings(restart: RollingRestart, down: Mapping[str, str]) -> tuple[str, ...]:
     """Returns the warnings about members that are down, and about a scheduled switchover that would be replaced."""
     cluster = restart.before
-    moves = restart.options.switchover and cluster.leader_member in restart.members
-    replaced = cautions(cluster, FailoverRequest(cluster.leader_name)) if moves else ()
-    return (*_warn_of_down_members(cluster, restart.members, down), *replaced)
+    switches_over = restart.options.switchover and cluster.leader_member in restart.members
+    switchover_cautions = cautions(cluster, FailoverRequest(cluster.leader_name)) if switches_over else ()
+    return (*_warn_of_down_members(cluster, restart.members, down), *switchover_cautions)
 
 
 def _warn_of_down_members(cluster: Cluster, restarted: Sequence[Member], down: Mapping[str, str]) -> tuple[str, ...]:
     """Returns the warning about restarting these members while those in `down` are down. It is empty if none is."""
-    names = {member.name for member in restarted} - down.keys()
-    if not down or not names:
+    restarted_names = {member.name for member in restarted} - down.keys()
+    if not down or not restarted_names:
         return ()
     leader = cluster.leader_name
-    standbys = [each.name for each in cluster.members if each.name not in down and each.name != leader]
+    standbys = [member.name for member in cluster.members if member.name not in down and member.name != leader]
     sentences = [f"{show_list([down[name] for name in sorted(down)])}."]
-    if len(standbys) == 1 and standbys[0] in names:
+    if len(standbys) == 1 and standbys[0] in restarted_names:
         sentences.append(f"{standbys[0]} is the only standby left, so no failover is possible while it restarts.")
-    if not standbys and leader in names:
+    if not standbys and leader in restarted_names:
         sentences.append(f"No standby can take over if the server on {leader} does not start again.")
-    elif leader in names:
+    elif leader in restarted_names:
         sentences.append(f"The primary on {leader} is restarted all the same.")
     return (" ".join(sentences),)
 
@@ -94,9 +94,9 @@ def _only_synchronous_candidate(cluster: Cluster, restarted: Sequence[Member], d
     """Returns the standby whose restart makes commits wait, because strict synchronous mode has no other one."""
     if not (cluster.settings.synchronous and cluster.settings.synchronous_mode_strict):
         return None
-    standbys = [each for each in cluster.members if each.name not in down and each.name != cluster.leader_name]
-    able = [each.name for each in standbys if sync_eligibility.may_confirm(cluster, each)]
-    return able[0] if len(able) == 1 and able[0] in {member.name for member in restarted} else None
+    standbys = [member for member in cluster.members if member.name not in down and member.name != cluster.leader_name]
+    eligible = [member.name for member in standbys if sync_eligibility.may_confirm(cluster, member)]
+    return eligible[0] if len(eligible) == 1 and eligible[0] in {member.name for member in restarted} else None
 
 
 # --- the steps --------------------------------------------------------------------------------------------------------
@@ -106,9 +106,9 @@ def confirm(context: CommandContext, restart: RollingRestart, seen: Observation,
     """Says how long writes will wait and which members are down, and asks. Raises as `prompt.confirm` does."""
     cluster = restart.before
     options = restart.options
-    silent = {} if options.scheduled_at else unreachable_members(seen)
-    down = {**{name: f"{name} is unreachable" for name in silent}, **down}
-    expected = _build_forecast(restart, seen, silent, down)
+    unreachable = {} if options.scheduled_at else unreachable_members(seen)
+    down = {name: f"{name} is unreachable" for name in unreachable} | dict(down)
+    expected = _build_forecast(restart, seen, unreachable, down)
     lines = [*expected.steps, expected.writes.text]
     leader = cluster.leader_member
     standbys = [member for member in cluster.members if member != leader and member.name not in down]
@@ -122,8 +122,8 @@ def confirm(context: CommandContext, restart: RollingRestart, seen: Observation,
 def _question(members: Sequence[Member], options: RestartOptions, leader: str | None) -> str:
     names = ", ".join(member.name for member in members)
     order = " in this order" if len(members) > 1 else ""
-    moves = options.switchover and leader in {member.name for member in members}
-    handover = f"; {leader} switches over first" if moves else ""
+    switches_over = options.switchover and leader in {member.name for member in members}
+    handover = f"; {leader} switches over first" if switches_over else ""
     return f"Restart {names}{order}{_describe_time(options)}{_describe_conditions(options)}{handover}?"
 
 
@@ -137,17 +137,18 @@ def _describe_conditions(options: RestartOptions) -> str:
 
 
 def predict(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> Forecast:
-    """The answer to --dry-run."""
+    """Returns the forecast for --dry-run, after asking the members whether they would accept the request."""
     options = restart.options
     unready = forecast.find_unready_members(context, restart.members, busy=options.scheduled_at is None)
     if options.scheduled_at and not options.force:
         scheduled = [member.name for member in restart.members if member.scheduled_restart]
         unready = {**dict.fromkeys(scheduled, "has another restart scheduled, which --force replaces"), **unready}
-    found = _build_forecast(restart, seen, unready, down)
-    moves = options.switchover and restart.before.leader_member in restart.members
-    why = leader_restart.blocker(seen) if moves else None
-    is_new = why is not None and not any(why in problem for problem in found.problems)
-    return found._replace(problems=(*found.problems, why)) if why and is_new else found
+    expected = _build_forecast(restart, seen, unready, down)
+    switches_over = options.switchover and restart.before.leader_member in restart.members
+    blocker = leader_restart.blocker(seen) if switches_over else None
+    if blocker and not any(blocker in problem for problem in expected.problems):
+        return expected._replace(problems=(*expected.problems, blocker))
+    return expected
 
 
 def _build_forecast(
@@ -163,16 +164,16 @@ def _build_forecast(
         return Turn.of(MemberResult(step.member.name, outcome), cluster)
 
     turns = procedure.preview(restart.next_step, seen, success)[: len(restart.members)]
-    results = (each.result for each in turns if each.result.outcome not in SUCCESSFUL)
-    skipped = {result.member: f"will be skipped: {result.text}" for result in results} | dict(unready)
+    unsuccessful_results = (turn.result for turn in turns if turn.result.outcome not in SUCCESSFUL)
+    skipped = {result.member: f"will be skipped: {result.text}" for result in unsuccessful_results} | dict(unready)
     expected = of_restart(
         cluster, restart.members, skipped, _describe_time(options), _describe_conditions(options), moves=options.switchover
     )
-    again = "will be restarted once more if a limit such as max_connections is lowered"
-    expected = expected._replace(steps=(*expected.steps, *(f"{name} {again}." for name in restart.may_go_twice)))
+    second_restart = "will be restarted once more if a limit such as max_connections is lowered"
+    expected = expected._replace(steps=(*expected.steps, *(f"{name} {second_restart}." for name in restart.may_go_twice)))
     standby = _only_synchronous_candidate(cluster, restart.members, down)
     if standby is None:
         return expected
-    commits = f"Commits will wait while {standby} restarts, because synchronous_mode_strict has no other standby."
-    text = f"{expected.writes.text} {commits}" if cluster.leader_member in restart.members else commits
+    commits_warning = f"Commits will wait while {standby} restarts, because synchronous_mode_strict has no other standby."
+    text = f"{expected.writes.text} {commits_warning}" if cluster.leader_member in restart.members else commits_warning
     return expected._replace(writes=expected.writes._replace(text=text))

@@ -1,7 +1,10 @@
-"""One member's turn in a restart of several: when it may begin, and how it ends. Only `send` does I/O.
+"""This module has one member's *turn* in a rolling restart: when it may begin, and how it ends. Only `send` does I/O.
 
 Runs that begin at the same time, such as cron jobs on each host, go through the members together. Each run asks the same
 member, which restarts once and answers the other runs that nothing is pending.
+
+A *limit* is a parameter such as max_connections, which must not be lower on a standby than on its primary. So a standby can
+restart with a lowered limit only after the primary has, and after it has replayed that change.
 """
 
 import math
@@ -34,15 +37,20 @@ _AWAITING_RESTART = "waiting for the end of its restart"
 
 @dataclass(frozen=True, slots=True)
 class RestartOptions:
-    """Which servers, when, and on which conditions."""
+    """These are the options of `pgctl restart`: which servers restart, when, and on which conditions."""
 
     any_one: bool = False
+    """Only one of the selected members restarts."""
     version: str | None = None
+    """Only servers older than this version of PostgreSQL restart."""
     pending: bool = False
+    """Only servers whose restart is pending restart."""
     timeout: str | None = None
+    """How long a server may take to start, instead of `primary_start_timeout`."""
     force: bool = False
     switchover: bool = False
     insist: bool = False
+    """Servers restart even if one has failed to start with the pending settings, or no standby has tried them."""
     scheduled_at: datetime | None = None
     leader_only: bool = False
     """The user has chosen the leader and no standby, so none is expected to try a change before it."""
@@ -53,7 +61,7 @@ class RestartOptions:
             restart_pending=self.pending and not self.insist,
             postgres_version=self.version,
             schedule=self.scheduled_at.isoformat() if self.scheduled_at else None,
-            timeout=self.timeout and _duration_for_agent(self.timeout),
+            timeout=_duration_for_agent(self.timeout) if self.timeout else self.timeout,
         )
 
     def longest_restart(self, cluster: Cluster) -> float:
@@ -95,13 +103,14 @@ class Turn(NamedTuple):
 
     @classmethod
     def deferred(cls, name: str) -> "Turn":
+        """Returns the turn of a standby that cannot restart with the lowered limits yet, which is no failure."""
         text = "nothing to do yet: it cannot have the lowered limits until it has replayed them"
         sentence = f"The server on {name} gets the lowered limits by a later restart, once it has replayed them."
         return cls(MemberResult(name, RequestOutcome.ALREADY, text, sentence=sentence))
 
     @classmethod
     def of(cls, result: MemberResult, before: Cluster | None = None) -> "Turn":
-        """Returns the turn with that result, of a member that was asked in the cluster `before`."""
+        """Returns the turn that ends with this result. `before` is the cluster as it was before the request."""
         if result.answer is ApiAnswer.WITHDRAWN:
             return cls(result, f"the restart of {result.member} was withdrawn")
         if may_have_left_server_down(result):
@@ -113,7 +122,7 @@ class Turn(NamedTuple):
 
 
 def may_have_left_server_down(result: MemberResult) -> bool:
-    """Whether the server may have been stopped and not started again."""
+    """Returns whether the server may have been stopped and not started again."""
     return result.answer in (ApiAnswer.RESTART_FAILED, ApiAnswer.STILL_STARTING) or result.outcome is RequestOutcome.UNKNOWN
 
 
@@ -123,7 +132,10 @@ def current_cluster(seen: Observation) -> Cluster:
 
 
 def _await_dcs(seen: Observation) -> Wait | str | None:
-    """Without the DCS it is unknown who the leader is, and who else restarts."""
+    """Waits while the DCS is unreachable, and returns the reason once the time is up. Returns None if it answers.
+
+    Without the DCS it is unknown who the leader is, and who else restarts.
+    """
     if seen.store_error is None:
         return None
     reason = f"the DCS does not answer ({seen.store_error})"
@@ -131,11 +143,14 @@ def _await_dcs(seen: Observation) -> Wait | str | None:
 
 
 def await_others(seen: Observation, options: RestartOptions) -> Wait | str | None:
-    """Waits for the restarts and the switchover of others. Returns why no server is to restart if one stays down."""
+    """Waits for restarts and a switchover that somebody else has requested.
+
+    Returns None if there are none, and the reason why no further server may restart if one stays down.
+    """
     cluster = current_cluster(seen)
     awaited = restarts.unfinished_restarts(cluster, seen.restarted)
-    if any(each.pending_restart for each in cluster.members):  # Patroni calls the second half of a restart "starting"
-        awaited += [each.name for each in cluster.members if each.state in restarts.IN_TRANSITION]
+    if any(member.pending_restart for member in cluster.members):  # Patroni calls the second half of a restart "starting"
+        awaited += [member.name for member in cluster.members if member.state in restarts.IN_TRANSITION]
     for name in awaited:
         answer = seen.answer(name)
         may_retry_forever = name not in seen.restarted or (answer.patroni and answer.state == State.STARTING)
@@ -143,8 +158,8 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
         subject = f"{'start' if may_retry_forever else 'restart'} of {name}"
         wait = seen.wait(subject, f"{name} restarts", patience, notes={name: _AWAITING_RESTART})
         return wait or f"{name} did not come up again"
-    if (down := restarts.member_left_down(cluster, seen.restarted)) is not None:
-        return f"{down} did not come up again"
+    if (down_member := restarts.member_left_down(cluster, seen.restarted)) is not None:
+        return f"{down_member} did not come up again"
     if cluster.leader is not None and request_conflicts.under_way(cluster, seen.reading.now) is not None:
         return seen.wait("switchover", "a switchover is under way", options.longest_restart(cluster))
     return None
@@ -152,7 +167,7 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
 
 @dataclass(frozen=True)
 class RestartServer(Step[Turn]):
-    """The step that restarts one server in its place, after the `earlier` turns and before those of the `later` members."""
+    """This step restarts one server without a switchover, after the `earlier` turns and before the `later` members'."""
 
     member: Member
     options: RestartOptions
@@ -171,7 +186,7 @@ class RestartServer(Step[Turn]):
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         name = self.member.name
-        why_stop = next((each.why_stop for each in self.earlier if each.why_stop), None)
+        why_stop = next((turn.why_stop for turn in self.earlier if turn.why_stop), None)
         obstacle = why_stop or _await_dcs(seen) or await_others(seen, self.options) or self._await_service(seen)
         if obstacle is not None:
             return obstacle if isinstance(obstacle, Wait) else Turn.skipped(name, obstacle, stops=True)
@@ -187,24 +202,29 @@ class RestartServer(Step[Turn]):
 
     def _await_service(self, seen: Observation) -> Wait | str | None:
         """Waits until the members that have restarted stream again, so that no two are out of service at once."""
-        had_turn = {each.result.member for each in self.earlier if each.result.outcome in SUCCESSFUL}
+        had_turn = {turn.result.member for turn in self.earlier if turn.result.outcome in SUCCESSFUL}
         awaited = (had_turn | seen.restarted) - {self.member.name, *self.broken}
-        late = [each.name for each in seen.picture.standbys if each.name in awaited and each.lacks_stream]
-        if not late or not membership.is_leading(seen.picture.cluster.leader_member):
+        not_streaming = [
+            standby.name for standby in seen.picture.standbys if standby.name in awaited and standby.lacks_stream
+        ]
+        if not not_streaming or not membership.is_leading(seen.picture.cluster.leader_member):
             return None
-        reason = f"{late[0]} does not stream"
+        reason = f"{not_streaming[0]} does not stream"
         return seen.wait("stream", reason, outcome.WITHOUT_PROGRESS, distances=outcome.replay_lags(seen)) or reason
 
     def _refuse_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
         cluster = current_cluster(seen)
-        standbys = [each for each in cluster.members if each.name != member.name]
+        standbys = [standby for standby in cluster.members if standby.name != member.name]
         changes = restarts.testable_changes(member)
         is_exempt = self.options.insist or self.options.leader_only or self.options.switchover or not standbys
         if member.name != cluster.leader_name or not changes or is_exempt:
             return None
         for standby in standbys:
-            tried = {change for each in self.earlier if each.result.member == standby.name for change in each.tried}
+            tried: set[tuple[str, str]] = set()
+            for turn in self.earlier:
+                if turn.result.member == standby.name:
+                    tried |= turn.tried
             lacks_changes = restarts.share_a_parameter(restarts.testable_changes(standby) - tried, changes)
             if restarts.is_serving(seen.answer(standby.name)) and not lacks_changes:
                 return None
@@ -215,8 +235,8 @@ class RestartServer(Step[Turn]):
         cluster = current_cluster(seen)
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
-        follows_leader = bool(restarts.blocked_limits(member)) and any(each.was_leader for each in self.earlier)
-        if follows_leader or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
+        has_leader_restarted = bool(restarts.blocked_limits(member)) and any(turn.was_leader for turn in self.earlier)
+        if has_leader_restarted or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
             is_probably_delayed = may_be_delayed(seen, member.name)
             longest = _DELAY_SHOWS_WITHIN if is_probably_delayed else restarts.REPLAY_WITHIN + cluster.settings.loop_wait
@@ -225,9 +245,12 @@ class RestartServer(Step[Turn]):
         is_last_turn = member.name not in self.later
         if not (self.options.pending and is_last_turn and restarts.are_all_blocked(member.pending_restart_reason)):
             return None
-        first = "is restarted" if restarts.limits_to_lower(cluster.leader_member) else "has less, and that is replayed here"
+        leader_condition = (
+            "is restarted" if restarts.limits_to_lower(cluster.leader_member) else "has less, and that is replayed here"
+        )
         return Turn.skipped(
-            member.name, f"{', '.join(restarts.blocked_limits(member))} cannot be lowered until the leader {first}"
+            member.name,
+            f"{', '.join(restarts.blocked_limits(member))} cannot be lowered until the leader {leader_condition}",
         )
 
     # --- the request, and the end condition ---
@@ -243,7 +266,9 @@ class RestartServer(Step[Turn]):
         name = self.member.name
         (answer,) = request.answers
         if answer.answer is ApiAnswer.CONDITIONS_UNMET:
-            return self._await_own_answer(seen, answer) if self.options.pending else Turn.not_needed(name, answer.status)
+            return (
+                self._verify_nothing_pending(seen, answer) if self.options.pending else Turn.not_needed(name, answer.status)
+            )
         if answer.answer is ApiAnswer.BUSY and self.options.pending:
             wait = seen.wait("busy", f"{name} is busy", self.options.longest_restart(seen.keys))
             return Again(wait) if wait else Turn.of(answer)
@@ -257,16 +282,21 @@ class RestartServer(Step[Turn]):
         """Fails a restart after which the same changes are still pending. Every later run would repeat it."""
         name = self.member.name
         member = current_cluster(seen).member(name) if restarts.is_serving(seen.answer(name)) else None
-        left = turn.tried & restarts.testable_changes(member) - {restarts.UNNAMED_CHANGE} if member else frozenset()
-        if not left:
+        if member is None:
             return turn
-        text = f"a restart is still pending for {', '.join(sorted(parameter for parameter, _ in left))}"
+        still_pending = turn.tried & (restarts.testable_changes(member) - {restarts.UNNAMED_CHANGE})
+        if not still_pending:
+            return turn
+        text = f"a restart is still pending for {', '.join(sorted(parameter for parameter, _ in still_pending))}"
         sentence = f"The server on {name} was restarted, but {text}."
         wait = seen.wait_at_most("effect", f"on {name} {text}", 2 * seen.keys.settings.loop_wait)
         return wait or Turn(MemberResult(name, RequestOutcome.FAILED, text, sentence=sentence))
 
-    def _await_own_answer(self, seen: Observation, answer: MemberResult) -> Wait | Again | Turn:
-        """Believes "nothing to do" once the member serves. Patroni says the same while another run starts its server."""
+    def _verify_nothing_pending(self, seen: Observation, answer: MemberResult) -> Wait | Again | Turn:
+        """Accepts the agent's answer that no restart is pending only once its server serves.
+
+        Patroni gives the same answer while it is starting the server for another run, and that start may still fail.
+        """
         name = self.member.name
         status = seen.answer(name)
         if restarts.is_serving(status):
@@ -279,32 +309,44 @@ class RestartServer(Step[Turn]):
         return Turn.of(MemberResult(name, RequestOutcome.FAILED, f"it {text}", answer=ApiAnswer.RESTART_FAILED))
 
     def _ask_again(self, seen: Observation) -> Again | Turn | None:
-        """Repeats the request while the restart is still pending. An earlier agent does not say that a limit waits."""
+        """Repeats the request while a lowered limit is still pending, or returns None if none is.
+
+        An agent of an earlier release answers that nothing is pending when it has yet to replay the limit.
+        """
         name = self.member.name
-        if self.options.version or name in self.later or not restarts.limits_to_lower(current_cluster(seen).member(name)):
+        has_later_turn = name in self.later
+        if self.options.version or has_later_turn or not restarts.limits_to_lower(current_cluster(seen).member(name)):
             return None
-        wait = seen.wait_at_most(
-            "refusal", f"{name} has WAL to replay", restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait
-        )
+        longest = restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait
+        wait = seen.wait_at_most("refusal", f"{name} has WAL to replay", longest)
         return Again(wait) if wait else Turn.skipped(name, "it refuses to restart for the lowered limits yet")
 
 
 def may_be_delayed(seen: Observation, name: str) -> bool:
     """Returns whether a standby of Patroni looks like a delayed one: it is never promoted, and has WAL left to replay."""
-    shown = seen.picture.members[name]
+    member_picture = seen.picture.members[name]
     answer = seen.answer(name)
-    holds_wal = shown.expected is Expected.UNKNOWN or (answer.received or 0) > (answer.replayed or 0)
-    return answer.patroni and shown.member.tags.nofailover and holds_wal
+    has_unreplayed_wal = member_picture.expected is Expected.UNKNOWN or (answer.received or 0) > (answer.replayed or 0)
+    return answer.patroni and member_picture.member.tags.nofailover and has_unreplayed_wal
 
 
 def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
-    """Returns whether a standby of Patroni is behind the leader's last start. Patroni does not say that a limit waits."""
-    leader = seen.since("replay").reading.answer_by_name.get(seen.keys.leader_name or "")
-    own = seen.answer(standby.name)
-    if leader is None or leader.lsn is None or leader.name == standby.name or leader.report.pending_restart:
+    """Returns whether a Patroni standby may have yet to replay a lowered limit, which Patroni does not report.
+
+    That is assumed while its replay is behind the position that the restarted leader had when this wait began.
+    """
+    leader_status = seen.since("replay").reading.answer_by_name.get(seen.keys.leader_name or "")
+    standby_status = seen.answer(standby.name)
+    if (
+        leader_status is None
+        or leader_status.lsn is None
+        or leader_status.name == standby.name
+        or leader_status.report.pending_restart
+    ):
         return False
+    is_behind = (standby_status.replayed or 0) < leader_status.lsn
     return (
-        own.patroni and restarts.is_serving(own) and restarts.may_lower_limits(standby) and (own.replayed or 0) < leader.lsn
+        standby_status.patroni and restarts.is_serving(standby_status) and restarts.may_lower_limits(standby) and is_behind
     )
 
 
@@ -319,7 +361,7 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
         if wait := seen.wait("job", f"{name} restarts", jobs.WITHOUT_NEWS, is_at_work=job is not None, notes={name: note}):
             return wait
     new_events = _restart_events(seen.keys, name) - _restart_events(request.keys, name)
-    event = min(new_events, key=lambda each: each.at, default=None)
+    event = min(new_events, key=lambda new_event: new_event.at, default=None)
     if event is None:
         wait = seen.wait("event", f"{name} has not reported its restart", DEFAULT_TIMEOUT)
         return wait or answer._replace(outcome=RequestOutcome.UNKNOWN)
@@ -335,6 +377,7 @@ def _restart_events(cluster: Cluster, name: str) -> set[Event]:
 
 
 def _with_sentence(result: MemberResult) -> MemberResult:
+    """Returns the result with the sentence that the user reads."""
     name = result.member
     if result.answer is ApiAnswer.WITHDRAWN:
         return result._replace(sentence=f"The restart of {name} was withdrawn.")

@@ -36,9 +36,9 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
     if options.scheduled_at is not None and cluster.settings.pause:
         raise UsageError("a restart cannot be scheduled in maintenance mode", hint="Use `pgctl resume` first.")
     # at a later time the agent itself checks whether a restart is pending
-    all_of_them = not options.pending or options.scheduled_at is not None
+    ignores_pending = not options.pending or options.scheduled_at is not None
     ordered = restarts.restart_order(
-        cluster, [member for member in members if all_of_them or restarts.is_due(cluster, member)]
+        cluster, [member for member in members if ignores_pending or restarts.is_due(cluster, member)]
     )
     if options.scheduled_at is not None:
         ordered = tuple({member.name: member for member in ordered}.values())
@@ -54,8 +54,10 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
 
 def check_no_failure(cluster: Cluster, members: Sequence[Member], options: RestartOptions) -> None:
     """Raises RequestRefused if a server has failed to start, and others would be restarted with the same settings."""
-    exposed = options.pending or any(member.pending_restart and not restarts.has_failed_start(member) for member in members)
-    if exposed and not options.insist and (why := restarts.blocker(cluster)) is not None:
+    applies_new_settings = options.pending or any(
+        member.pending_restart and not restarts.has_failed_start(member) for member in members
+    )
+    if applies_new_settings and not options.insist and (why := restarts.blocker(cluster)) is not None:
         raise RequestRefused(f"nothing is restarted: {why}", hint="Or remove the cause, and try again with --insist.")
 
 
@@ -84,60 +86,62 @@ class RollingRestart:
     def of(cls, seen: Observation, chosen: Sequence[Member], options: RestartOptions) -> "RollingRestart":
         """Returns the turns of those among the chosen members that are to restart. Raises as `select_members` does."""
         cluster = current_cluster(seen)
-        broken = [each.name for each in seen.picture.standbys if each.lacks_stream]
+        broken = [standby.name for standby in seen.picture.standbys if standby.lacks_stream]
         return cls(cluster, select_members(cluster, chosen, options), options, broken)
 
     def next_step(self, seen: Observation, turns: Sequence[Turn]) -> RestartServer | None:
         """Returns the step of the member whose turn it is, or None after the last one."""
-        left = self._turns_left(turns) or self._second_turns(seen, turns)
-        if not left:
+        remaining = self._turns_left(turns) or self._second_turns(seen, turns)
+        if not remaining:
             return None
-        member, *others = sorted(left, key=lambda each: self._has_become_leader(seen, each))
-        later = [each.name for each in others]
+        member, *others = sorted(remaining, key=lambda candidate: self._has_become_leader(seen, candidate))
+        later = [candidate.name for candidate in others]
         options = self.options
-        if any(each.result.member == member.name for each in turns):
+        if any(turn.result.member == member.name for turn in turns):  # a second turn is only for what is still pending
             options = replace(options, pending=True, version=None)
         if options.scheduled_at is not None:
             return ScheduleRestart(member, options, turns, later)
         if self._has_become_leader(seen, member) and not self._may_pause_writes(turns):
             return SpareNewLeader(member, options, turns, later)
-        step = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
-        return step(member, options, turns, later, broken=self.broken)
+        step_class = RestartBySwitchover if options.switchover and member.name == seen.keys.leader_name else RestartServer
+        return step_class(member, options, turns, later, broken=self.broken)
 
     @property
     def may_go_twice(self) -> list[str]:
         """The standbys that `_second_turns` may yet add."""
         ends_with_leader = bool(self.members) and self.members[-1].name == self.before.leader_name
         standbys = self.members[:-1] if ends_with_leader and not self.options.scheduled_at else ()
-        return [each.name for each in standbys if restarts.UNNAMED_CHANGE in restarts.testable_changes(each)]
+        return [standby.name for standby in standbys if restarts.UNNAMED_CHANGE in restarts.testable_changes(standby)]
 
     def _turns_left(self, turns: Sequence[Turn]) -> list[Member]:
-        left = list(self.members)
+        remaining = list(self.members)
         for turn in turns[: len(self.members)]:
-            left.remove(next(each for each in left if each.name == turn.result.member))
-        return left
+            remaining.remove(next(member for member in remaining if member.name == turn.result.member))
+        return remaining
 
     def _has_become_leader(self, seen: Observation, member: Member) -> bool:
         return self.before.leader is not None and member.name == seen.keys.leader_name != self.before.leader_name
 
     def _may_pause_writes(self, turns: Sequence[Turn]) -> bool:
         """Returns whether one restart of a leader was announced, and is still to come."""
-        return self.before.leader_member in self.members and not any(each.was_leader for each in turns)
+        return self.before.leader_member in self.members and not any(turn.was_leader for turn in turns)
 
     def _second_turns(self, seen: Observation, turns: Sequence[Turn]) -> list[Member]:
         """Returns the standbys that were restarted too early: the leader came last, and only now has the new settings.
 
         Patroni 3.0 does not say which parameters are pending, so its standbys go first even for a lowered limit.
         """
-        last = turns[len(self.members) - 1].result if self.members else None
-        if last is None or last.member != self.before.leader_name or last.outcome not in SUCCESSFUL:
+        last_result = turns[len(self.members) - 1].result if self.members else None
+        if last_result is None or last_result.member != self.before.leader_name or last_result.outcome not in SUCCESSFUL:
             return []
         pending = _still_pending(seen, turns)
-        if any(each.name == self.before.leader_name for each in pending):
+        if any(member.name == self.before.leader_name for member in pending):
             return []
-        done = {each.result.member for each in turns[len(self.members) :]}
-        standbys = (each for each in pending if each.name != seen.keys.leader_name)
-        return [each for each in standbys if each.name not in done and not may_be_delayed(seen, each.name)]
+        had_second_turn = {turn.result.member for turn in turns[len(self.members) :]}
+        standbys = (member for member in pending if member.name != seen.keys.leader_name)
+        return [
+            member for member in standbys if member.name not in had_second_turn and not may_be_delayed(seen, member.name)
+        ]
 
     def run(self, context: CommandContext, runner: Runner) -> list[MemberResult]:
         """Restarts the members, and prints each result."""
@@ -148,7 +152,7 @@ class RollingRestart:
                 context.print_message(member_operations.describe(turn.result))
 
         turns = runner.run(self.next_step, report, Detail.KEYS if self.options.scheduled_at else Detail.STATUSES)
-        return _verified(runner.seen, turns) if self.options.pending else [each.result for each in turns]
+        return _verified(runner.seen, turns) if self.options.pending else [turn.result for turn in turns]
 
 
 def await_late_members(seen: Observation, options: RestartOptions) -> Wait | None:
@@ -159,8 +163,8 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
     cluster = current_cluster(seen)
     if cluster.leader_member is None or options.leader_only or options.scheduled_at or seen.restarted:
         return None
-    first = _first_to_restart(cluster, cluster.leader_member)
-    late = [each.name for each in first if seen.answer(each.name).patroni and not each.pending_restart]
+    first_members = _first_to_restart(cluster, cluster.leader_member)
+    late = [member.name for member in first_members if seen.answer(member.name).patroni and not member.pending_restart]
     if not late:
         return None
     reason = f"{late[0]} may not have read the settings yet"
@@ -169,32 +173,34 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
 
 def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
     """Returns the members that must have a change before those on which it is pending."""
-    standbys = [each for each in cluster.members if each.name != leader.name]
+    standbys = [member for member in cluster.members if member.name != leader.name]
     if restarts.awaits_shared_change(cluster, leader):
         return [] if any(map(restarts.testable_changes, standbys)) else standbys
-    return [leader] if any(restarts.blocked_limits(each) and restarts.is_due(cluster, each) for each in standbys) else []
+    return (
+        [leader] if any(restarts.blocked_limits(member) and restarts.is_due(cluster, member) for member in standbys) else []
+    )
 
 
 def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
     """Returns the members of Patroni that may have kept a former limit. Such a restart succeeds, and stays pending."""
-    outcomes = {each.result.member: each.result.outcome for each in turns}
-    restarted = (each for each in current_cluster(seen).members if outcomes.get(each.name) is RequestOutcome.DONE)
+    outcomes = {turn.result.member: turn.result.outcome for turn in turns}
+    restarted = (member for member in current_cluster(seen).members if outcomes.get(member.name) is RequestOutcome.DONE)
     answering = (
-        each for each in restarted if seen.answer(each.name).patroni and restarts.is_serving(seen.answer(each.name))
+        member for member in restarted if seen.answer(member.name).patroni and restarts.is_serving(seen.answer(member.name))
     )
-    return sorted(filter(restarts.may_lower_limits, answering), key=lambda each: each.name)
+    return sorted(filter(restarts.may_lower_limits, answering), key=lambda member: member.name)
 
 
 def _verified(seen: Observation, turns: Sequence[Turn]) -> list[MemberResult]:
     """Returns the results, with a failure for each member whose restart is still pending, unless that is for a delay."""
-    results = [each.result for each in turns]
-    last_places = {result.member: place for place, result in enumerate(results)}
+    results = [turn.result for turn in turns]
+    last_index_by_member = {result.member: index for index, result in enumerate(results)}
     for member in _still_pending(seen, turns):
-        place = last_places[member.name]
+        index = last_index_by_member[member.name]
         sentence = f"The server on {member.name} was restarted, but {_STILL_PENDING}."
         failure = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING)
         is_left_to_later_run = may_be_delayed(seen, member.name)
-        results[place] = (results[place] if is_left_to_later_run else failure)._replace(sentence=sentence)
+        results[index] = (results[index] if is_left_to_later_run else failure)._replace(sentence=sentence)
     return results
 
 

@@ -1,6 +1,6 @@
-"""Carries out the steps of a `procedure`: it reads the cluster, sends requests, waits, and shows the progress.
+"""This module carries out the steps of a `procedure`: it reads the cluster, sends requests, waits, and shows progress.
 
-It also keeps up to date what Ctrl-C reports. It decides nothing.
+It also keeps the message up to date that is printed after Ctrl-C. It decides nothing.
 """
 
 import shlex
@@ -54,10 +54,11 @@ class Runner:
             obstacle = None if step is None else step.precondition(seen)
             return step if obstacle is None else obstacle
 
+        # `chosen` is a step that may be sent now, or the result of one whose precondition has ruled it out.
         while (chosen := self._poll(self._noting_restarts(choose), lambda: Sources(detail))) is not None:
             result = self._carry_out(chosen) if isinstance(chosen, Step) else chosen
             if isinstance(result, Again):
-                self._show(result.wait)
+                self._show_wait(result.wait)
                 self._context.clock.sleep(_FIRST_PAUSE)
                 continue
             self._context.withdrawal_hint = ""
@@ -78,12 +79,13 @@ class Runner:
         return result
 
     def take(self, step: Step[R]) -> R:
-        """Takes the only step of a procedure, on the strength of what the command has read and checked."""
+        """Carries out a single step, and returns its result. It skips the precondition, which the command has checked."""
         result = self._carry_out(step)
         assert not isinstance(result, Again), "only `run` can choose again"
         return result
 
     def _carry_out(self, step: Step[R]) -> R | Again:
+        """Sends the step's request, and polls until its end condition gives a result. Each phase is printed once."""
         context = self._context
         self._note_withdrawal(step, None)
         requested, not_begun = step.titles()
@@ -92,51 +94,56 @@ class Runner:
             context.not_begun = not_begun
             context.print_status(f"waiting for the {requested}" + (f", then for the {not_begun}" if not_begun else ""))
         sent_at = context.clock.now()
-        sent = step.send(context, self.seen)
-        answers = () if isinstance(sent, PendingCall) else sent
+        answers_or_call = step.send(context, self.seen)
+        answers = () if isinstance(answers_or_call, PendingCall) else answers_or_call
         request = SentRequest(sent_at, self.seen.reading, answers, was_answered_at_once=bool(answers))
-        printed: set[str] = set()
+        printed_phases: set[str] = set()
 
         def sources() -> Sources:
             nonlocal request
             # The answer is taken before the reading, so that the reading is never the older of the two.
-            if isinstance(sent, PendingCall) and (answer := sent.answer(Seconds(0.001))) is not None:
+            if isinstance(answers_or_call, PendingCall) and (answer := answers_or_call.answer(Seconds(0.001))) is not None:
                 request = request._replace(answers=(member_operations.read_answer(answer),))
             return step.sources(self.seen, request)
 
         def end(seen: Observation) -> Wait | Again | R:
             self._note_withdrawal(step, request)
             for key, sentence in step.phases(seen, request).items():
-                if key not in printed:
-                    printed.add(key)
+                if key not in printed_phases:
+                    printed_phases.add(key)
                     context.print_message(f"{seen.now - sent_at:6.1f}s  {sentence}")
             return step.end(seen, request)
 
         return self._poll(end, sources)
 
     def _noting_restarts(self, condition: Callable[[Observation], R]) -> Callable[[Observation], R]:
-        """Has the observations remember who restarts. No request of this run is under way, so that is somebody else's."""
+        """Wraps a condition so that each observation first records which members are restarting.
 
-        def noting(seen: Observation) -> R:
+        It is used only while no request of this run is under way, so somebody else has requested these restarts.
+        """
+
+        def note_and_check(seen: Observation) -> R:
             self.seen = replace(seen, restarted=seen.restarted | restarts.restarting_members(seen.picture.cluster))
             return condition(self.seen)
 
-        return noting
+        return note_and_check
 
     def _poll(self, condition: Callable[[Observation], Wait | R], sources: Callable[[], Sources]) -> R:
+        """Reads the cluster until the condition returns something other than a Wait, and returns that."""
         context = self._context
         began = context.clock.now()
-        while isinstance(found := condition(self._observe(sources())), Wait):
-            self._show(found)
+        while isinstance(result := condition(self._observe(sources())), Wait):
+            self._show_wait(result)
             pause = _FIRST_PAUSE if context.clock.now() - began < _SHORT_WAIT else _LATER_PAUSE
             if self.seen.store_error is None:
                 context.wait_for_change(self.seen.keys, pause)
             else:
                 context.clock.sleep(pause)
         context.print_status("")
-        return found
+        return result
 
-    def _show(self, wait: Wait) -> None:
+    def _show_wait(self, wait: Wait) -> None:
+        """Prints what is waited for, and remembers the wait's progress for the next observation."""
         self.seen = replace(self.seen, waits={**self.seen.waits, wait.subject: wait.progress})
         for name, note in wait.notes.items():
             self._context.print_progress(name, note)
@@ -150,14 +157,16 @@ class Runner:
             keys = context.read_cluster(keys.scope)
         except StoreUnreachable as error:
             store_error = error
-        reading = self._with_answers(keys, sources)
+        reading = self._ask_members(keys, sources)
         answers = member_operations.explain(context, *sources.explained)
-        explanations = {str(member.name): each for member, each in zip(sources.explained, answers, strict=True)}
+        explanations = {
+            str(member.name): explanation for member, explanation in zip(sources.explained, answers, strict=True)
+        }
         now = context.clock.now()
         self.seen = replace(self.seen, reading=reading, now=now, store_error=store_error, explanations=explanations)
         return self.seen
 
-    def _with_answers(self, keys: Cluster, sources: Sources) -> Reading:
+    def _ask_members(self, keys: Cluster, sources: Sources) -> Reading:
         if sources.detail is Detail.GATE:
             return survey.ask_members(self._context, keys)
         if sources.detail is Detail.VERDICT:
@@ -165,16 +174,19 @@ class Runner:
         reading = Reading(keys.scope, self._wall_time(), keys)
         if sources.detail is Detail.KEYS:
             return reading
-        asked = {each.name: each for each in (*sources.explained, *keys.members)}
-        return replace(reading, answers=member_operations.ask_status(self._context, list(asked.values())))
+        members_by_name = {member.name: member for member in (*sources.explained, *keys.members)}
+        return replace(reading, answers=member_operations.ask_status(self._context, list(members_by_name.values())))
 
     def _wall_time(self) -> datetime:
         return datetime.fromtimestamp(self._context.clock.wall(), UTC)
 
     def _note_withdrawal(self, step: Step[R], request: SentRequest | None) -> None:
-        words = step.withdrawal(self.seen, request)
-        command = shlex.join(("pgctl", "flush", self.seen.keys.scope, *words))
-        self._context.withdrawal_hint = f"Until the server begins to stop, `{command}` withdraws it." if words else ""
+        """Sets the hint, printed after Ctrl-C, that says how the step's request can still be withdrawn."""
+        flush_arguments = step.withdrawal(self.seen, request)
+        command = shlex.join(("pgctl", "flush", self.seen.keys.scope, *flush_arguments))
+        self._context.withdrawal_hint = (
+            f"Until the server begins to stop, `{command}` withdraws it." if flush_arguments else ""
+        )
 
 
 def call_with_progress(
@@ -183,8 +195,8 @@ def call_with_progress(
     """Sends a request that takes long, and prints what the member's job waits for until the answer comes."""
     pending = context.client.begin(ApiCall.for_operation(member, operation, request), budget=context.budget(timeout))
     while (answer := pending.answer(_LATER_PAUSE)) is None:
-        if not context.quiet and (
-            waits := member_operations.describe_job_step(member_operations.explain(context, member)[0])
-        ):
-            context.print_progress(member.name, waits)
+        if not context.quiet:
+            (explanation,) = member_operations.explain(context, member)
+            if job_step := member_operations.describe_job_step(explanation):
+                context.print_progress(member.name, job_step)
     return member_operations.read_answer(answer)

@@ -21,11 +21,11 @@ class ScheduleRestart(RestartServer):
     """Each agent waits for the members that go before it, and checks the conditions when the time has come."""
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
-        why_stop = next((each.why_stop for each in self.earlier if each.why_stop), None)
+        why_stop = next((turn.why_stop for turn in self.earlier if turn.why_stop), None)
         return None if why_stop is None else Turn.skipped(self.member.name, why_stop, stops=True)
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        """Returns a second answer if the agent does not know about turns, and was asked again without."""
+        """Schedules the restart. If the agent rejects the field `in_turn`, asks again without, and returns both answers."""
 
         def ask(request: Restart) -> MemberResult:
             timeout = self.options.longest_restart(seen.keys)
@@ -33,16 +33,16 @@ class ScheduleRestart(RestartServer):
 
         if self.options.force and self.member.scheduled_restart:
             member_operations.call(context, self.member, operations.CANCEL_RESTART, None)
-        first = ask(self.options.request._replace(in_turn=self._takes_turns))
-        if not self._takes_turns or first.status != _UNKNOWN_FIELD:
-            return (first,)
-        second = ask(self.options.request)
-        if second.outcome is RequestOutcome.SCHEDULED:
+        first_answer = ask(self.options.request._replace(in_turn=self._takes_turns))
+        if not self._takes_turns or first_answer.status != _UNKNOWN_FIELD:
+            return (first_answer,)
+        second_answer = ask(self.options.request)
+        if second_answer.outcome is RequestOutcome.SCHEDULED:
             context.warn(
-                f"{second.member} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
-                f"Give it a time of its own: `pgctl restart {second.member} --force --scheduled TIME`."
+                f"{second_answer.member} runs Patroni or an earlier pgctl, so it will not wait for its turn. "
+                f"Give it a time of its own: `pgctl restart {second_answer.member} --force --scheduled TIME`."
             )
-        return first, second
+        return first_answer, second_answer
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)
@@ -54,10 +54,10 @@ class ScheduleRestart(RestartServer):
             return Turn(answer._replace(text="another restart is scheduled; --force replaces it"))
         if answer.outcome is not RequestOutcome.SCHEDULED:
             return Turn.of(answer)
-        at = times.to_text(self.options.scheduled_at)
-        when = f"in its turn, from {at} on" if self._takes_turns and len(request.answers) == 1 else f"at {at}"
+        time_text = times.to_text(self.options.scheduled_at)
+        when = f"in its turn, from {time_text} on" if self._takes_turns and len(request.answers) == 1 else f"at {time_text}"
         return Turn(
-            answer._replace(text=f"restarts at {at}", sentence=f"The server on {answer.member} will restart {when}.")
+            answer._replace(text=f"restarts at {time_text}", sentence=f"The server on {answer.member} will restart {when}.")
         )
 
     @property

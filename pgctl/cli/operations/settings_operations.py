@@ -44,11 +44,12 @@ def change(context: CommandContext, cluster: Cluster, patch: Mapping[str, object
     """
     context.sent_requests.append(action)
     result = member_operations.send_to_any(context, cluster, operations.PATCH_SETTINGS, patch)
-    if result is not None and result.status == 403 and patch.keys() == {"pause"}:  # the one setting for operators
-        as_operator = member_operations.send_to_any(
-            context, cluster, operations.PAUSE if patch["pause"] else operations.RESUME, None
-        )
-        result = as_operator if as_operator is not None and as_operator.status in (200, 403, 503) else result
+    if result is not None and result.status == 403 and patch.keys() == {"pause"}:
+        # An operator's account may not change settings, but may pause and resume by operations of their own.
+        operation = operations.PAUSE if patch["pause"] else operations.RESUME
+        operator_result = member_operations.send_to_any(context, cluster, operation, None)
+        if operator_result is not None and operator_result.status in (200, 403, 503):  # the agent knows that operation
+            result = operator_result
     if result is None:
         return write(context, cluster, patch, "no agent answered")
     if result.answer is ApiAnswer.ASKS_NO_LOGIN:
@@ -70,12 +71,12 @@ def check_parameters(
         return ParameterCheck((), {})
     results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, {"postgresql": patch}, 5.0)
     checks = {result.member: check for result in results if (check := result.read(operations.CHECK_SETTINGS))}
-    answers = {name: check.needs_restart for name, check in checks.items()}
-    restarts = {name: answers.get(name) for name in sorted(target.member_names(cluster))} if parameters else {}
+    needs_restart = {name: check.needs_restart for name, check in checks.items()}
+    restarts = {name: needs_restart.get(name) for name in sorted(target.member_names(cluster))} if parameters else {}
     overridden: dict[OverriddenSetting, list[str]] = {}
     for name, check in sorted(checks.items()):
-        for each in check.overridden:
-            overridden.setdefault(each, []).append(name)
+        for setting in check.overridden:
+            overridden.setdefault(setting, []).append(name)
     return ParameterCheck(_rejections(context, results) if new_values else (), restarts, overridden)
 
 
@@ -89,7 +90,9 @@ def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: 
         return
 
     def have_all_reported(now: Cluster) -> bool:
-        awaited.difference_update(member.name for member in now.members if _reports(member, restarts.get(member.name) or ()))
+        awaited.difference_update(
+            member.name for member in now.members if _has_pending_restart_for(member, restarts.get(member.name) or ())
+        )
         return not awaited
 
     with suppress(StoreUnreachable):
@@ -98,7 +101,7 @@ def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: 
         context.warn(f"no pending restart shows for {show_list(sorted(awaited))} yet: check `pgctl list` before you restart")
 
 
-def _reports(member: Member, parameters: Sequence[str]) -> bool:
+def _has_pending_restart_for(member: Member, parameters: Sequence[str]) -> bool:
     """Returns whether a restart is pending for these parameters, and not only for those of an earlier change."""
     reasons = {reason.name.lower() for reason in member.pending_restart_reason}
     return member.pending_restart and (not reasons or reasons.issuperset(map(str.lower, parameters)))
@@ -106,22 +109,22 @@ def _reports(member: Member, parameters: Sequence[str]) -> bool:
 
 def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tuple[str, ...]:
     """Returns a sentence for each parameter that a member's server would reject. Warns if no agent has checked them."""
-    members_of: dict[RejectedParameter, list[str]] = {}
-    answers = 0
+    members_by_rejection: dict[RejectedParameter, list[str]] = {}
+    answer_count = 0
     for result in results:
         check = result.read(operations.CHECK_SETTINGS)
-        answers += check is not None
-        for each in check.rejected if check else ():
-            members_of.setdefault(each, []).append(result.member)
+        answer_count += check is not None
+        for rejection in check.rejected if check else ():
+            members_by_rejection.setdefault(rejection, []).append(result.member)
     sentences = []
-    for each, names in members_of.items():
-        where = "" if len(names) == answers else f" (on {', '.join(names)})"
-        instead = f"; if it is stored, {each.consequence}" if each.used else ""
-        sentences.append(f"{each}{where}{instead}")
-    if not answers:
-        patroni = any(result.status == 501 for result in results)
+    for rejection, names in members_by_rejection.items():
+        where = "" if len(names) == answer_count else f" (on {', '.join(names)})"
+        consequence = f"; if it is stored, {rejection.consequence}" if rejection.used else ""
+        sentences.append(f"{rejection}{where}{consequence}")
+    if not answer_count:
+        runs_patroni = any(result.status == 501 for result in results)
         refusals = [result.text for result in results if result.status]
-        why = "they run Patroni" if patroni else next(iter(refusals), "no agent answered")
+        why = "they run Patroni" if runs_patroni else next(iter(refusals), "no agent answered")
         context.warn(f"the members did not check whether their servers can take these parameters: {why}")
     return tuple(sentences)
 
@@ -132,8 +135,8 @@ def write(context: CommandContext, cluster: Cluster, patch: Mapping[str, object]
         raise PgctlError(f"the DCS has no settings, and {why}", hint="Start an agent: each member keeps a copy of them.")
     document, _ = merge.patch_settings(cluster.config, dict(patch))
     kind = config_owners.kind_of_patch(patch)
-    written = context.store(cluster.scope).change_config(cluster, document, kind, budget=context.budget())
-    if isinstance(written, Rejected):
+    write_outcome = context.store(cluster.scope).change_config(cluster, document, kind, budget=context.budget())
+    if isinstance(write_outcome, Rejected):
         raise OutcomeUnknown(
             "another user changed the settings meanwhile",
             hint="An agent may have made this change all the same: `pgctl show-config` shows it.",

@@ -29,7 +29,7 @@ def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | Non
         case [_]:
             return StopServers(_primaries(seen.keys))
         case [_, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
-            return StopServers(_others(seen.keys, primaries))
+            return StopServers(_remaining_members(seen.keys, primaries))
         case [_, primaries, standbys] if running := _running_again(seen, (*primaries, *standbys)):
             return StopServers(running)
     return None
@@ -42,35 +42,39 @@ def next_start(seen: Observation, done: Sequence[Results]) -> Step[Results] | No
         case []:
             return StartServers(_not_running(_primaries(cluster)))
         case [primaries]:
-            return StartServers(_not_running(_others(cluster, primaries)))
+            return StartServers(_not_running(_remaining_members(cluster, primaries)))
         case [primaries, standbys]:
             return ResumeWithPrimary(turns_on=False, started=(*primaries, *standbys))
     return None
 
 
 def _primaries(cluster: Cluster) -> list[Member]:
-    """Returns the primary, or the member that was it."""
-    return [each for each in cluster.members if each.name == cluster.leader_name or each.role not in (Role.REPLICA, None)]
+    """Returns the primary, or the member that last was the primary. In a standby cluster that is the standby leader."""
+    return [
+        member for member in cluster.members if member.name == cluster.leader_name or member.role not in (Role.REPLICA, None)
+    ]
 
 
-def _others(cluster: Cluster, asked: Results) -> list[Member]:
-    return [each for each in cluster.members if all(each.name != result.member for result in asked)]
+def _remaining_members(cluster: Cluster, earlier_results: Results) -> list[Member]:
+    return [member for member in cluster.members if all(member.name != result.member for result in earlier_results)]
 
 
 def _running_again(seen: Observation, results: Results) -> list[Member]:
     """Returns the members whose servers were stopped and have been started since, as by somebody's switchover."""
     stopped = {result.member for result in results if result.outcome in SUCCESSFUL}
-    up = (State.RUNNING, State.STARTING)
-    return [each for each in seen.keys.members if each.name in stopped and seen.answer(each.name).state in up]
+    running_states = (State.RUNNING, State.STARTING)
+    return [
+        member for member in seen.keys.members if member.name in stopped and seen.answer(member.name).state in running_states
+    ]
 
 
 def _not_running(members: Sequence[Member]) -> list[Member]:
-    return [each for each in members if each.state != State.RUNNING]
+    return [member for member in members if member.state != State.RUNNING]
 
 
 @dataclass(frozen=True)
 class ChangeMaintenanceMode(Step[Results]):
-    """The step ends once all agents follow. It raises PgctlError if they do not."""
+    """This step turns maintenance mode on or off, and ends once all agents have followed. Else it raises PgctlError."""
 
     turns_on: bool
 
@@ -105,7 +109,7 @@ class ResumeWithPrimary(ChangeMaintenanceMode):
             return None
         if wait := seen.wait("primary", "the primary has not started", DEFAULT_TIMEOUT):
             return wait
-        failed = [member_operations.describe(each) for each in self.started if each.outcome not in SUCCESSFUL]
+        failed = [member_operations.describe(result) for result in self.started if result.outcome not in SUCCESSFUL]
         raise seen.store_error or PgctlError(
             "the primary has not started, so the cluster stays in maintenance mode",
             detail=" ".join((*failed, *(f"{name} is unreachable." for name in membership.silent_members(seen.keys)))),
@@ -127,7 +131,7 @@ class StopServers(Step[Results]):
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Results:
         stopped = {answer.member for answer in request.answers if answer.outcome in SUCCESSFUL}
-        late = [each.name for each in seen.keys.members if each.name in stopped and each.state != State.STOPPED]
+        late = [member.name for member in seen.keys.members if member.name in stopped and member.state != State.STOPPED]
         wait = seen.wait_at_most("keys", f"{late[0]} has not reported its stop", DEFAULT_TIMEOUT) if late else None
         return wait or request.answers
 
@@ -147,9 +151,9 @@ class StartServers(Step[Results]):
         return Sources(Detail.KEYS)
 
     def end(self, seen: Observation, request: SentRequest) -> Results:
-        return [_started(answer) for answer in request.answers]
+        return [_as_started(answer) for answer in request.answers]
 
 
-def _started(result: MemberResult) -> MemberResult:
+def _as_started(result: MemberResult) -> MemberResult:
     started = result._replace(text="started", sentence=f"The server on {result.member} was started.")
     return started if result.outcome is RequestOutcome.DONE else result

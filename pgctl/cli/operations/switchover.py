@@ -4,6 +4,7 @@ The request goes to an agent that has just answered: the leader's, else the cand
 to the DCS itself. A request that got no answer is never sent again.
 """
 
+from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ from pgctl.cli.operations import member_operations
 from pgctl.cli.operations import switchover_course as course
 from pgctl.cli.operations import switchover_phases as phases
 from pgctl.cli.operations.member_operations import MemberResult, RequestOutcome
-from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Step, Wait
+from pgctl.cli.operations.procedure import Detail, Observation, R, SentRequest, Sources, Step, Wait
 from pgctl.cli.operations.runner import Runner
 from pgctl.cli.operations.switchover_course import SwitchoverResult
 from pgctl.cli.output import times
@@ -41,16 +42,19 @@ _ARRIVAL_POLL_INTERVAL = Seconds(0.1)
 def read_cluster(context: CommandContext, scope: str | None) -> Cluster:
     """Reads the cluster, and adds a leader that has outlived its lock and its key in failsafe mode."""
     cluster = context.read_cluster(scope)
-    possible = membership.possible_failsafe_leaders(cluster)
-    return _with_leader(cluster, member_operations.ask_status(context, possible) if possible else ())
+    possible_leaders = membership.possible_failsafe_leaders(cluster)
+    return _with_leader(cluster, member_operations.ask_status(context, possible_leaders) if possible_leaders else ())
 
 
 def _with_leader(cluster: Cluster, answers: Iterable[PeerStatus]) -> Cluster:
-    possible = {each.name: each for each in membership.possible_failsafe_leaders(cluster)}
-    led = election.with_failsafe_leader(cluster, (each for each in answers if each.name in possible))
-    without_key = (each for each in possible.values() if each.name == led.leader_name and led.leader_member is None)
-    leader = (each._replace(role=Role.PRIMARY, state=State.RUNNING) for each in without_key)
-    return led._replace(members=(*led.members, *leader))
+    """Returns the cluster with the leader that the answers show in failsafe mode. One without a key is added as a member."""
+    possible_leaders = {member.name: member for member in membership.possible_failsafe_leaders(cluster)}
+    cluster = election.with_failsafe_leader(cluster, (answer for answer in answers if answer.name in possible_leaders))
+    leader_name = cluster.leader_name
+    if leader_name is None or leader_name not in possible_leaders or cluster.leader_member is not None:
+        return cluster
+    leader = possible_leaders[leader_name]._replace(role=Role.PRIMARY, state=State.RUNNING)
+    return cluster._replace(members=(*cluster.members, leader))
 
 
 def check_request(
@@ -63,7 +67,11 @@ def check_request(
     final: bool = False,
     own_words: bool = True,
 ) -> None:
-    """Raises RequestRefused with every blocker. If no agent answers, only the state in the DCS is checked."""
+    """Raises RequestRefused with every blocker. If no agent answers, only the state in the DCS is checked.
+
+    A candidate that is still catching up is a blocker only if the check is `final`. Without `own_words`, the blockers are
+    worded as Patroni words them.
+    """
     any_answer = any(status.answered for status in statuses.values())
     if not any_answer:
         _check_access(statuses)
@@ -71,25 +79,29 @@ def check_request(
         cluster, request, now=now, statuses=statuses if any_answer else None, failover=action == "failover", final=final
     )
     if blockers:
-        known = target.member_names(cluster)
-        silent: list[str] = []
-        mistyped = [name for name in (request.leader, request.candidate) if name and name not in known]
-        if request.candidate in membership.silent_members(cluster):
-            mistyped = []
-            silent = [f"{request.candidate} is unreachable. Check the agent on its host."]
-        hints = [*silent, *(did_you_mean(name, known) for name in mistyped), *(blocker.hint for blocker in blockers)]
+        hints = [*_hints_about_names(cluster, request), *(blocker.hint for blocker in blockers)]
+        reasons = [blocker.own_text if own_words and blocker.own_text else blocker.text for blocker in blockers]
         goal = f"{action} to {request.destination}" if request.destination else action
         raise RequestRefused(
             f"the {goal} is not possible",
-            detail="; ".join((own_words and blocker.own_text) or blocker.text for blocker in blockers),
+            detail="; ".join(reasons),
             hint=" ".join(dict.fromkeys(filter(None, hints))),
         )
+
+
+def _hints_about_names(cluster: Cluster, request: FailoverRequest) -> list[str]:
+    """Returns a hint if the candidate is unreachable, or else a suggestion for each name that is no member's."""
+    member_names = target.member_names(cluster)
+    if request.candidate in membership.silent_members(cluster):
+        return [f"{request.candidate} is unreachable. Check the agent on its host."]
+    unknown_names = [name for name in (request.leader, request.candidate) if name and name not in member_names]
+    return [did_you_mean(name, member_names) for name in unknown_names]
 
 
 def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest, action: str) -> None:
     """Raises RequestRefused if the leader would refuse the request. Like the leader, waits for a candidate to catch up."""
 
-    def accepted(seen: Observation) -> Wait | None:
+    def await_acceptance(seen: Observation) -> Wait | None:
         statuses = seen.reading.answer_by_name
         try:
             check_request(
@@ -101,7 +113,7 @@ def rehearse(context: CommandContext, cluster: Cluster, request: FailoverRequest
             raise
         return None
 
-    Runner(context, cluster).wait(accepted, Detail.VERDICT)
+    Runner(context, cluster).wait(await_acceptance, Detail.VERDICT)
 
 
 def _check_access(statuses: Mapping[str, PeerStatus]) -> None:
@@ -142,39 +154,60 @@ class Switchover(Step[SwitchoverResult]):
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         sent = _send(context, seen.keys, self.request, seen.reading.answer_by_name, self.operation)
         is_refused = isinstance(sent, MemberResult) and course.is_refusal(sent)
-        cut_off = course.leader_without_dcs(seen.keys, seen.reading.answer_by_name)
-        if cut_off is not None and self.is_followed and self.request.scheduled_at is None and not is_refused:
+        partitioned_leader = course.leader_without_dcs(seen.keys, seen.reading.answer_by_name)
+        if partitioned_leader is not None and self.is_followed and self.request.scheduled_at is None and not is_refused:
             context.print_message(
-                f"{cut_off} cannot reach the DCS. It hands over once its leader lock has expired, "
+                f"{partitioned_leader} cannot reach the DCS. It hands over once its leader lock has expired, "
                 "and follows the new primary only when it reaches the DCS again."
             )
         return (sent,) if isinstance(sent, MemberResult) else sent
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | SwitchoverResult:
-        return self._without_following(seen, request) or course.follow(self.request.candidate, seen, request)
+        return self._immediate_result(seen, request) or course.follow(self.request.candidate, seen, request)
 
-    def _without_following(self, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult | None:
+    def _immediate_result(self, seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult | None:
         """Returns the result of a request that is refused, scheduled or not waited for, and None for any other."""
-        at = self.request.scheduled_at
+        scheduled_at = self.request.scheduled_at
         refusal = course.find_refusal(sent)
-        if refusal is not None and (sent.was_answered_at_once or at is not None):
+        if refusal is not None and (sent.was_answered_at_once or scheduled_at is not None):
             return SwitchoverResult(ExitCode.FAILED, "refused", course.describe_refusal(refusal))
-        if at is not None and not sent.answers:
+        if scheduled_at is not None and not sent.answers:
             detail = "the agent did not answer; `pgctl list` shows what is scheduled"
             wait = seen.wait("answer", "the agent has not answered", DEFAULT_TIMEOUT)
             return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail)
-        if at is not None:
-            return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(at)}")
+        if scheduled_at is not None:
+            return SwitchoverResult(ExitCode.DONE, "scheduled", f"for {times.to_text(scheduled_at)}")
         return None if self.is_followed else SwitchoverResult(ExitCode.DONE, "ordered", "not waited for")
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return course.sources(seen, request)
 
     def phases(self, seen: Observation, request: SentRequest) -> Mapping[str, str]:
-        return course.phase_sentences(seen, request) if self._without_following(seen, request) is None else {}
+        return course.phase_sentences(seen, request) if self._immediate_result(seen, request) is None else {}
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
         return () if request is not None and phases.is_promoted(request.keys, seen.keys) else ("switchover",)
+
+
+class StepBySwitchover(Step[R]):
+    """This is the base of another procedure's step that requests a switchover. A subclass judges the result in `end`."""
+
+    @property
+    @abstractmethod
+    def switchover_step(self) -> Switchover:
+        """The switchover that this step sends and follows."""
+
+    def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
+        return self.switchover_step.send(context, seen)
+
+    def sources(self, seen: Observation, request: SentRequest) -> Sources:
+        return self.switchover_step.sources(seen, request)
+
+    def phases(self, seen: Observation, request: SentRequest) -> Mapping[str, str]:
+        return self.switchover_step.phases(seen, request)
+
+    def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
+        return self.switchover_step.withdrawal(seen, request)
 
 
 def _send(
@@ -184,14 +217,15 @@ def _send(
     statuses: Mapping[str, PeerStatus],
     operation: Operation[FailoverRequest, str],
 ) -> MemberResult | PendingCall:
+    """Sends the request to the first agent that can be reached, or else writes it to the DCS."""
     answered = {name for name, status in statuses.items() if status.answered}
     answered -= {course.leader_without_dcs(cluster, statuses)}  # it could not store the request
     if request.restored_to:
-        answered = {cluster.leader_name or ""}  # the others would only refuse
-    preferred = (cluster.leader_name, request.candidate)
+        answered = {cluster.leader_name or ""}  # only the leader's agent accepts a point-in-time recovery
+
     members = sorted(
         (member for member in cluster.members if member.name in answered),
-        key=lambda member: (member.name != preferred[0], member.name != preferred[1], member.name),
+        key=lambda member: (member.name != cluster.leader_name, member.name != request.candidate, member.name),
     )
     for member in members:
         sent = _post(context, cluster, request, ApiCall.for_operation(member, operation, request))
@@ -202,7 +236,7 @@ def _send(
             return sent
     if request.restored_to:
         raise PgctlError(f"the agent of the leader, {cluster.leader_name}, does not answer", hint="Nothing was requested.")
-    return _write(context, cluster, request)
+    return _write_to_dcs(context, cluster, request)
 
 
 def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, call: ApiCall) -> MemberResult | PendingCall:
@@ -222,21 +256,23 @@ def _post(context: CommandContext, cluster: Cluster, request: FailoverRequest, c
 
 def _has_arrived(request: FailoverRequest, before: Cluster, now: Cluster) -> bool:
     """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
-    stored = now.failover_request
-    if stored is None or now.revision("failover") == before.revision("failover"):
+    stored_request = now.failover_request
+    if stored_request is None or now.revision("failover") == before.revision("failover"):
         return not phases.has_no_new_leader(before, now) and request.candidate in (None, now.leader_name)
-    is_same_kind = (stored.leader, stored.scheduled_at) == (request.leader, request.scheduled_at)
-    return is_same_kind and request.candidate in (None, stored.candidate)
+    is_same_kind = (stored_request.leader, stored_request.scheduled_at) == (request.leader, request.scheduled_at)
+    return is_same_kind and request.candidate in (None, stored_request.candidate)
 
 
-def _write(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> MemberResult:
+def _write_to_dcs(context: CommandContext, cluster: Cluster, request: FailoverRequest) -> MemberResult:
     """Writes the request to the DCS. Raises PgctlError if another request was written meanwhile."""
     context.print_message("No agent answers, so the request is written to the DCS itself.")
     # "by the store" is stored in the event history, so it keeps its wording
-    signed = request._replace(by=f"{local_user()} (by the store)")
+    signed_request = request._replace(by=f"{local_user()} (by the store)")
     store = context.store(cluster.scope)
-    written = store.write_failover_request(signed, expect=cluster.revision("failover"), budget=context.budget())
-    if isinstance(written, Rejected):
+    write_outcome = store.write_failover_request(
+        signed_request, expect=cluster.revision("failover"), budget=context.budget()
+    )
+    if isinstance(write_outcome, Rejected):
         raise PgctlError(
             "nothing was requested: another user requested a switchover or failover meanwhile",
             hint="`pgctl list` shows it.",

@@ -7,7 +7,7 @@ from pgctl.cli.operations import member_operations, monitor
 from pgctl.cli.operations import switchover_phases as phases
 from pgctl.cli.operations.member_operations import SUCCESSFUL, MemberResult, RequestOutcome
 from pgctl.cli.operations.procedure import Detail, Observation, SentRequest, Sources, Wait
-from pgctl.model.event_history.events import LEADER_CHANGES, EventKind
+from pgctl.model.event_history.events import LEADER_CHANGES, Event, EventKind
 from pgctl.model.failover import holdups
 from pgctl.model.reports.api_answers import ApiAnswer
 from pgctl.model.reports.explanation import NO_EXPLANATION
@@ -20,8 +20,9 @@ _WAIT_TEXT_BY_RULE = {
     **dict.fromkeys(("lead.65", "paused.55"), "is waiting for the candidate to catch up"),
     **dict.fromkeys(("job.27", "lame.10", "paused.10"), "is waiting until the candidate has all WAL"),
 }
-"""The id of a rule by which a leader delays a switchover → what it waits for."""
+"""For each rule by which a leader delays a switchover, by its id, what the leader is waiting for."""
 _REASON_WITHIN = 3.0
+"""Seconds for the leader to say why it has given a request up."""
 _EXPLAIN_WAIT_AFTER = 1.0
 """Seconds without a new leader, after which the command asks the leader what it is waiting for."""
 _REJOIN_TIMEOUT = 60.0
@@ -29,6 +30,7 @@ _REJOIN_TIMEOUT = 60.0
 _ASK_STANDBYS_AFTER = 5.0
 """Seconds after the promotion, from which on the standbys are asked why they do not stream."""
 _REJOIN = "rejoin"
+"""The subject of the wait for the standbys. That wait begins when the promotion is seen."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +39,7 @@ class SwitchoverResult:
 
     code: ExitCode
     result: str
+    """One of "done", "scheduled", "ordered", "refused", "failed", "elsewhere" and "unknown"; see `switchover.describe`."""
     detail: str = ""
     leader: str | None = None
     seconds: float | None = None
@@ -73,7 +76,10 @@ def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait 
 
 
 def sources(seen: Observation, sent: SentRequest) -> Sources:
-    """The DCS shows the course. Members are asked only when it takes long, because a lost host would delay each reading."""
+    """Returns what to read next. The DCS shows the progress, so members are asked only when a phase takes long.
+
+    Asking them every time would let a lost host delay each reading.
+    """
     leader = seen.keys.leader_member
     if leader is not None and phases.has_no_new_leader(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
         return Sources(Detail.KEYS, explained=(leader,))
@@ -82,19 +88,19 @@ def sources(seen: Observation, sent: SentRequest) -> Sources:
 
 
 def phase_sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
-    """Returns the phases that have been reached, and what the leader waits for, by a key that names each once."""
+    """Returns a sentence for each phase reached, and for what the leader waits for. The runner prints each key once."""
     if seen.store_error is not None:
         return {"DCS": f"Waiting for the DCS, which does not answer ({seen.store_error})."}
-    found = {phase: phase for phase in phases.describe_phases(sent.keys, seen.keys)}
+    sentences = {phase: phase for phase in phases.describe_phases(sent.keys, seen.keys)}
     name = seen.keys.leader_name or ""
     explanation = seen.explanations.get(name, NO_EXPLANATION)
     rule = explanation.rule or ""
     if step := member_operations.describe_job_step(explanation):
-        found[step] = f"{name}: {step}"
+        sentences[step] = f"{name}: {step}"
     elif rule in _WAIT_TEXT_BY_RULE:
         reason = f" ({explanation.reason})" if explanation.reason else ""
-        found[_WAIT_TEXT_BY_RULE[rule]] = f"{name} {_WAIT_TEXT_BY_RULE[rule]}{reason}."
-    return found
+        sentences[_WAIT_TEXT_BY_RULE[rule]] = f"{name} {_WAIT_TEXT_BY_RULE[rule]}{reason}."
+    return sentences
 
 
 # --- after the promotion ----------------------------------------------------------------------------------------------
@@ -104,17 +110,17 @@ def _after_promotion(candidate: str | None, seen: Observation, sent: SentRequest
     """Waits for the standbys. One that did not answer before the request is awaited only as long as it has a key."""
     now = seen.keys
     seconds = seen.since(_REJOIN).at - sent.at
-    late = tuple(monitor.split_standbys(sent.keys, now)[1])
+    _streaming, late = monitor.split_standbys(sent.keys, now)
     if not late:
         return _promotion_result(candidate, now, seconds)
-    lost = {each.name for each in sent.before.answers if not each.answered and now.member(each.name) is None}
+    lost = {answer.name for answer in sent.before.answers if not answer.answered and now.member(answer.name) is None}
     may_return = set(late) - lost - {leader_without_dcs(sent.keys, sent.before.answer_by_name)}
     reason = "; ".join(f"{name} does not stream" for name in late)
     if may_return and (wait := seen.wait(_REJOIN, reason, _REJOIN_TIMEOUT)):
         return wait
     causes = "".join(_describe_last_error(seen.answer(name)) for name in late)
     remark = f", but these members do not stream from it yet: {', '.join(late)}{causes}"
-    return replace(_promotion_result(candidate, now, seconds, remark), late=late)
+    return replace(_promotion_result(candidate, now, seconds, remark), late=tuple(late))
 
 
 def _describe_last_error(status: PeerStatus) -> str:
@@ -144,7 +150,7 @@ def find_refusal(sent: SentRequest) -> MemberResult | None:
 
 
 def describe_refusal(answer: MemberResult) -> str:
-    """Returns the text of a refusal, and what the agent has said beside it."""
+    """Returns the text of a refusal, followed by the agent's hint unless the text has that already."""
     hint = answer.failure.hint
     return answer.text if hint in answer.text else f"{answer.text}. {answer.member} says: {hint}"
 
@@ -156,31 +162,37 @@ def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
     """
     was_stored = now.revision("failover") != sent.keys.revision("failover")
     is_closed = now.failover_request is None and (was_stored or find_refusal(sent) is not None)
-    is_led = now.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
-    return is_closed and is_led and phases.has_no_new_leader(sent.keys, now)
+    has_leader = now.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
+    return is_closed and has_leader and phases.has_no_new_leader(sent.keys, now)
 
 
 def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
-    """Waits for the leader's reason. It answers a cycle after the DCS shows the end, or after a long step in an event."""
-    unsaid = "the leader has not said why it gave the request up"
-    if not sent.answers and (wait := seen.wait_at_most("answer", unsaid, _REASON_WITHIN)):
+    """Returns the result of a request that was given up, after a short wait for the reason.
+
+    The leader answers a cycle after the DCS shows the end. If a long step has outlasted the answer, an event has the
+    reason.
+    """
+    wait_reason = "the leader has not said why it gave the request up"
+    if not sent.answers and (wait := seen.wait_at_most("answer", wait_reason, _REASON_WITHIN)):
         return wait
-    answer = next((each for each in sent.answers if each.text and each.answer is not ApiAnswer.STATUS_UNKNOWN), None)
+    informative = (result for result in sent.answers if result.text and result.answer is not ApiAnswer.STATUS_UNKNOWN)
+    answer = next(informative, None)
     reason = (
         describe_refusal(answer)
         if answer is not None and is_refusal(answer)
         else _recorded_failure_reason(sent.keys, seen.keys)
     )
-    if not reason and (wait := seen.wait_at_most("event", unsaid, _REASON_WITHIN)):
+    if not reason and (wait := seen.wait_at_most("event", wait_reason, _REASON_WITHIN)):
         return wait
-    reason = reason or (answer.text if answer else "the leader's agent gave it up; `pgctl explain` says why")
+    if not reason:
+        reason = answer.text if answer else "the leader's agent gave it up; `pgctl explain` says why"
     detail = reason + _describe_failed_promotions(sent.keys, seen.keys)
     return SwitchoverResult(ExitCode.FAILED, "failed", detail, seen.keys.leader_name)
 
 
 def _recorded_failure_reason(before: Cluster, now: Cluster) -> str | None:
     """Returns why the request has ended, if a new event says that."""
-    for event in (each for each in phases.known_events(now) if each not in phases.known_events(before)):
+    for event in _new_events(before, now):
         if event.what == EventKind.UNFULFILLED:
             return event.why
         if event.what == EventKind.CANCELLED and event.request in LEADER_CHANGES:
@@ -190,10 +202,11 @@ def _recorded_failure_reason(before: Cluster, now: Cluster) -> str | None:
 
 def _describe_failed_promotions(before: Cluster, now: Cluster) -> str:
     """Returns why members could not be promoted meanwhile, to end a sentence."""
-    new = (
-        each
-        for each in phases.known_events(now)
-        if each.what in LEADER_CHANGES and each.failed and each not in phases.known_events(before)
-    )
-    failures = {each.member: Failure.parse(each.failed) for each in new}
+    failed_promotions = (event for event in _new_events(before, now) if event.what in LEADER_CHANGES and event.failed)
+    failures = {event.member: Failure.parse(event.failed) for event in failed_promotions}
     return "".join(f"; {name} says: {failure}" for name, failure in failures.items())
+
+
+def _new_events(before: Cluster, now: Cluster) -> list[Event]:
+    earlier_events = phases.known_events(before)
+    return [event for event in phases.known_events(now) if event not in earlier_events]

@@ -9,12 +9,12 @@ from pgctl.model.stored.cluster import Cluster
 
 
 def has_no_new_leader(before: Cluster, now: Cluster) -> bool:
-    """Whether the leader of `before` is still the leader, or there is no leader."""
+    """Returns whether the leader of `before` is still the leader, or there is no leader."""
     return now.leader_name in (None, before.leader_name)
 
 
 def is_promoted(before: Cluster, now: Cluster) -> bool:
-    """Whether another member holds the lease and has been promoted."""
+    """Returns whether another member holds the leader lock, and has been promoted."""
     return not has_no_new_leader(before, now) and membership.is_leading(now.leader_member)
 
 
@@ -32,13 +32,22 @@ def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
         role = "primary" if leader.role == Role.PRIMARY else "standby leader"
         timeline = f", on timeline {leader.timeline}" if leader.timeline else ""
         phases.append(f"{leader.name} is the {role} now{timeline}.")
-        phases += [f"{name} streams from {leader.name}." for name in monitor.split_standbys(before, now)[0]]
+        streaming, _late = monitor.split_standbys(before, now)
+        phases += [f"{name} streams from {leader.name}." for name in streaming]
     given_up = now.leader_name == before.leader_name and now.failover_request is None
     if given_up or waiting_for(before, now) is None:
-        earlier = {(event.at, event.member) for event in known_events(before)}
-        news = (event for event in known_events(now) if (event.at, event.member) not in earlier)
-        phases += dict.fromkeys(sentence for event in news for sentence in event_text.side_effects(event))
+        phases += _side_effects(before, now)
     return tuple(phases)
+
+
+def _side_effects(before: Cluster, now: Cluster) -> list[str]:
+    """Returns the sentences about side effects that the new events report, each once."""
+    earlier_events = {(event.at, event.member) for event in known_events(before)}
+    sentences: list[str] = []
+    for event in known_events(now):
+        if (event.at, event.member) not in earlier_events:
+            sentences += event_text.side_effects(event)
+    return list(dict.fromkeys(sentences))
 
 
 def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
@@ -56,7 +65,8 @@ def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
     if former is None:
         return [f"{name} no longer holds the leader lock."]
     was_primary = before.leader_member is not None and before.leader_member.role == Role.PRIMARY
-    return [*([stopped] if was_primary else []), f"{name} has released the leader lock."]
+    released = f"{name} has released the leader lock."
+    return [stopped, released] if was_primary else [released]
 
 
 def waiting_for(before: Cluster, now: Cluster) -> str | None:
@@ -65,7 +75,8 @@ def waiting_for(before: Cluster, now: Cluster) -> str | None:
         return "another leader"
     if not is_promoted(before, now):
         return f"the promotion of {now.leader_name}"
-    return ", ".join(monitor.split_standbys(before, now)[1]) or None
+    _streaming, late = monitor.split_standbys(before, now)
+    return ", ".join(late) or None
 
 
 def known_events(cluster: Cluster) -> tuple[Event, ...]:

@@ -1,4 +1,7 @@
-"""The procedure that puts a drained member back into service. Each step may be repeated."""
+"""This module has the procedure of `pgctl undrain`, which puts a drained member back into service.
+
+It removes the drain's *mark* from the DCS, and then checks that the member serves. Each step may be repeated.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -20,7 +23,7 @@ class Stage(Enum):
 
 @dataclass(frozen=True)
 class Undraining:
-    """Without `waits` it only removes the mark."""
+    """This is the end of one member's drain. Unless it `waits`, it only removes the mark."""
 
     name: str
     was_drained: bool
@@ -31,41 +34,45 @@ class Undraining:
             return _RemoveMark(self)
         return _CheckService(self) if self.waits and Stage.IN_SERVICE not in stages else None
 
-    def result(self, scope: str) -> str:
+    def describe(self, scope: str) -> str:
         return f"{self.name} of {scope} is {'no longer' if self.was_drained else 'not'} drained"
 
 
 @dataclass(frozen=True)
 class _RemoveMark(Step[Stage]):
-    run: Undraining
+    undraining: Undraining
 
     def precondition(self, seen: Observation) -> Wait | None:
-        """A host that still boots must get no readers, and raise no alert."""
-        hint = f"{self.run.name} stays drained. Try again, or end the drain at once with --no-wait."
-        return conditions.wait_for(conditions.why_still_absent, self.run.name, seen, hint) if self.run.waits else None
+        """Waits until the host is back, because one that still boots must get no readers, and raise no alert."""
+        hint = f"{self.undraining.name} stays drained. Try again, or end the drain at once with --no-wait."
+        return (
+            conditions.wait_for(conditions.why_still_absent, self.undraining.name, seen, hint)
+            if self.undraining.waits
+            else None
+        )
 
     def titles(self) -> tuple[str, str]:
-        return f"end of the drain of {self.run.name}", ""
+        return f"end of the drain of {self.undraining.name}", ""
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        return (drain_marks.remove(context, seen.keys, self.run.name),)
+        return (drain_marks.remove(context, seen.keys, self.undraining.name),)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)
 
     def end(self, seen: Observation, request: SentRequest) -> Again | Stage:
-        problem = f"could not end the drain of {self.run.name}"
+        problem = f"could not end the drain of {self.undraining.name}"
         return drain_marks.again_if_contended(seen, request.answers[0], problem) or Stage.UNMARKED
 
 
 @dataclass(frozen=True)
 class _CheckService(Step[Stage]):
-    """It asks the member what a load balancer would."""
+    """This step waits until the member serves, and then sends a standby the load balancers' health check for reads."""
 
-    run: Undraining
+    undraining: Undraining
 
     def precondition(self, seen: Observation) -> Wait | Stage | None:
-        name = self.run.name
+        name = self.undraining.name
         if wait := conditions.wait_for(conditions.why_not_serving, name, seen, self._hint(seen)):
             return wait
         is_standby = seen.keys.leader_name not in (None, name)
@@ -75,8 +82,10 @@ class _CheckService(Step[Stage]):
         return None if is_standby and not is_kept_from_readers else Stage.IN_SERVICE
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
-        call = member_operations.get_call(seen.picture.members[self.run.name].member, READ_CHECK)
-        return [member_operations.read_answer(each) for each in context.client.call_all([call], budget=context.budget(3.0))]
+        call = member_operations.get_call(seen.picture.members[self.undraining.name].member, READ_CHECK)
+        return [
+            member_operations.read_answer(answer) for answer in context.client.call_all([call], budget=context.budget(3.0))
+        ]
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)
@@ -86,21 +95,24 @@ class _CheckService(Step[Stage]):
             return Stage.IN_SERVICE
         return Again(
             conditions.wait_or_raise(
-                seen, "reads", f"{self.run.name} does not pass the health check for reads", self._hint(seen)
+                seen, "reads", f"{self.undraining.name} does not pass the health check for reads", self._hint(seen)
             )
         )
 
     def _hint(self, seen: Observation) -> str:
-        return f"{self.run.result(seen.keys.scope)}. `pgctl status` says more."
+        return f"{self.undraining.describe(seen.keys.scope)}. `pgctl status` says more."
 
 
 def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> str:
-    """Returns a sentence once the member is in service, or without `wait` once the mark is gone. Raises PgctlError."""
+    """Ends the drain, and returns the message for the user. With `wait`, the member is in service by then.
+
+    Raises PgctlError.
+    """
     cluster = context.read_cluster(scope)
     undraining = Undraining(name, name in cluster.drains, wait)
     runner = Runner(context, cluster)
     runner.run(undraining.next_step, detail=Detail.GATE if wait else Detail.KEYS)
-    result = undraining.result(scope)
+    result = undraining.describe(scope)
     leader = runner.seen.keys.leader_name
     if not wait:
         return f"{result}."
