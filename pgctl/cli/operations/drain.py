@@ -55,7 +55,7 @@ class Draining:
                 return steps.SendClientsAway(options, last.departure)
             case Stage.WITHOUT_CLIENTS:
                 return steps.Complete(options)
-            case Stage.COMPLETE if results[-2].departure.clients.holds_address:
+            case Stage.COMPLETE if results[-2].departure.clients.holds_address:  # as the agent said when its clients left
                 return steps.AwaitAddress(options)
             case Stage.COMPLETE | Stage.WITHOUT_ADDRESS:
                 return steps.JudgeAgain(options)

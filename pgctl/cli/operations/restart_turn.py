@@ -235,23 +235,17 @@ class RestartServer(Step[Turn]):
         cluster = current_cluster(seen)
         if member.pending_restart and not restarts.is_due(cluster, member):
             return Turn.deferred(member.name) if self.options.pending else None
-        has_leader_restarted = bool(restarts.blocked_limits(member)) and any(turn.was_leader for turn in self.earlier)
-        if has_leader_restarted or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
+        awaits_leaders_change = bool(restarts.blocked_limits(member)) and any(turn.was_leader for turn in self.earlier)
+        if awaits_leaders_change or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
             is_probably_delayed = may_be_delayed(seen, member.name)
             longest = _DELAY_SHOWS_WITHIN if is_probably_delayed else restarts.REPLAY_WITHIN + cluster.settings.loop_wait
             if wait := seen.wait_at_most("replay", f"{member.name} has WAL to replay", longest, notes=notes):
                 return wait
         is_last_turn = member.name not in self.later
-        if not (self.options.pending and is_last_turn and restarts.are_all_blocked(member.pending_restart_reason)):
-            return None
-        leader_condition = (
-            "is restarted" if restarts.limits_to_lower(cluster.leader_member) else "has less, and that is replayed here"
-        )
-        return Turn.skipped(
-            member.name,
-            f"{', '.join(restarts.blocked_limits(member))} cannot be lowered until the leader {leader_condition}",
-        )
+        if self.options.pending and is_last_turn and restarts.are_all_blocked(member.pending_restart_reason):
+            return Turn.skipped(member.name, _why_limits_are_blocked(cluster, member))
+        return None
 
     # --- the request, and the end condition ---
 
@@ -266,9 +260,9 @@ class RestartServer(Step[Turn]):
         name = self.member.name
         (answer,) = request.answers
         if answer.answer is ApiAnswer.CONDITIONS_UNMET:
-            return (
-                self._verify_nothing_pending(seen, answer) if self.options.pending else Turn.not_needed(name, answer.status)
-            )
+            if self.options.pending:
+                return self._verify_nothing_pending(seen, answer)
+            return Turn.not_needed(name, answer.status)
         if answer.answer is ApiAnswer.BUSY and self.options.pending:
             wait = seen.wait("busy", f"{name} is busy", self.options.longest_restart(seen.keys))
             return Again(wait) if wait else Turn.of(answer)
@@ -320,6 +314,11 @@ class RestartServer(Step[Turn]):
         longest = restarts.REPLAY_WITHIN + seen.keys.settings.loop_wait
         wait = seen.wait_at_most("refusal", f"{name} has WAL to replay", longest)
         return Again(wait) if wait else Turn.skipped(name, "it refuses to restart for the lowered limits yet")
+
+
+def _why_limits_are_blocked(cluster: Cluster, standby: Member) -> str:
+    condition = "is restarted" if restarts.limits_to_lower(cluster.leader_member) else "has less, and that is replayed here"
+    return f"{', '.join(restarts.blocked_limits(standby))} cannot be lowered until the leader {condition}"
 
 
 def may_be_delayed(seen: Observation, name: str) -> bool:
