@@ -59,7 +59,9 @@ class Destination(NamedTuple):
 
     @property
     def sslmode(self) -> str:
-        return "verify-full" if self.ca_file else "require" if self.tls else ""
+        if self.ca_file:
+            return "verify-full"
+        return "require" if self.tls else ""
 
 
 def _libpq(destination: Destination) -> str:
@@ -129,9 +131,8 @@ def _rails(destination: Destination) -> str:
         "password": destination.password,
     }
     settings = _without_empty(login) | _host_lists(destination) | _libpq_options(destination)
-    settings["connect_timeout"] = max(2, destination.connect_timeout) + destination.silence_timeout * (
-        len(destination.endpoints) - 1
-    )
+    wait_for_lost_hosts = destination.silence_timeout * (len(destination.endpoints) - 1)
+    settings["connect_timeout"] = max(2, destination.connect_timeout) + wait_for_lost_hosts
     if destination.pooled:
         settings["prepared_statements"] = False
     # Rails runs the file through ERB before it reads it as YAML, so "<%" must not appear in it.
@@ -168,9 +169,8 @@ def _asyncpg(destination: Destination) -> str:
 
 def _pgx(destination: Destination) -> str:
     """Returns a URL without libpq's keepalive options, which pgx would send to the server. Go's own keepalives are on."""
-    return _uri(
-        destination, _basic_libpq_options(destination) | {"default_query_exec_mode": "exec" if destination.pooled else ""}
-    )
+    exec_mode = "exec" if destination.pooled else ""
+    return _uri(destination, _basic_libpq_options(destination) | {"default_query_exec_mode": exec_mode})
 
 
 def _basic_libpq_options(destination: Destination) -> dict[str, object]:

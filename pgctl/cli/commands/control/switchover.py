@@ -140,11 +140,11 @@ def _request(
     switchover_operations.check_request(
         cluster, request, statuses, context.local_time(), action, own_words=not context.is_patronictl
     )
-    dangers = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
-    if dangers and not context.is_patronictl and refuses_hazards:
+    hazards = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
+    if hazards and not context.is_patronictl and refuses_hazards:
         hint = "`pgctl doctor` has the fix. Or name another --candidate, or add --allow-hazard."
-        raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(dangers), hint=hint)
-    context.warn(*cautions(cluster, request), *dangers)
+        raise PgctlError(f"{action} of {cluster.scope} is refused", detail="; ".join(hazards), hint=hint)
+    context.warn(*cautions(cluster, request), *hazards)
     if request.site is not None:
         site_note = f"The leader chooses a standby in site {request.site} when the switchover is due"
         context.print_message(f"{site_note}. At present that would be {request_if_due_now.candidate}.")
@@ -156,14 +156,10 @@ def _request(
     time_suffix = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
     if not force:
         expected = of_switchover(cluster, request_if_due_now, statuses, action)
-        lines = (*switchover_steps(cluster, request_if_due_now, statuses), *forecast.costs(expected))
+        explanation = (*switchover_steps(cluster, request_if_due_now, statuses), *forecast.costs(expected))
         new_leader = "the best standby" if request.scheduled_at else describe_new_leader(cluster, request, statuses)
-        forecast.confirm(
-            context,
-            cluster,
-            f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{time_suffix}?",
-            *lines,
-        )
+        question = f"{action.capitalize()} {cluster.scope} to {request.destination or new_leader}{time_suffix}?"
+        forecast.confirm(context, cluster, question, *explanation)
     context.sent_requests.append(f"{action} of {cluster.scope}{time_suffix}")
     result = switchover_operations.run(context, cluster, request, statuses, action, wait=not no_wait)
     output = render(cluster.scope, action, request, result)
