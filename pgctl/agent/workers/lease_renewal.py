@@ -121,10 +121,10 @@ class LeaseRenewer(threading.Thread):
             ttl=ttl,
             leading=lease.held,
             deadline=lease.deadline,
-            progress=progress.last_cycle,
-            within=lease_duration,
+            last_cycle_at=progress.last_cycle,
+            leader_duration=lease_duration,
             after_readings=is_cheaper_after_read,
-            took=self._last_renewal_took_s,
+            round_trip=self._last_renewal_took_s,
             term=term,
         )
 
