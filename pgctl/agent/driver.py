@@ -166,7 +166,7 @@ class Driver:
         After the lease's deadline the fence has stopped the server. Short budgets would then only keep a slow DCS from
         ever being read again.
         """
-        return lease.left(self._services.clock.now()) > 0
+        return lease.seconds_left(self._services.clock.now()) > 0
 
     def may_write(self) -> bool:
         """Returns whether a server may be made writable now. Any thread may ask."""

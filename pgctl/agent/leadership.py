@@ -51,7 +51,7 @@ def may_write(services: Services, settings: Settings) -> bool:
     lease = services.lease.read()
     watchdog_ready = settings.pause or not services.watchdog.missing  # a paused cluster needs no watchdog
     is_guarded = services.fence.alive() and watchdog_ready
-    return is_guarded and lease.left(services.clock.now()) >= margin(lease, settings)
+    return is_guarded and lease.seconds_left(services.clock.now()) >= margin(lease, settings)
 
 
 def acquire(services: Services, request: HoldLease | ReclaimLease, settings: Settings, budget: Seconds) -> Answer:
@@ -125,7 +125,7 @@ def move_fence(services: Services, settings: Settings, *, armed: bool) -> Answer
     if not armed:
         disarm(services)
         return APPLIED
-    if services.lease.read().left(services.clock.now()) <= 0:
+    if services.lease.read().seconds_left(services.clock.now()) <= 0:
         return Answer(EffectOutcome.REJECTED, "there is no lease to guard")
     arm(services, settings)
     return APPLIED

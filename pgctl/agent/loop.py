@@ -242,7 +242,7 @@ class Loop:
         services.hosts.follow(host_loss.watch(view))
         services.published_state.set_decision(view, decision, now)
         self._lease_renewer.note_progress(LoopProgress(view.settings, now, now))
-        self._cycle_log.write(view, decision, services.lease.read().left(now), result.failure)
+        self._cycle_log.write(view, decision, services.lease.read().seconds_left(now), result.failure)
         self._executor.answer_pending(view, decision, services.jobs.latest())
         self._watcher.awaited = store_watcher.awaited_changes(
             view,

@@ -129,7 +129,7 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
     if _starts_job(plan):
         waits.append(CYCLE_AFTER_JOB_START)
     # If the lease is not renewed, a cycle must run as soon as it has only the time left that an orderly stop needs.
-    must_stop_in = view.lease.left(view.now) - 2 * view.margin
+    must_stop_in = view.lease.seconds_left(view.now) - 2 * view.margin
     if must_stop_in > 0:
         waits.append(must_stop_in + 0.01)
     return Instant(view.now + min(waits))

@@ -49,7 +49,7 @@ class LockRefusals(NamedTuple):
 def observe_refusals(view: View) -> LockRefusals:
     """Returns the refusals of the leader lock. They are forgotten unless a primary runs without a lease, outside a pause."""
     is_primary_without_lease = (
-        view.server.phase is Phase.PRIMARY and view.lease.left(view.now) <= 0 and not view.settings.pause
+        view.server.phase is Phase.PRIMARY and view.lease.seconds_left(view.now) <= 0 and not view.settings.pause
     )
     return view.recall(LockRefusals) if is_primary_without_lease else LockRefusals()
 

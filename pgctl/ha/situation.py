@@ -66,7 +66,7 @@ def situation(view: View) -> Situation:
         return Situation.RESTORED
     if cluster is None:
         is_stopped_for_candidate = view.recall(HandoverReport).is_under_way and view.server.phase is Phase.DOWN
-        return Situation.RESIGNING if is_stopped_for_candidate and view.lease.left(view.now) > 0 else Situation.CUT
+        return Situation.RESIGNING if is_stopped_for_candidate and view.lease.seconds_left(view.now) > 0 else Situation.CUT
     is_leader = cluster.leader_name == view.me
     if cluster_facts.paused(view):
         return Situation.PAUSED if is_leader else Situation.RESTING

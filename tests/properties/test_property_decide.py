@@ -215,7 +215,7 @@ def a_standby_cluster_promotes_nobody(view: View) -> None:
     if cluster is None or cluster.config is None or cluster.settings.standby_cluster is None:
         return
     assert not any(isinstance(job, j.Promote | j.StartPrimary) for job in jobs(view))
-    known = view.lease.left(view.now) > 0 and not view.lease.failsafe  # else the key is taken over first
+    known = view.lease.seconds_left(view.now) > 0 and not view.lease.failsafe  # else the key is taken over first
     if situation(view) is Situation.STANDBY_LEAD and view.server.phase is Phase.PRIMARY and known:
         assert [type(job) for job in jobs(view)] == [j.Stop]
 

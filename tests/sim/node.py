@@ -273,7 +273,7 @@ class Node:
     def _believed(self) -> Lease:
         """The leader lock that my agent believes in, if it does."""
         lease = self.agent.services.lease.read() if self.agent is not None and self.alive else Lease()
-        return lease if lease.left(Instant(self.clock.now())) > TOLERATED else Lease()
+        return lease if lease.seconds_left(Instant(self.clock.now())) > TOLERATED else Lease()
 
     def others_leading(self) -> frozenset[str]:
         return frozenset(name for name, other in self.peers.items() if other.server.writable or other._believed().failsafe)

@@ -239,7 +239,7 @@ class Observer:
 
     def passed_point_of_no_return(self, *, promotes: bool) -> None:
         world, node = self._world, self._node
-        left = self._agent.services.lease.read().left(node.clock.now())
+        left = self._agent.services.lease.read().seconds_left(node.clock.now())
         world.note(PointOfNoReturn(world.now, node.name, left, stored.holder(world.shared_store), promotes))
 
     def gives_up_data(self) -> None:

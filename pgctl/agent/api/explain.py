@@ -37,7 +37,7 @@ def explain(snapshot: AgentSnapshot, now: Instant) -> Explanation:
         looked_age_s=round(max(0.0, now - snapshot.view.now), 3),
         next_look_s=round(max(0.0, decision.wake_at - now), 3) if decision else None,
         job=api_status.job_progress(snapshot, now),
-        lease_left_s=round(snapshot.lease.left(now), 3),
+        lease_left_s=round(snapshot.lease.seconds_left(now), 3),
         failsafe=api_status.failsafe_active(snapshot, now),
         leader=snapshot.cluster.leader_name if snapshot.cluster else None,
         former_leader=vacancy.former_leader,

@@ -75,7 +75,7 @@ def _check_results(
     is_running = passes_probe and report.state == State.RUNNING
     is_dcs_known = api_status.known_cluster(snapshot, now) is not None
     is_standby_cluster = view.settings.standby_cluster is not None
-    has_lease = snapshot.lease.left(now) > 0
+    has_lease = snapshot.lease.seconds_left(now) > 0
     is_replica = is_running and _can_serve_reads(query, snapshot, report, now)
     if view.settings.pause and not is_dcs_known:  # in maintenance mode a primary keeps running without the lease
         is_primary = phase is Phase.PRIMARY and not api_status.is_upgrade_subscriber(view)
@@ -141,7 +141,7 @@ def is_alive(snapshot: AgentSnapshot, now: Instant) -> bool:
 
 def is_ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
     """Answers `/readiness`: whether this member is the leader, or replicates with a lag within the limit."""
-    if snapshot.lease.left(now) > 0:
+    if snapshot.lease.seconds_left(now) > 0:
         return True
     view = snapshot.view
     if api_status.state(snapshot, now) != State.RUNNING or view.server.phase is not Phase.STANDBY:

@@ -237,7 +237,7 @@ def _pgctl_samples(snapshot: AgentSnapshot, now: Instant) -> list[Sample]:
     job = view.job.job.name if view.job is not None and not view.job.ended else ""
     return [
         Sample("pgctl_lease_seconds_left", "Seconds left of this member's lease on the leader key, 0 if it has none",
-               float(snapshot.lease.left(now))),
+               float(snapshot.lease.seconds_left(now))),
         Sample("pgctl_cycle_age_seconds", "Seconds since the last cycle ended", float(now - snapshot.cycle_done_at)),
         Sample("pgctl_look_age_seconds", "Seconds since the server was looked at", float(now - view.now)),
         Sample("pgctl_rule_info", "1; the label names the rule of the last cycle", 1,

@@ -67,7 +67,9 @@ def role(snapshot: AgentSnapshot, now: Instant) -> str:
         return Role.DEMOTED if is_upgrade_subscriber(view) else Role.PRIMARY
     if view.server.phase is not Phase.STANDBY:
         return member_key.role(view)
-    leads = snapshot.lease.left(now) > 0 or (snapshot.cluster is not None and snapshot.cluster.leader_name == view.me)
+    leads = snapshot.lease.seconds_left(now) > 0 or (
+        snapshot.cluster is not None and snapshot.cluster.leader_name == view.me
+    )
     return Role.STANDBY_LEADER if leads and view.settings.standby_cluster is not None else Role.REPLICA
 
 
@@ -253,7 +255,7 @@ def failsafe_active(snapshot: AgentSnapshot, now: Instant) -> bool:
     """Whether this member is the leader without the DCS, or has promised such a leader not to take over."""
     promise = snapshot.promise
     promised = promise is not None and promise.ping is not None and now < promise.until
-    return promised or (snapshot.lease.failsafe and snapshot.lease.left(now) > 0)
+    return promised or (snapshot.lease.failsafe and snapshot.lease.seconds_left(now) > 0)
 
 
 def _failsafe_handover(snapshot: AgentSnapshot) -> HandoverReport:

@@ -107,7 +107,7 @@ class SharedPromise:
         A promise that stands is never shortened.
         """
         with self._lock:
-            if self._is_attempting or self._lease.read().left(now()) > 0 or self._is_fence_armed():
+            if self._is_attempting or self._lease.read().seconds_left(now()) > 0 or self._is_fence_armed():
                 return "this member is the leader, or is about to be, or its server may still accept writes"
             previous = self._promise
             latest_end = until

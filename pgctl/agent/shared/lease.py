@@ -107,7 +107,7 @@ class SharedLease:
         with self._lock:
             last = self._lease
             last_margin = margin if last.margin is None else last.margin
-            if last.left(now) < last_margin:
+            if last.seconds_left(now) < last_margin:
                 return None
             self._token += 1
             self._lease = Lease(

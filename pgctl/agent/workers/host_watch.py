@@ -20,7 +20,7 @@ from functools import partial
 from typing import NamedTuple
 
 from pgctl.agent.shared.tasks import Task
-from pgctl.ha.sync.host_loss import CALM, HASTY, Place, Watch
+from pgctl.ha.sync.host_loss import PROBE_INTERVAL, RETRY_INTERVAL, Place, Watch
 from pgctl.primitives import resolver
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
@@ -111,7 +111,7 @@ class HostWatch:
         self._note_silence(watch)
         self._note_isolation(watch)
         while True:
-            next_probe_at = min((host.next_probe_at for host in self._hosts.values()), default=now + HASTY)
+            next_probe_at = min((host.next_probe_at for host in self._hosts.values()), default=now + RETRY_INTERVAL)
             has_probe_ended = self._await_probe_results(max(0.0, next_probe_at - self._clock.now()))
             if not has_probe_ended or self.silent:  # while no host is silent, an answer leaves nothing to judge
                 return
@@ -133,7 +133,7 @@ class HostWatch:
 
         After two missed probes the addresses take turns.
         """
-        host.next_probe_at = now + (CALM if calm else HASTY)
+        host.next_probe_at = now + (PROBE_INTERVAL if calm else RETRY_INTERVAL)
         if not host.addresses:
             return
         address = host.addresses[max(0, host.unanswered - 1) % len(host.addresses)]
@@ -163,7 +163,7 @@ class HostWatch:
             host.answered = True
             host.unanswered = 0
             host.silent = False
-            host.next_probe_at = sent + CALM
+            host.next_probe_at = sent + PROBE_INTERVAL
             host.addresses.sort(key=lambda candidate: candidate != address)
 
     def _close(self, descriptor: int) -> _Probe:
@@ -203,7 +203,7 @@ class HostWatch:
 
     def _is_dcs_reachable(self, watch: Watch) -> bool:
         with suppress(StoreUnreachable):
-            self._read_dcs(Seconds((watch.isolated_after - watch.silent_after) * HASTY))
+            self._read_dcs(Seconds((watch.isolated_after - watch.silent_after) * RETRY_INTERVAL))
             return True
         return False
 

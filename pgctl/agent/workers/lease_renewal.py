@@ -193,7 +193,7 @@ class LeaseRenewer(threading.Thread):
         """
         if not self._is_failing:
             lease = self._lease.read()
-            log.warning("the lease could not be renewed: %s  left=%.1fs", why, lease.left(self._clock.now()))
+            log.warning("the lease could not be renewed: %s  left=%.1fs", why, lease.seconds_left(self._clock.now()))
             if lease.held:
                 self._services.wakeup.set()
         self._is_failing = True

@@ -80,7 +80,7 @@ def set_fence(view: View, *, armed: bool) -> Effects:
 def arm_fence(view: View) -> Effects:
     """Arms the fence of a leader whose server is a primary, or starts as one. A pause may have left the fence disarmed."""
     writable = view.server.phase is Phase.PRIMARY or job_facts.starting_as_primary(view)
-    leave_disarmed = view.settings.pause or view.lease.left(view.now) <= 0 or not writable
+    leave_disarmed = view.settings.pause or view.lease.seconds_left(view.now) <= 0 or not writable
     return () if leave_disarmed else set_fence(view, armed=True)
 
 

@@ -50,7 +50,7 @@ def stop_fast(view: View) -> Plan:
     With so little of the lease left that the fence is due to kill the server, the stop is in immediate mode. That happens
     when a pause ends and the lease was not renewed. The fence is armed only now, and may need a second to notice.
     """
-    has_time_for_shutdown = view.lease.left(view.now) > view.margin / 3
+    has_time_for_shutdown = view.lease.seconds_left(view.now) > view.margin / 3
     mode = StopMode.FAST if has_time_for_shutdown else StopMode.IMMEDIATE
     return start_job(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
 

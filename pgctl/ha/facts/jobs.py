@@ -122,7 +122,7 @@ def why_impossible(view: View) -> str | None:
 def _why_impossible_without_dcs(view: View) -> str | None:
     """Only the start of a primary is refused. Other requests are carried out now, or once the DCS is back."""
     would_lead = view.server.phase is Phase.PRIMARY or was_primary(view)
-    has_lease = view.lease.left(view.now) > 0
+    has_lease = view.lease.seconds_left(view.now) > 0
     if not isinstance(view.member_request, RestartRequest) or not would_lead or has_lease:
         return None
     return "it would start as a primary, and the DCS, which knows whether there is another leader, cannot be read"

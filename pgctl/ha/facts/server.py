@@ -69,7 +69,7 @@ def show_leader(view: View) -> str:
 def show_lease(view: View) -> str:
     if not view.lease.held:
         return f"this agent holds no lease, and {show_leader(view)}"
-    return f"it lasts {show_duration(view.lease.left(view.now))} more"
+    return f"it lasts {show_duration(view.lease.seconds_left(view.now))} more"
 
 
 def show_control(view: View) -> str:
@@ -287,13 +287,13 @@ def lease_unconfirmed(view: View) -> bool:
 def lease_lost(view: View) -> bool:
     """In failsafe mode an expired lock is not lost, because the other members have promised not to acquire it."""
     lock_expired = leaderless(view) and not view.lease.failsafe
-    return view.lease.left(view.now) <= 0 or another_leads(view) or lock_expired
+    return view.lease.seconds_left(view.now) <= 0 or another_leads(view) or lock_expired
 
 
 @fact("the lease is about to end", "the lease is not about to end", show_lease)
 def lease_nearly_out(view: View) -> bool:
     """The lease has just enough time left for a clean shutdown."""
-    return view.lease.left(view.now) < 2 * view.margin
+    return view.lease.seconds_left(view.now) < 2 * view.margin
 
 
 @fact("the required watchdog cannot be used", "no watchdog is required here, or it works")

@@ -91,7 +91,7 @@ def _role(view: View, *, releases_lock: bool) -> str:
 
     It has none while it is down, before a promotion or a stop, and with data at a recovery target.
     """
-    holds_lock = view.lease.left(view.now) > 0 and (view.cluster is None or view.cluster.leader_name == view.me)
+    holds_lock = view.lease.seconds_left(view.now) > 0 and (view.cluster is None or view.cluster.leader_name == view.me)
     if view.server.phase is Phase.PRIMARY:
         if releases_lock:
             return DEMOTED

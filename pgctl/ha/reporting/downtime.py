@@ -146,7 +146,7 @@ def _outage_so_far(view: View) -> Outage:
     job = view.job
     server = view.server
     was_primary = remembered.served or remembered.failed_probe  # the stop of a standby refuses no writes
-    stopped_at = job.cut_off if job is not None and was_primary else None
+    stopped_at = job.writes_refused_at if job is not None and was_primary else None
     outage_began_during_job = job is not None and view.began(remembered.refused_since) >= job.started
     # If this agent's job has stopped a primary that was serving, the beginning is known exactly.
     if stopped_at is not None and remembered.served and outage_began_during_job:

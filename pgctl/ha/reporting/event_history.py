@@ -302,8 +302,8 @@ def _with_former_primary_reports(all_events: tuple[Event, ...]) -> tuple[Event, 
 def _counted_lost_wal(event: Event, later: tuple[Event, ...]) -> LostWal | None:
     """Returns the WAL that a change of primary has lost, with its commits if one of the `later` events has counted them.
 
-    The former primary counts them when it replaces its data. Only its first replacement is about the data that it had as
-    the primary, and none is once it has reached the new timeline.
+    The former primary counts them when it replaces its data. The search ends at its first successful replacement, or
+    once it is on the new timeline: after that it no longer has the data that it had as the primary.
     """
     may_have_lost = event.what == EventKind.FAILOVER or event.lost is not None
     if not may_have_lost or _has_counted_commits(event):

@@ -33,7 +33,10 @@ from pgctl.primitives.units import Instant
 _RENEWAL_MISSED_TTLS = 0.75
 """A leader had missed a renewal this many TTLs before its lease ended: one is due every quarter."""
 _LAST_RENEWAL_TTLS = 1.5
-"""Its last renewal was at most this many TTLs before that is noticed: etcd extends leases after an election of its own."""
+"""A leader last renewed its lease at most this many TTLs before its lock is seen free.
+
+That is more than one TTL, because etcd extends leases after an election of its own.
+"""
 
 
 class LeaderLoss(NamedTuple):

@@ -160,7 +160,7 @@ def _state_during_job(view: View, running: JobState) -> State | None:
     """Returns the state that the running job shows in the member key, or None if the server's own state applies."""
     if running.state is not None:
         return running.state
-    server_serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and running.cut_off is None
+    server_serves = view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and running.writes_refused_at is None
     return None if server_serves and running.job.serves_at_first else running.job.state
 
 

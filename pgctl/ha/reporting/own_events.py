@@ -119,16 +119,17 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
         events = _update_held_event(view, events, events.held)
     ended = view.ended
     if ended is not None and events.open_event is not None:
-        has_stopped = ended.job.event in STOPS and ended.cut_off is not None
+        has_stopped = ended.job.event in STOPS and ended.writes_refused_at is not None
         if has_stopped or ended.ok or ended.job.request_id or not interrupted:
             events = _record_ended_job(view, ended, events)
         if has_stopped:
             return events
-    if last_stop is None or last_stop.cut_off is None:
+    if last_stop is None or last_stop.writes_refused_at is None:
         return events
     what = EventKind.DEMOTION if events.runs_as is Phase.PRIMARY else EventKind.STOP
     return _with_event(
-        events, Event(stamp(view, last_stop.cut_off), what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT)
+        events,
+        Event(stamp(view, last_stop.writes_refused_at), what, view.me, timeline=view.server.timeline, rule=AT_AGENT_EXIT),
     )
 
 
@@ -143,7 +144,7 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
         return events
     seen_at = downtime.server_seen_at(view)
     was_primary = events.runs_as is Phase.PRIMARY
-    lease_ran_out = was_primary and not view.settings.pause and view.lease.left(seen_at) <= view.margin
+    lease_ran_out = was_primary and not view.settings.pause and view.lease.seconds_left(seen_at) <= view.margin
     if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
         what = EventKind.DEMOTION if was_primary else EventKind.STOP
         event = Event(stamp(view, seen_at), what, view.me, timeline=server.timeline)
@@ -307,7 +308,7 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
         return events
     if ended.job.event == EventKind.UPGRADE and ended.ok:
         return events
-    if ended.withdrawn or (ended.job.event == EventKind.DEMOTION and ended.cut_off is None):
+    if ended.withdrawn or (ended.job.event == EventKind.DEMOTION and ended.writes_refused_at is None):
         return events._replace(open_event=None)  # clients noticed nothing
     at = _time_of_job_event(view, ended, open_event)
     event = _completed_job_event(view, ended, open_event.event, at)
@@ -322,7 +323,7 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
 def _time_of_job_event(view: View, ended: JobState, open_event: OpenEvent) -> Instant:
     """Returns the time of a job's event. A stop counts from when it refused writes, and any other job from its end."""
     if ended.job.event in STOPS:
-        return ended.cut_off or open_event.begun_at
+        return ended.writes_refused_at or open_event.begun_at
     return ended.ended_at or view.now
 
 
@@ -343,7 +344,7 @@ def _completed_job_event(view: View, ended: JobState, event: Event, at: Instant)
 def _job_failure(view: View, ended: JobState) -> str:
     """Returns why the job has failed, or an empty text if it has not."""
     # A shutdown that has begun goes on, even if the agent does not wait for its end.
-    has_begun_shutdown = ended.job.event in STOPS and ended.cut_off is not None
+    has_begun_shutdown = ended.job.event in STOPS and ended.writes_refused_at is not None
     goes_down = has_begun_shutdown and view.server.phase in (Phase.STOPPING, Phase.DOWN)
     return "" if ended.achieved or goes_down else quoting.clean(ended.message, longest=MAX_MESSAGE_LENGTH)
 

@@ -95,7 +95,7 @@ def stop_refused(view: View) -> Plan:
 @fact("the leader lock is not on this agent's lease", "the leader lock need not be reclaimed", server.show_lease)
 def lock_to_reclaim(view: View) -> bool:
     """The lock may be on the lease of an earlier agent. Or the DCS is back, and this member still leads by failsafe mode."""
-    promises_stand = view.lease.failsafe and view.lease.left(view.now) > 0
+    promises_stand = view.lease.failsafe and view.lease.seconds_left(view.now) > 0
     if view.busy or (promises_stand and server.handing_over(view)):
         # A job or a handover keeps the lock only if the members' promises have bridged an outage of the DCS. A job that has
         # lost its lease is cancelled instead.

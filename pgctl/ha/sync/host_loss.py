@@ -26,9 +26,10 @@ remains is a P that was paused, whose agent is dead, or that reaches some host a
 
 The times, from the last answered probe, with T for `host_silence_timeout`:
 
-    0.55 T       the leader suspects its standby; CONFIRM later it replaces it, and so wins if only their link is cut
-    T - CALM     an isolated leader is stopped: a standby's last answer may have been CALM earlier
-    T - CONFIRM  a standby suspects its leader; at T it deletes the key
+    0.55 T              the leader suspects its standby; CONFIRM_AFTER later it replaces it, and so wins if only their
+                        link is cut
+    T - PROBE_INTERVAL  an isolated leader is stopped: a standby's last answer may have been PROBE_INTERVAL earlier
+    T - CONFIRM_AFTER   a standby suspects its leader; at T it deletes the key
 
 They are counted in probes, not read from a clock, as a stall of this process proves nothing about another host.
 """
@@ -45,11 +46,11 @@ from pgctl.model.members.member import Member
 from pgctl.model.values import addresses
 from pgctl.primitives.units import Instant
 
-CALM = 0.25
+PROBE_INTERVAL = 0.25
 """A host that answers is probed every so many seconds."""
-HASTY = 0.05
+RETRY_INTERVAL = 0.05
 """A host whose answer is missing is probed every so many seconds."""
-CONFIRM = 0.2
+CONFIRM_AFTER = 0.2
 """A host must stay silent for so many seconds after the DCS has answered, for this member may have been partitioned."""
 _LEADER_SHARE = 0.55
 """The leader suspects a standby after this share of `host_silence_timeout`."""
@@ -86,7 +87,7 @@ class Suspicion(NamedTuple):
     dcs_read: bool = False
     """This member has read the DCS since the host fell silent, so it is not itself partitioned."""
     since: Instant | None = None
-    """The time `CONFIRM` runs from then, which is the start of the first cycle after one that has read the DCS."""
+    """The time `CONFIRM_AFTER` runs from then, which is the start of the first cycle after one that has read the DCS."""
     refuted: bool = False
     """The host lives, and something drops the probes. They then count for nothing until it answers one again."""
 
@@ -117,7 +118,7 @@ def watch(view: View) -> Watch:
     hosts = {
         str(name): places for name, member in members.items() if is_probed(name) and (places := _probe_addresses(member))
     }
-    isolated_after = _missed_probes(view.settings.host_silence_s - CALM) if stops_if_isolated else 0
+    isolated_after = _missed_probes(view.settings.host_silence_s - PROBE_INTERVAL) if stops_if_isolated else 0
     return Watch(hosts, _missed_probes(_suspected_after(view)), isolated_after)
 
 
@@ -130,12 +131,12 @@ def _probe_addresses(member: Member) -> tuple[Place, ...]:
 def _suspected_after(view: View) -> float:
     """Returns the seconds of silence after which this member suspects another host."""
     is_leader = view.last_read is not None and view.last_read.sync.leads(view.me)
-    return _LEADER_SHARE * view.settings.host_silence_s if is_leader else view.settings.host_silence_s - CONFIRM
+    return _LEADER_SHARE * view.settings.host_silence_s if is_leader else view.settings.host_silence_s - CONFIRM_AFTER
 
 
 def _missed_probes(seconds: float) -> int:
     """Returns how many probes a silent host has missed so many seconds after its last answer."""
-    return round((seconds - CALM) / HASTY)
+    return round((seconds - PROBE_INTERVAL) / RETRY_INTERVAL)
 
 
 # --- when silence counts ----------------------------------------------------------------------------------------------
@@ -150,7 +151,7 @@ def observe(view: View) -> Suspicions:
 def _suspicion(view: View, name: str, previous: Suspicion | None) -> Suspicion:
     signs = _signs_of_life(view, name)
     if previous is None:
-        return Suspicion(signs, Instant(view.now - _suspected_after(view) + CALM), was_read(view))
+        return Suspicion(signs, Instant(view.now - _suspected_after(view) + PROBE_INTERVAL), was_read(view))
     earlier_signs = previous.signs_of_life
     if any(now > before > 0 for now, before in zip(signs, earlier_signs, strict=True)):
         return previous._replace(refuted=True)
@@ -172,7 +173,7 @@ def _signs_of_life(view: View, name: str) -> SignsOfLife:
 
 
 def _is_confirmed(view: View, suspicion: Suspicion) -> bool:
-    return not suspicion.refuted and view.since(suspicion.since) >= CONFIRM
+    return not suspicion.refuted and view.since(suspicion.since) >= CONFIRM_AFTER
 
 
 def suspected(view: View) -> frozenset[str]:
@@ -196,7 +197,7 @@ def wake_in(view: View) -> float | None:
         return None
     suspicions = view.recall(Suspicions).by_member.values()
     waiting = (suspicion for suspicion in suspicions if suspicion.dcs_read and not suspicion.refuted)
-    times_left = (0.0 if suspicion.since is None else CONFIRM - view.since(suspicion.since) for suspicion in waiting)
+    times_left = (0.0 if suspicion.since is None else CONFIRM_AFTER - view.since(suspicion.since) for suspicion in waiting)
     return min((seconds for seconds in times_left if seconds >= 0), default=None)
 
 

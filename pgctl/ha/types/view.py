@@ -44,7 +44,7 @@ class Lease:
     session: Instant | None = None
     """In failsafe mode, the time until which the DCS last promised to keep this member's keys. None if it has no keys."""
 
-    def left(self, now: Instant) -> float:
+    def seconds_left(self, now: Instant) -> float:
         """Returns the seconds left of the lease, or 0 if there is none."""
         return max(0.0, self.deadline - now) if self.held else 0.0
 
@@ -61,8 +61,8 @@ class JobState:
     """This shows the progress while the job runs. Afterwards it says what the job did, or why it failed."""
     irrevocable: bool = False
     """The job is a promotion that has passed its point of no return."""
-    cut_off: Instant | None = None
-    """At this time a stop or restart made the server refuse writes."""
+    writes_refused_at: Instant | None = None
+    """When this stop or restart made the server refuse writes. It is None if the job has not done so."""
     ended_at: Instant | None = None
     lost: LostWal | None = None
     """This is the WAL that a promotion, a rewind or a reinitialization has given up."""

@@ -78,7 +78,7 @@ def observe(view: View) -> StepProgress:
     progress = view.recall(StepProgress)
     if progress.step != (pair.term.number, pair.step):
         progress = StepProgress((pair.term.number, pair.step), view.now)
-    keeps_lock = server_facts.may_lead(view) and view.lease.left(view.now) > 0
+    keeps_lock = server_facts.may_lead(view) and view.lease.seconds_left(view.now) > 0
     return progress._replace(ran_as_primary=keeps_lock and (progress.ran_as_primary or view.server.phase is Phase.PRIMARY))
 
 

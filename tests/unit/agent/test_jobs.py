@@ -298,7 +298,7 @@ def test_a_planned_stop_of_a_primary_is_called_off_if_it_would_take_long(runner:
     runner.server.checkpoint = lambda deadline: holdup != "checkpoint"
     runner.server.end_transactions = lambda patience: EndedTransactions(("pid 7",), ("pid 7",))
     found = runner.outcome(job)
-    assert (found.ok, found.not_begun, found.cut_off is not None) == (stops, not stops, stops)
+    assert (found.ok, found.not_begun, found.writes_refused_at is not None) == (stops, not stops, stops)
     assert stops or holdup in found.message
 
 
@@ -402,7 +402,7 @@ def test_a_job_that_is_interrupted_while_the_primary_serves_leaves_it_running(ru
     jobs = runner.jobs()
     monkeypatch.setattr(FakeServer, "checkpoint", lambda self, *, deadline: jobs.cancel("a rule needs the server") or True)
     assert jobs.start(job) is None and jobs.wait(PATIENCE)
-    assert jobs.latest().not_begun and jobs.latest().cut_off is None
+    assert jobs.latest().not_begun and jobs.latest().writes_refused_at is None
 
 
 def test_a_failure_is_published_without_secrets_until_a_job_succeeds(runner: JobRunner) -> None:

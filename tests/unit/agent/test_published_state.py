@@ -59,7 +59,7 @@ def test_the_lease_is_newer_than_the_view() -> None:
     published_state.set_decision(view(10), decision("lead.90"))
     before = published_state.read()
     lease.hold(Instant(50))
-    assert (before.lease.held, published_state.read().lease.left(Instant(20))) == (False, 30)
+    assert (before.lease.held, published_state.read().lease.seconds_left(Instant(20))) == (False, 30)
 
 
 def test_a_server_whose_process_has_ended_is_stopping_before_a_cycle_sees_it() -> None:

@@ -78,12 +78,17 @@ def begun(seen: View, rule: str, effects: tuple, why: str) -> Memory:
 
 
 def did(
-    before: View, job: Job, took: float, *, ok: bool = True, rule: str = "race.85", cut_off: float | None = None
+    before: View, job: Job, took: float, *, ok: bool = True, rule: str = "race.85", writes_refused_at: float | None = None
 ) -> Memory:
     """The memory after a job that began in `before` and took so long."""
     memory = begun(before, rule, (StartJob(job),), "because")
     state = JobState(
-        job, before.now, True, ok, "" if ok else "it broke", cut_off=None if cut_off is None else Instant(cut_off)
+        job,
+        before.now,
+        True,
+        ok,
+        "" if ok else "it broke",
+        writes_refused_at=None if writes_refused_at is None else Instant(writes_refused_at),
     )
     later = replace(before, now=Instant(before.now + took), wall=Wall(before.wall + took), memory=memory, job=state)
     return update_memory.update(later)

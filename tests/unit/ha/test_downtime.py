@@ -15,6 +15,6 @@ from tests.scenarios import reader
 def test_only_the_stop_of_a_primary_begins_an_outage(was_primary, least):
     """The leader lock has expired while the server here was restarted."""
     view = reader.read(["host b", "server standby timeline 1 lsn 0/50"])
-    restart = JobState(Restart(), view.now - 11, ended=True, ok=True, cut_off=view.now - 10)
+    restart = JobState(Restart(), view.now - 11, ended=True, ok=True, writes_refused_at=view.now - 10)
     view = replace(view, job=restart, memory=view.memory.put(Outage(view.now - 12, served=was_primary)))
     assert downtime.ended_at(view, view.now).min_s == least

@@ -91,7 +91,7 @@ def test_a_switchover_carries_who_ordered_it_and_becomes_exact_when_the_former_l
         WriteDowntime(6.0, 11.0),
     )
     stopped = view(me="a", now=93.0, request=replace_leader(wanted))
-    fell = did(stopped, Stop(handover=True), 1.0, rule="lead.70", cut_off=93.5).of(OwnEvents).recent_events
+    fell = did(stopped, Stop(handover=True), 1.0, rule="lead.70", writes_refused_at=93.5).of(OwnEvents).recent_events
     spoken = view(
         memory=leading.memory, known=first, members=(Member(MemberName("a"), recent_events=fell), Member(MemberName("b")))
     )
@@ -247,7 +247,7 @@ def test_members_come_and_go() -> None:
 def test_a_restart_of_the_primary_says_how_long_it_took_and_who_asked() -> None:
     known = LED._replace(reported=LED.reported._replace(leader="b", timeline=2))
     asked = replace(view(known=known, memory=update_memory.update(view())), member_request=RestartRequest(1, by="alice"))
-    memory = did(asked, Restart(conf=StartPrimary().conf), 2.0, rule="lead.80", cut_off=100.5)
+    memory = did(asked, Restart(conf=StartPrimary().conf), 2.0, rule="lead.80", writes_refused_at=100.5)
     found = news(view(known=known, memory=memory))
     assert [(event.what, event.by, event.refused, event.rule) for event in found] == [
         ("restart", "alice", WriteDowntime(1.5, 1.5), "lead.80")
@@ -352,7 +352,7 @@ def test_the_downtime_of_a_restart_lasts_until_a_synchronous_standby_has_connect
 
     restart = Restart(conf=ServerConfig(standby=False))
     own = own_events.record_effects(view(), "lead.80", (StartJob(restart),), "asked")
-    own = observed(100.4, own, "async", JobState(restart, 99.5, True, True, cut_off=100.0, ended_at=100.3))
+    own = observed(100.4, own, "async", JobState(restart, 99.5, True, True, writes_refused_at=100.0, ended_at=100.3))
     own = observed(101.3, own, "async")
     assert own.recent_events == ()
     assert [event.refused for event in observed(at, own, state).recent_events] == [refused]
@@ -382,13 +382,13 @@ def test_a_loss_belongs_to_a_failover_only_if_the_data_were_those_of_the_former_
 
 
 @pytest.mark.parametrize(
-    ("job", "cut_off", "rule"), [(Stop(handover=True), 100.5, "lead.70"), (StartStandby(), None, "shutdown")]
+    ("job", "writes_refused_at", "rule"), [(Stop(handover=True), 100.5, "lead.70"), (StartStandby(), None, "shutdown")]
 )
-def test_a_job_that_the_agents_exit_interrupts_has_not_failed(job, cut_off, rule):
+def test_a_job_that_the_agents_exit_interrupts_has_not_failed(job, writes_refused_at, rule):
     memory = begun(view(), "lead.70", (StartJob(job),), "")
-    cancelled = JobState(job, 100.0, True, False, "it was cancelled", cut_off=cut_off)
+    cancelled = JobState(job, 100.0, True, False, "it was cancelled", writes_refused_at=writes_refused_at)
     last = replace(view(now=102, memory=memory), server=ServerState(Phase.DOWN), job=cancelled)
-    own = own_events.at_exit(last, JobState(Stop(), 101.0, True, True, cut_off=101.0), interrupted=True)
+    own = own_events.at_exit(last, JobState(Stop(), 101.0, True, True, writes_refused_at=101.0), interrupted=True)
     assert [(event.rule, event.failed) for event in own.recent_events] == [(rule, "")]
 
 

@@ -137,7 +137,7 @@ def test_a_server_runs_until_the_checkpoint_before_its_stop_is_done():
     job = JobState(Stop(checkpoint=True), Instant(990))
     view = View(Instant(1000), Wall(1000), HOST, ServerState(Phase.PRIMARY), job=job)
     assert member_key.state(view) is State.RUNNING
-    assert member_key.state(replace(view, job=replace(job, cut_off=Instant(999)))) is State.STOPPING
+    assert member_key.state(replace(view, job=replace(job, writes_refused_at=Instant(999)))) is State.STOPPING
 
 
 @pytest.mark.parametrize(("pause", "state"), [(False, State.CRASHED), (True, State.STOPPED)])

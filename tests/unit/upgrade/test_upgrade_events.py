@@ -28,7 +28,7 @@ def test_a_live_upgrade_is_told_with_its_version_and_its_pause() -> None:
     assert (told.what, told.source, told.target, told.by, told.why) == ("upgrade", "a", "b", "alice", "to PostgreSQL 17")
     assert told.refused == WriteDowntime(1.5, None)
     assert event_history.update(after(view(memory=memory, now=102.0), first), memory)[0] == ()
-    fell = did(view(me="a", now=98.0), HandOverUpgrade(), 1.0, cut_off=99.25).of(OwnEvents).recent_events
+    fell = did(view(me="a", now=98.0), HandOverUpgrade(), 1.0, writes_refused_at=99.25).of(OwnEvents).recent_events
     spoken = view(memory=memory, known=first, members=(Member(MemberName("a"), recent_events=fell), Member(MemberName("b"))))
     assert [(event.what, event.refused) for event in written(spoken).events[1:]] == [
         ("demotion", None),
@@ -47,7 +47,7 @@ def test_an_upgrade_in_place_lasts_until_the_new_version_serves() -> None:
         server=replace(ordered.server, phase=Phase.DOWN),
         cluster=ordered.cluster._replace(upgrade=UpgradePlan(17, by="alice")),
     )
-    memory = did(ordered, UpgradeData(by="alice"), 8.0, rule="lead.55", cut_off=101.0)
+    memory = did(ordered, UpgradeData(by="alice"), 8.0, rule="lead.55", writes_refused_at=101.0)
     assert memory.of(OwnEvents).recent_events == ()
     serving = did(view(me="a", now=109.0, memory=memory), StartPrimary(), 1.0, rule="lead.20")
     told = news(view(me="a", now=110.0, memory=serving))

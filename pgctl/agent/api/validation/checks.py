@@ -44,7 +44,9 @@ def restart(change: ChangeRequest[Restart]) -> TimeLimit | None:
 
 def reinitialize(change: ChangeRequest[Reinitialize]) -> None:
     cluster = cluster_of(change)
-    if cluster.leader_name == change.snapshot.view.me or change.snapshot.lease.left(change.now) > 0:  # the lease is newer
+    if (
+        cluster.leader_name == change.snapshot.view.me or change.snapshot.lease.seconds_left(change.now) > 0
+    ):  # the lease is newer
         raise Refused(503, "I am the leader, can not reinitialize")
     if cluster.leader is None:
         raise Refused(503, "Cluster has no leader, can not reinitialize")

@@ -128,7 +128,7 @@ class Steps:
 
     def note_writes_refused(self) -> None:
         """Notes when the server stopped accepting writes."""
-        self.change(lambda state: replace(state, cut_off=self.clock.now()))
+        self.change(lambda state: replace(state, writes_refused_at=self.clock.now()))
         self.wake()
 
     def admit_clients(self) -> None:
