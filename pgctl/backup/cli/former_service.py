@@ -20,7 +20,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.errors import ConfigError, OutcomeUnknown, PgctlError
 from pgctl.setup import configuration, host, yaml_edit
 from pgctl.setup.cli import hosts, proxies, proxy_host
-from pgctl.setup.cli.proxies import Wanted
+from pgctl.setup.cli.proxies import ProxyOptions
 from pgctl.setup.proxy import access
 from pgctl.setup.steps import File, Generate, Step
 
@@ -38,7 +38,7 @@ class FormerService:
         self._overrides = overrides
         self._copy = copy
         self._service: Service | None = None
-        self._proxy_options = Wanted()
+        self._proxy_options = ProxyOptions()
         try:
             self._service = service.unseal(sealed, passphrase) if sealed else None
         except PgctlError as error:  # the data matter more
@@ -46,22 +46,22 @@ class FormerService:
         if self._service is None:
             context.warn("the repository has no CA and no passwords of the agents, and only the settings of the backup")
 
-    def proxies(self, wanted: Wanted) -> Wanted:
+    def proxies(self, wanted: ProxyOptions) -> ProxyOptions:
         """Returns the options of the command with the lost cluster's proxies, as far as those are known."""
         self._proxy_options = wanted
         proxy = self._proxy_to_restore(self._service.settings) if self._service else Proxy()
-        return Wanted(True, proxy.virtual_address, proxy.pooler) if proxy.hosts else wanted
+        return ProxyOptions(True, proxy.virtual_address, proxy.pooler) if proxy.hosts else wanted
 
     def _proxy_to_restore(self, former_settings: Document) -> Proxy:
         """Returns the former proxies with the command's options applied; none for a copy, or with --no-proxy."""
         proxy = former.read_proxy(former_settings)
         if not proxy.hosts or self._copy or self._proxy_options.proxy is False:
             return Proxy()
-        return self._proxy_options.over(proxy)
+        return self._proxy_options.applied_to(proxy)
 
     def _check_proxy(self, proxy: Proxy) -> None:
         try:
-            proxies.check(Wanted(bool(proxy.hosts), proxy.virtual_address, proxy.pooler))
+            proxies.check(ProxyOptions(bool(proxy.hosts), proxy.virtual_address, proxy.pooler))
         except ConfigError as error:
             hint = f"{error.hint.rstrip('.')}. {PROXY_ADVICE}".lstrip(". ")
             raise ConfigError("the cluster's proxies cannot be restored", detail=str(error), hint=hint) from error
@@ -135,7 +135,7 @@ class FormerService:
         except ConfigError as error:
             self._context.warn(f"{error}; `pgctl setup --proxy` adds them later")
             return Proxy()
-        return proxy._replace(hosts=dict([proxy_host.identity(config_text)])) if proxy.hosts else proxy
+        return proxy._replace(hosts=dict([proxy_host.name_and_address(config_text)])) if proxy.hosts else proxy
 
     def _write_settings(self, document: Document) -> None:
         """Writes the settings directly to the DCS.

@@ -49,7 +49,7 @@ from pgctl.rest import operations as core_operations
 from pgctl.setup import configuration, defaults, host, yaml_edit
 from pgctl.setup.cli import hosts
 from pgctl.setup.cli.origin import Origin
-from pgctl.setup.cli.proxies import Wanted
+from pgctl.setup.cli.proxies import ProxyOptions
 from pgctl.setup.configuration import Member
 from pgctl.setup.steps import Command, File, Step, systemctl
 
@@ -304,7 +304,7 @@ class FromBackup(Origin):
             how = "with --as-of, and no --copy"
         raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
 
-    def proxies(self, wanted: Wanted) -> Wanted:
+    def proxies(self, wanted: ProxyOptions) -> ProxyOptions:
         return self._former_service.proxies(wanted)
 
     def member(self, member: Member) -> Member:

@@ -1,4 +1,4 @@
-"""`setup --database` and `--network`: a role with its database, and the lines of pg_hba.conf that admit it."""
+"""Implements `setup --database` and `--network`: an application's role and database, and its lines in pg_hba.conf."""
 
 import ipaddress
 import secrets
@@ -14,50 +14,52 @@ from pgctl.primitives.errors import OutcomeUnknown, UsageError
 from pgctl.primitives.units import Seconds
 from pgctl.setup import ca, defaults
 
-_ROLE = "select 1 from pg_roles where rolname = '{name}'"
-_DATABASE = "select 1 from pg_database where datname = '{name}'"
-_QUIET = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
+_ROLE_EXISTS = "select 1 from pg_roles where rolname = '{name}'"
+_DATABASE_EXISTS = "select 1 from pg_database where datname = '{name}'"
+_DISABLE_STATEMENT_LOG = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
 """Precedes a statement with a password, which must not be in the server's log."""
 _LOADED_RULES = """select pg_read_file(path) from current_setting('hba_file') path
 where pg_conf_load_time() >= (pg_stat_file(path)).modification"""
+"""Returns the text of pg_hba.conf, or no row if the file has changed since the server last loaded it."""
 _LOADED_WITHIN = 30.0
-_TAKEN = ("postgres", "replicator", "pgctl", "template0", "template1")
+_RESERVED_NAMES = ("postgres", "replicator", "pgctl", "template0", "template1")
 
 
-def check(database: str | None, networks: Sequence[str]) -> tuple[str, ...]:
-    """Returns the networks as pg_hba.conf takes them. Raises UsageError for an invalid one, or an invalid name."""
-    if database and (why := ca.name_error(database)) is not None:
-        raise UsageError(why, hint="A database's name must follow the rules for a host name.")
-    if database in _TAKEN:
+def check_options(database: str | None, networks: Sequence[str]) -> tuple[str, ...]:
+    """Validates --database and --network, and returns the networks in pg_hba.conf's notation. Raises UsageError."""
+    if database and (name_error := ca.name_error(database)) is not None:
+        raise UsageError(name_error, hint="A database's name must follow the rules for a host name.")
+    if database in _RESERVED_NAMES:
         raise UsageError(f'the cluster itself uses the name "{database}"', hint="Choose another one for --database.")
     try:
-        return tuple(str(ipaddress.ip_network(each)) for each in networks)
+        return tuple(str(ipaddress.ip_network(network)) for network in networks)
     except ValueError as error:
         raise UsageError(f"--network: {error}", hint="Write it as 192.0.2.0/24.") from error
 
 
-def admit(context: CommandContext, cluster: Cluster, database: str | None, networks: Sequence[str]) -> None:
-    """Adds the lines that the cluster's pg_hba lacks. Raises PgctlError."""
-    lines = json_values.texts(cluster.settings.postgresql.get("pg_hba"))
-    wanted = defaults.with_application_rules(lines, database, networks)
-    if wanted == lines:
+def add_hba_rules(context: CommandContext, cluster: Cluster, database: str | None, networks: Sequence[str]) -> None:
+    """Adds the application's lines to the cluster's pg_hba setting, if they are missing. Raises PgctlError."""
+    current_lines = json_values.texts(cluster.settings.postgresql.get("pg_hba"))
+    new_lines = defaults.with_application_rules(current_lines, database, networks)
+    if new_lines == current_lines:
         return
-    if not lines:
-        context.warn(f"each host has its own pg_hba.conf: add this there: {'; '.join(wanted)}")
+    if not current_lines:
+        context.warn(f"each host has its own pg_hba.conf: add this there: {'; '.join(new_lines)}")
         return
-    settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(wanted)}}, "a change of pg_hba")
-    context.print_message(*(f"pg_hba: added {line}" for line in wanted[len(lines) :]))
+    settings_operations.change(context, cluster, {"postgresql": {"pg_hba": list(new_lines)}}, "a change of pg_hba")
+    added_lines = new_lines[len(current_lines) :]
+    context.print_message(*(f"pg_hba: added {line}" for line in added_lines))
     # A standby cluster may not know the superuser's password, and an adopted server listens where it did until its restart.
     leader = cluster.leader_member
     if cluster.settings.standby_cluster is None and leader is not None and not leader.pending_restart:
-        _await_rules(context, dsn.select_hosts(cluster, "any", None)[0], wanted[len(lines) :])
+        _await_rules(context, dsn.select_hosts(cluster, "any", None)[0], added_lines)
 
 
 def _await_rules(context: CommandContext, leader: tuple[str, int], lines: Sequence[str]) -> None:
     """Waits until the primary has loaded these lines. Raises OutcomeUnknown, SqlError."""
     deadline = context.deadline(_LOADED_WITHIN)
-    with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
-        while not any(set(lines) <= set(str(text).splitlines()) for (text,) in opened.run(_LOADED_RULES).rows):
+    with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as connection:
+        while not any(set(lines) <= set(str(text).splitlines()) for (text,) in connection.run(_LOADED_RULES).rows):
             if context.clock.now() >= deadline:
                 hint = "A pg_hba in a member's own file takes precedence. `pgctl doctor` shows other reasons."
                 raise OutcomeUnknown("the lines are stored, but the primary has not loaded them", hint=hint)
@@ -67,15 +69,15 @@ def _await_rules(context: CommandContext, leader: tuple[str, int], lines: Sequen
 def make_database(context: CommandContext, name: str, leader: tuple[str, int]) -> str | None:
     """Creates the role and its database if they are missing. Returns the new password, or None if the role existed.
 
-    `name` has passed `check`. Raises SqlError.
+    `name` has passed `check_options`. Raises SqlError.
     """
     password = None
     quoted = pg_syntax.quoted(name)
-    with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as opened:
-        if not opened.run(_ROLE.format(name=name)).rows:
+    with session.Session.open_internal(*leader, session.agent_login(context, "postgres"), "postgres") as connection:
+        if not connection.run(_ROLE_EXISTS.format(name=name)).rows:
             password = secrets.token_urlsafe(18)
-            opened.run(_QUIET)
-            opened.run(f"create role {quoted} login password '{password}'")
-        if not opened.run(_DATABASE.format(name=name)).rows:
-            opened.run(f"create database {quoted} owner {quoted}")
+            connection.run(_DISABLE_STATEMENT_LOG)
+            connection.run(f"create role {quoted} login password '{password}'")
+        if not connection.run(_DATABASE_EXISTS.format(name=name)).rows:
+            connection.run(f"create database {quoted} owner {quoted}")
     return password

@@ -1,4 +1,8 @@
-"""The members of etcd on the cluster's own hosts, for `list`, `doctor` and `forget`."""
+"""Reads and removes the etcd members that run on the cluster's own hosts, for `list`, `doctor` and `forget`.
+
+A learner is an etcd member that has not finished joining, and does not count for the quorum yet. In all functions `options`
+are the settings for connecting to etcd.
+"""
 
 from collections.abc import Mapping
 from contextlib import closing, suppress
@@ -15,7 +19,7 @@ _LEAVE_WITHIN = Seconds(20.0)
 
 
 def read(context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdStatus, ...]:
-    """Reads the etcd member of each host. Returns none if etcd does not answer, which the command has already reported."""
+    """Returns the status of each voting etcd member, or nothing if etcd is unavailable, which the command has reported."""
     try:
         return etcd_members.read_voting_members(options, context.clock, context.budget(_ANSWER_WITHIN))
     except (StoreUnreachable, OutcomeUnknown):
@@ -23,24 +27,26 @@ def read(context: CommandContext, options: Mapping[str, object]) -> tuple[EtcdSt
 
 
 def line(context: CommandContext, options: Mapping[str, object]) -> str:
-    """Returns the line below the members that says how many etcd members may fail."""
+    """Returns what `pgctl list` prints below the members: how many etcd members may fail, and which are still joining."""
     statuses = read(context, options)
-    joining = "".join(
+    if not statuses:
+        return ""
+    unfinished_joins = "".join(
         f"etcd: {name} has not finished its join; if it was given up: pgctl forget {name}\n"
-        for name in (learners(context, options) if statuses else ())
+        for name in learners(context, options)
     )
-    return f"{describe(statuses)}\n{joining}" if statuses else ""
+    return f"{describe(statuses)}\n{unfinished_joins}"
 
 
 def learners(context: CommandContext, options: Mapping[str, object]) -> dict[str, EtcdMember]:
-    """Returns the members of etcd that have no vote yet, by name. One that has never started is named by its address."""
-    with suppress(StoreUnreachable, OutcomeUnknown), closing(EtcdMembers(options, context.clock)) as members:
-        return {each.name or each.address: each for each in members.list() if each.learner}
+    """Returns etcd's learners by name. A learner that has never started is named by its address."""
+    with suppress(StoreUnreachable, OutcomeUnknown), closing(EtcdMembers(options, context.clock)) as etcd:
+        return {member.name or member.address: member for member in etcd.list() if member.learner}
     return {}
 
 
 def names(context: CommandContext, options: Mapping[str, object]) -> set[str]:
-    """Returns the names that `remove` takes."""
+    """Returns the names of all etcd members, including learners."""
     return {status.name for status in read(context, options)} | learners(context, options).keys()
 
 
@@ -59,8 +65,8 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
             f"{name} stays an etcd member, for etcd runs there. To remove it, stop that (systemctl disable --now "
             f"pgctl-etcd), and repeat: pgctl forget {name}"
         )
-    with closing(EtcdMembers(options, context.clock)) as members:
-        for member in members.list():
+    with closing(EtcdMembers(options, context.clock)) as etcd:
+        for member in etcd.list():
             if member == learner or (learner is None and member.name == name):
-                members.remove(member, _LEAVE_WITHIN)
-        return f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(members.list())}"
+                etcd.remove(member, _LEAVE_WITHIN)
+        return f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(etcd.list())}"

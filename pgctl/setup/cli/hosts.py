@@ -1,4 +1,7 @@
-"""The options, the wait for the server, and the join command that `setup`, `join` and `token` share."""
+"""Holds what `setup`, `join`, `leave` and related commands share: options, checks, and the wait for the server.
+
+An obstacle is something about this host that must be fixed before the command changes anything.
+"""
 
 import ipaddress
 import secrets
@@ -29,7 +32,7 @@ LAYOUT = Layout()
 CONTINUE = "Run the same command again: it continues where this one stopped."
 CONTINUE_OR_LEAVE = f"{CONTINUE} An agent that has started keeps working meanwhile. `pgctl leave` undoes it."
 _UP_WITHIN = 120.0
-"""Seconds without progress."""
+"""For how many seconds the server may make no progress before the wait for it fails."""
 _POLL_INTERVAL = Seconds(1.0)
 
 name = click.option("--name", metavar="NAME", help="Name of this member.  [default: the host's]")
@@ -53,75 +56,89 @@ dry_run = click.option("--dry-run", is_flag=True, help="Change nothing: print ea
 
 
 def act_as_owner(*, keep_root: bool = True) -> None:
-    """Has root become the owner of this host's files. With `keep_root` the steps that need root can still run."""
+    """Switches from root to the user who owns pgctl's files. With `keep_root`, steps that need root can still run."""
     privileges.act_as(LAYOUT.owner, LAYOUT.directory, keep_root=keep_root)
 
 
 def require_root() -> None:
-    """Raises ConfigError for another user."""
+    """Raises ConfigError unless root has started the command."""
     if privileges.invoking_uid() != 0:
         raise ConfigError("only root can set a host up", hint="Run it by sudo.")
 
 
-def refuse(found: Sequence[Obstacle], unchanged: str = "nothing was changed") -> None:
+def refuse_obstacles(found_obstacles: Sequence[Obstacle], consequence: str = "nothing was changed") -> None:
     """If there are obstacles, prints each with its fix, and raises ConfigError or UsageError."""
-    for number, obstacle in enumerate(found, 1):
+    for number, obstacle in enumerate(found_obstacles, 1):
         messages.write_lines(sys.stderr, f"{number}. {obstacle.problem}")
         if obstacle.command:
             messages.write(sys.stderr, f"       {escape_lines(obstacle.command)}\n")  # in one piece, to be copied
         if obstacle.advice:
             messages.write_lines(sys.stderr, f"   {obstacle.advice}")
-    if found:
-        kind = UsageError if any(obstacle.is_usage for obstacle in found) else ConfigError
-        raise kind(
-            f"this host has {show_count(len(found), 'obstacle')}, so {unchanged}",
-            hint=f"Remove {'it' if len(found) == 1 else 'them'} as root, and run the same command again.",
+    if found_obstacles:
+        error_class = UsageError if any(obstacle.is_usage for obstacle in found_obstacles) else ConfigError
+        raise error_class(
+            f"this host has {show_count(len(found_obstacles), 'obstacle')}, so {consequence}",
+            hint=f"Remove {'it' if len(found_obstacles) == 1 else 'them'} as root, and run the same command again.",
         )
 
 
-def end_dry_run(context: CommandContext, found: Sequence[Obstacle]) -> None:
-    """Fails as the real run would. What another user than root finds says little about that."""
+def end_dry_run(context: CommandContext, found_obstacles: Sequence[Obstacle]) -> None:
+    """Fails on obstacles, as the real run would. Only root can check the host, so for others only usage errors count."""
     if privileges.invoking_uid() != 0:
         context.warn("this host was not checked for obstacles, which only root can do")
-        found = [obstacle for obstacle in found if obstacle.is_usage]
-    refuse(found)
+        found_obstacles = [obstacle for obstacle in found_obstacles if obstacle.is_usage]
+    refuse_obstacles(found_obstacles)
 
 
-def member_name(given: str | None, here: Host) -> str:
+def member_name(name_option: str | None, this_host: Host) -> str:
     """Returns the given name, else the host's. Raises UsageError if it is not valid."""
-    chosen = given or here.name
-    if (why := ca.name_error(chosen)) is not None:
-        raise UsageError(why, hint="Name this member with --name.")
-    return chosen
+    name = name_option or this_host.name
+    if (name_error := ca.name_error(name)) is not None:
+        raise UsageError(name_error, hint="Name this member with --name.")
+    return name
 
 
-def own_address(given: str, here: Host) -> str:
+def check_own_address(address: str, this_host: Host) -> str:
     """Returns the address in its usual spelling. Raises UsageError if this host does not have it."""
     with suppress(ValueError):
-        if (usual := str(ipaddress.ip_address(given))) in here.addresses:
-            return usual
-    has = f"it has {', '.join(here.addresses)}" if here.addresses else "it has only loopback addresses"
-    raise UsageError(f'this host does not have the address "{given}": {has}', hint="Name one of these with --address.")
+        if (normalized := str(ipaddress.ip_address(address))) in this_host.addresses:
+            return normalized
+    alternatives = f"it has {', '.join(this_host.addresses)}" if this_host.addresses else "it has only loopback addresses"
+    raise UsageError(
+        f'this host does not have the address "{address}": {alternatives}', hint="Name one of these with --address."
+    )
 
 
-def own_file(purpose: str) -> str | None:
-    """Returns the configuration that an earlier run wrote, if any. Raises ConfigError if the file has another origin."""
-    text = host.text_of(LAYOUT.configuration)
-    for path, (unit, _) in load.patroni_units().items() if text is None else ():
+def read_config_text(purpose: str) -> str | None:
+    """Returns the text of the configuration that `setup` or `join` has written on this host, or None if there is none.
+
+    Raises ConfigError if the host was configured in another way. `purpose` completes that error's hint, as in "To leave it,
+    move that file away first."
+    """
+    config_text = host.text_of(LAYOUT.configuration)
+    if config_text is None:
+        _refuse_foreign_agent()
+        return None
+    if (
+        configuration.has_own_etcd(config_text, LAYOUT)
+        or configuration.section(config_text, "ctl").get("cacert") == LAYOUT.ca_certificate
+    ):
+        return config_text
+    raise ConfigError(
+        f"this host has a configuration already: {LAYOUT.configuration}",
+        hint=f"`pgctl list` shows its cluster. To {purpose}, move that file away first.",
+    )
+
+
+def _refuse_foreign_agent() -> None:
+    """Raises ConfigError if a systemd unit that was made for Patroni runs the agent on this host."""
+    for path, (unit, _) in load.patroni_units().items():
         if unit.runs_agent:
             raise ConfigError(
                 f"this host is a member that `pgctl setup` has not made: {unit.name} runs the agent with {path}",
                 hint=f"To take it out of its cluster, run `systemctl disable --now {unit.name}`, remove that unit's "
                 "drop-in, and run `pgctl forget` for the member.",
             )
-    if text is not None and not (
-        configuration.has_own_etcd(text, LAYOUT) or configuration.section(text, "ctl").get("cacert") == LAYOUT.ca_certificate
-    ):
-        raise ConfigError(
-            f"this host has a configuration already: {LAYOUT.configuration}",
-            hint=f"`pgctl list` shows its cluster. To {purpose}, move that file away first.",
-        )
-    return text
 
 
 def print_steps(context: CommandContext, steps: Sequence[Step]) -> None:
@@ -134,23 +151,25 @@ def use_file_of_agent(context: CommandContext) -> None:
     context.options = context.options._replace(config_file=LAYOUT.configuration, dcs_url=None, is_for_this_host=True)
 
 
-def etcd_answers(context: CommandContext, options: configuration.Section) -> Call:
-    """Returns the step that waits for an etcd that was just started, which systemd does not."""
+def etcd_wait_step(context: CommandContext, options: configuration.Section) -> Call:
+    """Returns the step that waits until a newly started etcd has a quorum, because systemd does not wait for that."""
     return Call("wait until etcd answers", lambda: etcd_members.await_quorum(options, context.clock))
 
 
 def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = False) -> None:
-    """Waits until the member's server is the primary, or streams from it. Raises PgctlError.
+    """Waits until the member's server is the primary, or streams from the primary. Raises PgctlError.
 
-    A clone or a replay may take any time while it advances. A clone that fails and begins again shows nothing new.
+    A clone or a replay may take any time, as long as it makes progress. A clone that fails and starts over only repeats
+    progress that was already seen, so it does not extend the deadline.
+
     A delayed standby counts as up before it streams, because it first replays the WAL of its clone, which takes its delay.
-    With `must_stream` it is not enough to be the leader, which in a standby cluster may receive nothing.
+    With `must_stream` it is not enough to be the leader, because the leader of a standby cluster may receive no WAL.
     """
     deadline = context.clock.now() + _UP_WITHIN
-    seen = ""
-    reached = set[object]()
+    state = ""
+    seen_progress = set[object]()
     failure = ""
-    saw_bootstrap = False  # an earlier attempt may have failed for a reason that is gone
+    saw_bootstrap = False  # a failure seen before that is from an earlier attempt, whose cause may be gone
     while context.clock.now() < deadline:
         cluster = None
         with suppress(StoreUnreachable, NoSuchCluster):  # the DCS and the agent may still be starting
@@ -159,9 +178,9 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
         if cluster is None or member is None:
             context.clock.sleep(_POLL_INTERVAL)
             continue
-        seen = member.state or ""
-        context.print_progress("PostgreSQL", seen)
-        is_leader = seen == State.RUNNING and cluster.leader_name == name and not must_stream
+        state = member.state or ""
+        context.print_progress("PostgreSQL", state)
+        is_leader = state == State.RUNNING and cluster.leader_name == name and not must_stream
         is_delayed = expectations.of_member(cluster, member) is Expected.DELAYED
         is_up = is_leader or membership.is_streaming(member) or is_delayed
         # The first member of a standby cluster streams before its agent has stored the cluster's settings.
@@ -179,25 +198,25 @@ def wait_until_up(context: CommandContext, name: str, *, must_stream: bool = Fal
             saw_bootstrap |= is_bootstrap
         job = member_operations.describe_job(explanation)
         context.print_status(job or "")
-        if (progress := (job, member.replay_lsn or member.xlog_location)) not in reached:
-            reached.add(progress)
+        if (progress := (job, member.replay_lsn or member.xlog_location)) not in seen_progress:
+            seen_progress.add(progress)
             deadline = context.clock.now() + _UP_WITHIN
         context.wait_for_change(cluster, _POLL_INTERVAL)
-    problem = "does not stream" if seen == State.RUNNING else "is not up"
+    problem = "does not stream" if state == State.RUNNING else "is not up"
     raise PgctlError(
         f"PostgreSQL {problem} after {_UP_WITHIN:.0f} s without progress",
-        detail=failure or seen or "its agent has not reported to the DCS",
+        detail=failure or state or "its agent has not reported to the DCS",
         hint="`journalctl -u pgctl-agent` and `pgctl explain` say why. If there is a firewall, open the server's port "
         "between the hosts. The agent keeps trying.",
     )
 
 
-def new_token(context: CommandContext) -> str:
+def create_join_command(context: CommandContext) -> str:
     """Creates a token, and returns the command by which another host joins. Raises ConfigError if hosts cannot join so."""
-    own = context.configuration()
+    config = context.configuration()
     privileges.act_for(LAYOUT.ca_key, LAYOUT.configuration)
-    certificate = host.text_of(own.ctl.cacert) if own.ctl.cacert else None
-    if certificate is None or host.text_of(LAYOUT.ca_key) is None:
+    ca_certificate = host.text_of(config.ctl.cacert) if config.ctl.cacert else None
+    if ca_certificate is None or host.text_of(LAYOUT.ca_key) is None:
         if configuration.has_own_etcd(host.text_of(LAYOUT.configuration) or "", LAYOUT):
             raise ConfigError("a witness cannot create tokens", hint="Run this on a host that has a server.")
         raise ConfigError(
@@ -205,7 +224,7 @@ def new_token(context: CommandContext) -> str:
             hint="Only a cluster from `pgctl setup` has tokens. For others see docs/how-to/own-dcs.md.",
         )
     store = context.store(context.scope(None))
-    token = admission.new_token(store, certificate, secrets.token_hex(16), context.clock.wall())
-    place = addresses.host_port(own.api_url)
-    assert place is not None, "an agent's file names its address"
-    return f"pgctl join {place[0]} {token}"
+    token = admission.new_token(store, ca_certificate, secrets.token_hex(16), context.clock.wall())
+    api_address = addresses.host_port(config.api_url)
+    assert api_address is not None, "an agent's file names its address"
+    return f"pgctl join {api_address[0]} {token}"

@@ -1,4 +1,4 @@
-"""Tries what `setup`, `join` and the like have made, so that exit status 0 means that it was seen to work."""
+"""Tests the result of `setup`, `join` and similar commands, so that exit status 0 means that it was seen to work."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -18,14 +18,18 @@ from pgctl.setup.cli import hosts, proxy_faults, proxy_members
 from pgctl.setup.configuration import Member
 
 _WORKS_WITHIN = 30.0
-_ADDRESS_SETTLES = 5.0
-"""Seconds within which a keepalived that hears no other has taken the virtual address."""
+_ADDRESS_TAKEN_WITHIN = 5.0
+"""Seconds within which a keepalived that receives no VRRP packets from the others takes the virtual address."""
 _POLL_INTERVAL = Seconds(0.5)
-_FIREWALLS = "`pgctl setup --proxy --dry-run` on each host prints the rules that its firewall lacks."
+_FIREWALL_HINT = "`pgctl setup --proxy --dry-run` on each host prints the rules that its firewall lacks."
 
 
 def confirm(context: CommandContext, before: Cluster, *started: str) -> ExitCode:
-    """Waits until the cluster serves, and returns the command's exit code. A host that has yet to join is not waited for."""
+    """Waits until the cluster serves clients, and returns the command's exit code.
+
+    `before` is the cluster as the command read it earlier, and `started` names the members that it has started. If commits
+    need a synchronous standby that has yet to join, this only warns.
+    """
     if before.settings.synchronous_mode_strict and before.synchronous and not _has_standby_for_commits(context, before):
         context.warn("synchronous_mode_strict is on, so commits wait until there is a synchronous standby")
         return ExitCode.DONE
@@ -33,28 +37,29 @@ def confirm(context: CommandContext, before: Cluster, *started: str) -> ExitCode
 
 
 def _has_standby_for_commits(context: CommandContext, before: Cluster) -> bool:
-    now = context.read_cluster(before.scope, event_history=False)
-    standbys = (member for member in now.members if member.name != now.leader_name)
-    return any(member.state != State.RESTORED and sync_eligibility.may_confirm(now, member) for member in standbys)
+    cluster = context.read_cluster(before.scope, event_history=False)
+    standbys = (member for member in cluster.members if member.name != cluster.leader_name)
+    return any(member.state != State.RESTORED and sync_eligibility.may_confirm(cluster, member) for member in standbys)
 
 
 def check_primary(context: CommandContext, member: Member) -> None:
-    """Raises PgctlError unless the agent's superuser gets into this host's server, which is a primary."""
+    """Raises PgctlError unless the agent's superuser can log in to this host's server, and that server is a primary."""
 
     def attempt() -> None:
         login = session.agent_login(context, "postgres")
         failure = "it is in recovery"
         for address in (member.address, "localhost"):  # until its restart, an adopted server listens where it did
             try:
-                with session.Session.open_internal(address, member.port, login, "postgres") as opened:
-                    if not opened.run("select pg_is_in_recovery()", _WORKS_WITHIN).rows[0][0]:
+                with session.Session.open_internal(address, member.port, login, "postgres") as connection:
+                    is_in_recovery = connection.run("select pg_is_in_recovery()", _WORKS_WITHIN).rows[0][0]
+                    if not is_in_recovery:
                         return
             except session.SqlError as error:
                 failure = error.message
         hint = f"`pgctl doctor` says more. {hosts.CONTINUE}"
         raise PgctlError("the server runs, but its agent cannot use it", detail=failure, hint=hint)
 
-    _await(context, attempt)
+    _retry(context, attempt)
 
 
 def check_proxies(context: CommandContext, name: str) -> None:
@@ -67,28 +72,29 @@ def check_proxies(context: CommandContext, name: str) -> None:
     def attempt() -> None:
         if proxy.virtual_address and len(proxy.hosts) > 1:
             _check_one_holder(context, proxy)
-        for fault in proxy_faults.of_connections(postgres, context.read_cluster(event_history=False), name):
-            hint = f"To see why: {fault.remedy}. {_FIREWALLS}"
+        for fault in proxy_faults.probe_connections(postgres, context.read_cluster(event_history=False), name):
+            hint = f"To see why: {fault.remedy}. {_FIREWALL_HINT}"
             raise PgctlError(f"the proxies are set up, but {fault.problem}", detail=fault.evidence, hint=hint)
 
     context.print_status("trying the proxies")
-    _await(context, attempt)
+    _retry(context, attempt)
 
 
 def _check_one_holder(context: CommandContext, proxy: Proxy) -> None:
+    """Watches the virtual address for a few seconds, and raises PgctlError if several hosts hold it at once."""
     cluster = context.read_cluster(event_history=False)
-    settled = context.clock.now() + _ADDRESS_SETTLES
-    while context.clock.now() < settled:
+    watch_until = context.clock.now() + _ADDRESS_TAKEN_WITHIN
+    while context.clock.now() < watch_until:
         context.clock.sleep(_POLL_INTERVAL)
-        if len(holders := proxy_members.holders(context, cluster, proxy)) > 1:
+        if len(holders := proxy_members.find_address_holders(context, cluster, proxy)) > 1:
             raise PgctlError(
                 f"the proxies are set up, but {show_list(holders)} hold {proxy.virtual_address} at once",
-                hint=f"Let VRRP (IP protocol 112, by multicast) pass between the hosts. {_FIREWALLS} If the network drops "
-                "it, use `pgctl setup --no-virtual-address` and a load balancer.",
+                hint=f"Let VRRP (IP protocol 112, by multicast) pass between the hosts. {_FIREWALL_HINT} If the network "
+                "drops it, use `pgctl setup --no-virtual-address` and a load balancer.",
             )
 
 
-def _await(context: CommandContext, attempt: Callable[[], None]) -> None:
+def _retry(context: CommandContext, attempt: Callable[[], None]) -> None:
     """Repeats the attempt until it succeeds, because the programs have only just started. Raises its last error."""
     deadline = context.deadline(_WORKS_WITHIN)
     while context.clock.now() < deadline:

@@ -1,4 +1,9 @@
-"""What `setup`, `join`, `forget` and `leave` do about the proxies."""
+"""Installs, changes and removes the proxies for `setup`, `join`, `forget` and `leave`.
+
+The proxies are HAProxy, and optionally PgBouncer (the pooler) and keepalived (for a virtual address). The cluster-wide
+setting `proxy` says which of them run, and on which hosts. On each host the follower, a part of pgctl-proxy.service,
+applies that setting.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -19,42 +24,47 @@ from pgctl.setup.cli import hosts, proxy_host, proxy_members
 from pgctl.setup.proxy import programs, services, standing
 from pgctl.setup.steps import Command, Step, systemctl
 
-_START = systemctl("enable", "--now", services.FOLLOWER)
-_STOP = systemctl("stop", services.FOLLOWER)
-"""While a command writes the same files."""
-_HELD_WITHIN = 30.0
+_START_FOLLOWER = systemctl("enable", "--now", services.FOLLOWER)
+_STOP_FOLLOWER = systemctl("stop", services.FOLLOWER)
+"""The follower is stopped while a command writes the proxies' files, which the follower writes too."""
+_ADDRESS_HELD_WITHIN = 30.0
 
 
-class Wanted(NamedTuple):
-    """The options of `pgctl setup`. None leaves what the cluster has, and an empty address takes that away."""
+class ProxyOptions(NamedTuple):
+    """The proxy options of `pgctl setup`. None keeps what the cluster has, and an empty address removes the address."""
 
     proxy: bool | None = None
     virtual_address: str | None = None
     pooler: bool | None = None
 
     @property
-    def given(self) -> bool:
-        """Whether they ask for proxies."""
+    def asks_for_proxies(self) -> bool:
+        """Whether the options ask for proxies."""
         return bool(self.proxy or self.virtual_address or self.pooler)
 
-    def over(self, proxy: Proxy) -> Proxy:
+    def applied_to(self, proxy: Proxy) -> Proxy:
+        """Returns the setting `proxy` as these options change it."""
         pooler = proxy.pooler if self.pooler is None else self.pooler
         address = proxy.virtual_address if self.virtual_address is None else self.virtual_address
         return proxy._replace(virtual_address=address, pooler=pooler)
 
 
-def take(given: dict[str, Any]) -> Wanted:
-    """Takes the values of `options` out of a command's. Raises UsageError if they contradict each other."""
-    wanted = Wanted(given.pop("proxy"), given.pop("virtual_address"), given.pop("pooler"))
-    no_address = given.pop("no_virtual_address")
-    if (wanted.proxy is False and wanted.given) or (no_address and wanted.virtual_address):
-        off = "--no-proxy" if wanted.proxy is False else "--no-virtual-address"
-        on = "--virtual-address" if wanted.virtual_address else "--pooler"
-        raise UsageError(f"{off} contradicts {on}", hint="Leave out one of them.")
-    return wanted._replace(virtual_address="") if no_address else wanted
+def pop_options(command_options: dict[str, Any]) -> ProxyOptions:
+    """Removes the proxy options from a command's options, and returns them. Raises UsageError if they contradict."""
+    proxy_options = ProxyOptions(
+        proxy=command_options.pop("proxy"),
+        virtual_address=command_options.pop("virtual_address"),
+        pooler=command_options.pop("pooler"),
+    )
+    no_address = command_options.pop("no_virtual_address")
+    if (proxy_options.proxy is False and proxy_options.asks_for_proxies) or (no_address and proxy_options.virtual_address):
+        disabling_option = "--no-proxy" if proxy_options.proxy is False else "--no-virtual-address"
+        enabling_option = "--virtual-address" if proxy_options.virtual_address else "--pooler"
+        raise UsageError(f"{disabling_option} contradicts {enabling_option}", hint="Leave out one of them.")
+    return proxy_options._replace(virtual_address="") if no_address else proxy_options
 
 
-def _address(_ctx: click.Context, _: click.Parameter, value: str | None) -> str | None:
+def _parse_virtual_address(_ctx: click.Context, _: click.Parameter, value: str | None) -> str | None:
     try:
         return None if value is None else proxy_setting.address(value)
     except ValueError as error:
@@ -68,7 +78,7 @@ _OPTIONS = (
     click.option(
         "--virtual-address",
         metavar="ADDRESS",
-        callback=_address,
+        callback=_parse_virtual_address,
         help="Like --proxy, and also keep this free address on a host whose proxies work.",
     ),
     click.option("--no-virtual-address", is_flag=True, help="Remove the virtual address, and keep the proxies."),
@@ -77,41 +87,45 @@ _OPTIONS = (
 
 
 def options(command: Callable[..., None]) -> Callable[..., None]:
+    """Adds the proxy options to a click command."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
-def check(wanted: Wanted) -> None:
+def check(proxy_options: ProxyOptions) -> None:
     """Raises ConfigError if this host cannot run these proxies for a new cluster."""
-    if wanted.given:
-        services.check(wanted.over(Proxy()))
-    if wanted.virtual_address:
-        services.check_unused(wanted.virtual_address)
+    if proxy_options.asks_for_proxies:
+        services.check(proxy_options.applied_to(Proxy()))
+    if proxy_options.virtual_address:
+        services.check_unused(proxy_options.virtual_address)
 
 
-def needed(context: CommandContext, wanted: Wanted, *, is_member: bool) -> Proxy | None:
+def needed(context: CommandContext, proxy_options: ProxyOptions, *, is_member: bool) -> Proxy | None:
     """Returns the proxies that this host must be able to run for these options; None if they ask for none."""
-    if not wanted.given:
+    if not proxy_options.asks_for_proxies:
         return None
-    present = None
+    current_proxy = None
     if is_member:
         hosts.use_file_of_agent(context)
-        with suppress(StoreUnreachable, NoSuchCluster):  # the steps may have to start them; `install` checks again
-            present = context.read_cluster(event_history=False).settings.proxy
-    return wanted.over(present or Proxy())
+        with suppress(StoreUnreachable, NoSuchCluster):  # etcd and the agent may not run yet; `install` checks again
+            current_proxy = context.read_cluster(event_history=False).settings.proxy
+    return proxy_options.applied_to(current_proxy or Proxy())
 
 
-def planned(wanted: Wanted, text: str) -> tuple[Step, ...]:
-    """The steps for a dry run, as for a cluster of one host whose configuration is `text`."""
-    if not wanted.given:
-        return services.removal(hosts.LAYOUT) if wanted.proxy is False else ()
-    name, address = proxy_host.identity(text)
-    proxy = wanted.over(Proxy({name: address}))
-    first = json_values.fields(configuration.section(text, "bootstrap").get("dcs"))
-    site = proxy_host.site(text, proxy, settings_document.read(first)[0])
-    site = site._replace(superuser=(site.superuser[0], "PASSWORD"))
-    return (*(file for each in programs.needed(proxy) for file in programs.files(each, proxy, site, hosts.LAYOUT)), _START)
+def dry_run_steps(proxy_options: ProxyOptions, config_text: str) -> tuple[Step, ...]:
+    """Returns the steps that a dry run prints for the proxies, as if this host were the cluster's only one."""
+    if not proxy_options.asks_for_proxies:
+        return services.removal(hosts.LAYOUT) if proxy_options.proxy is False else ()
+    name, address = proxy_host.name_and_address(config_text)
+    proxy = proxy_options.applied_to(Proxy({name: address}))
+    initial_settings = json_values.fields(configuration.section(config_text, "bootstrap").get("dcs"))
+    this_host = proxy_host.read_host_facts(config_text, proxy, settings_document.read(initial_settings)[0])
+    this_host = this_host._replace(superuser=(this_host.superuser[0], "PASSWORD"))
+    files: list[Step] = []
+    for program in programs.needed(proxy):
+        files += programs.files(program, proxy, this_host, hosts.LAYOUT)
+    return (*files, _START_FOLLOWER)
 
 
 def check_for_cluster(cluster: Cluster) -> None:
@@ -120,69 +134,75 @@ def check_for_cluster(cluster: Cluster) -> None:
         services.check(cluster.settings.proxy)
 
 
-def install(context: CommandContext, wanted: Wanted, *, ask: bool = False) -> None:
-    """Makes the options the cluster's choice, and follows it on this host. Raises PgctlError.
+def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool = False) -> None:
+    """Stores the options and this host in the setting `proxy`, and applies the setting on this host. Raises PgctlError.
 
-    With options, every member checks its host before anything changes, and the command waits until all have followed.
+    If an option is given, every member checks its host before anything changes, and the command waits until all members
+    have applied the change.
     """
     cluster = context.read_cluster(event_history=False)
-    text = host.required_text(hosts.LAYOUT.configuration)
-    if wanted.proxy is False:
-        _take_back(context, cluster, ask=ask)
+    config_text = host.required_text(hosts.LAYOUT.configuration)
+    if proxy_options.proxy is False:
+        _remove_from_all_hosts(context, cluster, ask=ask)
         return
     has_proxies = cluster.settings.proxy and cluster.settings.proxy.hosts
-    if not wanted.given and (not has_proxies or standing.is_removed(hosts.LAYOUT)):
+    if not proxy_options.asks_for_proxies and (not has_proxies or standing.is_removed(hosts.LAYOUT)):
         return
-    before, (name, address) = proxy_host.stored(cluster), proxy_host.identity(text)
+    current_proxy = proxy_host.stored_setting(cluster)
+    name, address = proxy_host.name_and_address(config_text)
 
-    def choose(proxy: Proxy) -> Proxy:
-        return wanted.over(proxy)._replace(hosts={**proxy.hosts, name: address})
+    def with_options_and_host(proxy: Proxy) -> Proxy:
+        return proxy_options.applied_to(proxy)._replace(hosts={**proxy.hosts, name: address})
 
-    others = proxy_members.check(context, cluster, choose(before), name) if wanted != Wanted() else ()
-    services.check(choose(before))
-    if name not in before.hosts:
+    has_any_option = proxy_options != ProxyOptions()
+    other_members = (
+        proxy_members.check_hosts(context, cluster, with_options_and_host(current_proxy), name) if has_any_option else ()
+    )
+    services.check(with_options_and_host(current_proxy))
+    if name not in current_proxy.hosts:
         proxy_members.warn_of_unknown_behaviours(context, cluster)
-    if wanted.virtual_address and wanted.virtual_address != before.virtual_address:
-        services.check_unused(wanted.virtual_address)
+    if proxy_options.virtual_address and proxy_options.virtual_address != current_proxy.virtual_address:
+        services.check_unused(proxy_options.virtual_address)
     worker = host.Worker(hosts.LAYOUT)
     services.enable_follower()
     try:
-        worker.run([_STOP, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
-        cluster = proxy_host.change(context, cluster, choose)
-        proxy = proxy_host.stored(cluster)
-        proxy_host.apply(context, cluster, text)
+        worker.run([_STOP_FOLLOWER, Command(("rm", "-f", standing.removed_file(hosts.LAYOUT)))])
+        cluster = proxy_host.change_setting(context, cluster, with_options_and_host)
+        proxy = proxy_host.stored_setting(cluster)
+        proxy_host.apply(context, cluster, config_text)
     finally:
-        worker.run([_START])
-    proxy_members.wait(context, cluster.scope, others)
+        worker.run([_START_FOLLOWER])
+    proxy_members.wait_until_applied(context, cluster.scope, other_members)
     if proxy.virtual_address:
-        _wait_until_held(context, proxy.virtual_address)
+        _wait_until_address_is_held(context, proxy.virtual_address)
     context.print_message(_describe(proxy))
 
 
-def _take_back(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
-    if proxy_host.stored(cluster).hosts:
+def _remove_from_all_hosts(context: CommandContext, cluster: Cluster, *, ask: bool) -> None:
+    """Removes the proxies from the setting and from this host, and waits until the other hosts have removed theirs."""
+    if proxy_host.stored_setting(cluster).hosts:
         if ask:
             question = "All sessions through the proxies end, and applications need other connection strings. Continue?"
             prompt.confirm(question, hint="Use --yes to skip the question.")
-        proxy_host.change(context, cluster, lambda _: Proxy())
+        proxy_host.change_setting(context, cluster, lambda _: Proxy())
     host.Worker(hosts.LAYOUT).run(services.removal(hosts.LAYOUT))
     name = configuration.scope_and_name(host.required_text(hosts.LAYOUT.configuration))[1]
-    proxy_members.wait(context, cluster.scope, proxy_members.check(context, cluster, Proxy(), name))
+    proxy_members.wait_until_applied(context, cluster.scope, proxy_members.check_hosts(context, cluster, Proxy(), name))
     context.print_message(f"{cluster.scope} has no proxies. `pgctl dsn --for libpq` prints how applications connect now.")
 
 
-def await_others(context: CommandContext, own: str) -> None:
-    """Waits until the proxies of the other reachable hosts follow the setting. Raises PgctlError."""
+def await_others(context: CommandContext, own_name: str) -> None:
+    """Waits until the other reachable hosts have applied the setting `proxy`. Raises PgctlError."""
     cluster = context.read_cluster(event_history=False)
-    proxy = proxy_host.stored(cluster)
-    others = [each for each in cluster.members if each.name in proxy.hosts and each.name != own]
-    proxy_members.wait(context, cluster.scope, proxy_members.following(context, others, proxy))
+    proxy = proxy_host.stored_setting(cluster)
+    others = [member for member in cluster.members if member.name in proxy.hosts and member.name != own_name]
+    proxy_members.wait_until_applied(context, cluster.scope, proxy_members.find_followers(context, others, proxy))
     if proxy.virtual_address and others:
-        _wait_until_held(context, proxy.virtual_address)
+        _wait_until_address_is_held(context, proxy.virtual_address)
 
 
-def _wait_until_held(context: CommandContext, address: str) -> None:
-    deadline = context.deadline(_HELD_WITHIN)
+def _wait_until_address_is_held(context: CommandContext, address: str) -> None:
+    deadline = context.deadline(_ADDRESS_HELD_WITHIN)
     while not services.is_address_in_use(address):
         if context.clock.now() > deadline:
             raise PgctlError(f"no host has taken {address}", hint="`journalctl -u pgctl-keepalived` says why.")
@@ -195,11 +215,14 @@ def _describe(proxy: Proxy) -> str:
     return f"{where} has the primary on port {WRITE_PORT}, the standbys on {READ_PORT}{pooler}"
 
 
-def forget(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
-    """Takes these hosts out of the proxies of all others. The last host takes the setting with it. Raises PgctlError."""
+def forget_hosts(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
+    """Removes these hosts from the setting `proxy`, and so from the proxies of all other hosts. Raises PgctlError.
 
-    def without(proxy: Proxy) -> Proxy:
+    When the last host is removed, the whole setting is removed too.
+    """
+
+    def without_hosts(proxy: Proxy) -> Proxy:
         return proxy._replace(hosts={name: address for name, address in proxy.hosts.items() if name not in names})
 
     if cluster.settings.proxy and not cluster.settings.proxy.hosts.keys().isdisjoint(names):
-        proxy_host.change(context, context.read_cluster(cluster.scope, event_history=False), without)
+        proxy_host.change_setting(context, context.read_cluster(cluster.scope, event_history=False), without_hosts)

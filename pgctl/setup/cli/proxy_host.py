@@ -1,7 +1,8 @@
-"""Keeps this host's proxies as the setting `proxy` says: the follower, which `proxy.watcher` starts.
+"""Keeps this host's proxies in line with the cluster-wide setting `proxy`.
 
-The setting is the cluster's one choice, and there are proxies as long as it has hosts. Each member's host enters itself once
-it is able to run them, so one that was down, or lacked a package, needs no command.
+`follow` is the loop of the follower, the process that `proxy.watcher` starts to apply a change. The cluster has proxies as
+long as the setting lists hosts. Each member's host adds itself to that list once it can run them, so a host that was down,
+or lacked a package, catches up without a command.
 """
 
 import os
@@ -32,8 +33,11 @@ _POLL_INTERVAL = Seconds(5.0)
 """Also how soon a renewed certificate is noticed, and a failure is tried again."""
 
 
-def stored(cluster: Cluster) -> Proxy:
-    """Raises ConfigError if the settings are missing or wrong, which must not count as a wish for no proxies."""
+def stored_setting(cluster: Cluster) -> Proxy:
+    """Returns the cluster's setting `proxy`.
+
+    Raises ConfigError if the settings are missing or invalid, which must not be taken as a request to remove the proxies.
+    """
     try:
         return proxy_setting.read(_config(cluster).get("proxy") or {})
     except ValueError as error:
@@ -46,18 +50,22 @@ def _config(cluster: Cluster) -> Mapping[str, object]:
     return cluster.config
 
 
-def change(context: CommandContext, cluster: Cluster, changed: Callable[[Proxy], Proxy]) -> Cluster:
-    """Changes the setting, and returns the cluster with it. Raises PgctlError."""
+def change_setting(context: CommandContext, cluster: Cluster, transform: Callable[[Proxy], Proxy]) -> Cluster:
+    """Stores the setting `proxy` as `transform` changes it, and returns the updated cluster. Raises PgctlError."""
 
     def with_change(current: Cluster) -> Mapping[str, object]:
-        before = stored(current)
-        return access.with_proxy(_config(current), before, proxy_setting.read(changed(before)._asdict()))
+        before = stored_setting(current)
+        return access.with_proxy(_config(current), before, proxy_setting.read(transform(before)._asdict()))
 
     return _write_settings(context, cluster, with_change)
 
 
 def preserve_behaviours(context: CommandContext, cluster: Cluster, files: Mapping[Program, str | None]) -> Cluster:
-    """Stores what these files of an earlier release lack, and returns the cluster with that. Raises PgctlError."""
+    """Keeps a new release from changing how the proxies treat clients, and returns the updated cluster.
+
+    `files` are the proxies' current configuration files. If an earlier release wrote them without one of the `behaviours`,
+    the cluster's settings record that behaviour as pending, which leaves it off. Raises PgctlError.
+    """
 
     def with_preserved(current: Cluster) -> Mapping[str, object]:
         config = _config(current)
@@ -66,134 +74,162 @@ def preserve_behaviours(context: CommandContext, cluster: Cluster, files: Mappin
     return _write_settings(context, cluster, with_preserved)
 
 
-def _write_settings(context: CommandContext, cluster: Cluster, wanted: Callable[[Cluster], Mapping[str, object]]) -> Cluster:
-    """Stores the wanted settings if they differ. Hosts may do so at the same time, so the write compares."""
+def _write_settings(
+    context: CommandContext, cluster: Cluster, build_settings: Callable[[Cluster], Mapping[str, object]]
+) -> Cluster:
+    """Stores the settings that `build_settings` returns, if they differ, and returns the updated cluster.
+
+    Other hosts may write at the same time, so the write is a compare-and-swap, which is retried until the deadline.
+    """
     deadline = context.deadline()
     while True:
-        document = wanted(cluster)
+        document = build_settings(cluster)
         if document == cluster.config:
             return cluster
         store = context.store(cluster.scope)
-        written = store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget())
+        result = store.change_config(cluster, document, Change.RECONCILIATION, budget=context.budget())
         cluster = context.read_cluster(cluster.scope, event_history=False)
-        if isinstance(written, Applied):
+        if isinstance(result, Applied):
             return cluster
         if context.clock.now() > deadline:
             raise OutcomeUnknown("the settings of the proxies could not be changed", hint="Run the same command again.")
 
 
 @lru_cache(maxsize=1)  # `follow` asks every few seconds, and YAML is slow to parse
-def identity(text: str) -> tuple[str, str]:
-    """This member's name and address. Raises ConfigError."""
-    place = addresses.split(str(configuration.section(text, "postgresql").get("connect_address")), 5432)
+def name_and_address(config_text: str) -> tuple[str, str]:
+    """Returns this member's name and address, from the text of its configuration. Raises ConfigError."""
+    host_and_port = addresses.split(str(configuration.section(config_text, "postgresql").get("connect_address")), 5432)
     try:
-        return configuration.scope_and_name(text)[1], proxy_setting.address(place[0] if place else "")
+        return configuration.scope_and_name(config_text)[1], proxy_setting.address(host_and_port[0] if host_and_port else "")
     except ValueError as error:
         raise ConfigError(f"for the proxies, postgresql.connect_address {error}") from error
 
 
-def site(text: str, proxy: Proxy, settings: Settings) -> ThisHost:
-    """`text` is this host's configuration, and `settings` are the cluster's."""
-    own, interfaces, (name, address) = configuration.section(text, "postgresql"), services.read_interfaces(), identity(text)
-    api = addresses.split(str(configuration.section(text, "restapi").get("connect_address")), configuration.REST_PORT)
+def read_host_facts(config_text: str, proxy: Proxy, settings: Settings) -> ThisHost:
+    """Collects the facts about this host that go into the proxies' files. `settings` are those of the cluster."""
+    postgresql = configuration.section(config_text, "postgresql")
+    interfaces = services.read_interfaces()
+    name, address = name_and_address(config_text)
+    api_address = addresses.split(
+        str(configuration.section(config_text, "restapi").get("connect_address")), configuration.REST_PORT
+    )
     return ThisHost(
-        name,
-        services.interface_of(address, interfaces),
-        services.device_for(proxy.virtual_address, interfaces) if proxy.virtual_address else "",
-        os.path.exists("/proc/net/if_inet6"),
-        configuration.server_port(own),
-        _superuser(own),
-        access.primary_rules({**settings.postgresql, **own}),
-        api[1] if api else configuration.REST_PORT,
-        tuple(settings.pair.proxy.hosts.items()) if settings.pair else (),
-        settings,
+        name=name,
+        interface=services.interface_of(address, interfaces),
+        device=services.device_for(proxy.virtual_address, interfaces) if proxy.virtual_address else "",
+        has_ipv6=os.path.exists("/proc/net/if_inet6"),
+        port=configuration.server_port(postgresql),
+        superuser=_read_superuser(postgresql),
+        pg_hba=access.primary_rules({**settings.postgresql, **postgresql}),
+        rest_port=api_address[1] if api_address else configuration.REST_PORT,
+        partner_hosts=tuple(settings.pair.proxy.hosts.items()) if settings.pair else (),
+        settings=settings,
     )
 
 
-def _superuser_section(own: Mapping[str, object]) -> Mapping[str, object]:
-    return json_values.fields(json_values.fields(own.get("authentication")).get("superuser"))
+def _superuser_section(postgresql: Mapping[str, object]) -> Mapping[str, object]:
+    return json_values.fields(json_values.fields(postgresql.get("authentication")).get("superuser"))
 
 
-def _superuser(own: Mapping[str, object]) -> tuple[str, str]:
-    """Name and password. While the password is being changed, that is the one which this host's server accepts."""
-    role = _superuser_section(own)
+def _read_superuser(postgresql: Mapping[str, object]) -> tuple[str, str]:
+    """Returns the superuser's name and password. During a password change, it tries which one the local server accepts."""
+    role = _superuser_section(postgresql)
     name = str(role.get("username") or "postgres")
     previous = role.get("previous_password")
     if previous:
         login = session.Login(name, str(previous), "postgres")
-        with suppress(session.SqlError), session.Session("localhost", configuration.server_port(own), login):
+        with suppress(session.SqlError), session.Session("localhost", configuration.server_port(postgresql), login):
             return name, str(previous)
     return name, str(role.get("password") or "")
 
 
 def follow(context: CommandContext) -> None:
-    """Applies every change of the settings, until the watcher can notice the next one, or this host's file changes.
+    """Applies each change of the settings to this host's proxies, until the watcher can take over.
 
-    After an error, also while the DCS is unavailable, the proxies continue as they are.
+    The watcher can take over once this host is in the setting `proxy`, no password change is under way, and the agent
+    writes its heartbeat. The function also returns when this host's configuration changes, or its proxies are removed.
+    After an error, also while the DCS is unavailable, the proxies keep running as they are.
     """
     layout = hosts.LAYOUT
-    text = host.required_text(layout.configuration)
-    own = configuration.section(text, "postgresql")
-    # No file shows when the server begins to take the new password.
-    is_password_changing = bool(_superuser_section(own).get("previous_password"))
-    problem = ""
-    applied: object = None
+    config_text = host.required_text(layout.configuration)
+    postgresql = configuration.section(config_text, "postgresql")
+    # The watcher watches files, and no file shows when the server begins to accept the new password.
+    is_password_changing = bool(_superuser_section(postgresql).get("previous_password"))
+    last_warning = ""
+    applied_inputs: object = None
     applied_drain: Drain | None = None
-    while host.text_of(layout.configuration) == text:
+    while host.text_of(layout.configuration) == config_text:
         try:
             cluster = context.read_cluster(event_history=False)
-            if not stored(cluster).hosts or standing.is_removed(layout):
+            if not stored_setting(cluster).hosts or standing.is_removed(layout):
                 context.print_message("this host is to have no proxies, so they are removed")
                 host.Worker(layout).run(services.removal(layout, by_follower=True))
                 return
             if not standing.has_follower():
                 services.enable_follower()
-            cluster = _enter(context, cluster, text)
-            inputs = cluster.config, host.text_of(layout.certificate), host.text_of(layout.ca_certificate), _superuser(own)
-            if inputs != applied:
-                for unit in apply(context, cluster, text):
+            cluster = _add_this_host(context, cluster, config_text)
+            inputs = (
+                cluster.config,
+                host.text_of(layout.certificate),
+                host.text_of(layout.ca_certificate),
+                _read_superuser(postgresql),
+            )
+            if inputs != applied_inputs:
+                for unit in apply(context, cluster, config_text):
                     context.print_message(f"{unit} has its new configuration")
-            applied = inputs
-            problem = ""
-            name, address = identity(text)
+            applied_inputs = inputs
+            last_warning = ""
+            name, address = name_and_address(config_text)
             drain = cluster.drains.get(name)
-            if drain != applied_drain and drain is not None and drain.complete and _holds_address(cluster):
+            is_newly_drained = drain != applied_drain and drain is not None and drain.complete
+            if is_newly_drained and _holds_address(cluster):
                 services.give_up_address()
                 context.print_message("this host is drained, so it has given up the virtual address")
             applied_drain = drain
-            has_entered = stored(cluster).hosts.get(name) == address
-            if has_entered and not is_password_changing and heartbeat.read(context.clock.now()) is not None:
+            is_listed = stored_setting(cluster).hosts.get(name) == address
+            if is_listed and not is_password_changing and heartbeat.read(context.clock.now()) is not None:
                 return
-            # A switchover changes many other keys, and the processor is needed elsewhere then.
-            context.wait_for_change(cluster, _POLL_INTERVAL, key=keys.CONFIG if has_entered else None)
+            # Once listed, wake only for the settings: a switchover changes many other keys, and needs the CPU itself.
+            context.wait_for_change(cluster, _POLL_INTERVAL, key=keys.CONFIG if is_listed else None)
         except PgctlError as error:
-            if error.message != problem:
+            if error.message != last_warning:
                 context.warn(error.with_hint)
-            problem = error.message
+            last_warning = error.message
             context.clock.sleep(_POLL_INTERVAL)
 
 
 def _holds_address(cluster: Cluster) -> bool:
-    address = stored(cluster).virtual_address
+    address = stored_setting(cluster).virtual_address
     return bool(address) and net.is_own_address(address)
 
 
-def _enter(context: CommandContext, cluster: Cluster, text: str) -> Cluster:
-    """Adds this host to the setting while its agent runs: a forgotten one stays out. Raises ConfigError if it cannot."""
-    (name, address), proxy = identity(text), stored(cluster)
+def _add_this_host(context: CommandContext, cluster: Cluster, config_text: str) -> Cluster:
+    """Adds this host to the setting `proxy`, and returns the updated cluster.
+
+    The host is added only while its agent runs, so that a forgotten host stays out. Raises ConfigError if the host cannot
+    run the proxies.
+    """
+    name, address = name_and_address(config_text)
+    proxy = stored_setting(cluster)
     if proxy.hosts.get(name) == address or cluster.member(name) is None:
         return cluster
     services.check(proxy)
-    return change(context, cluster, lambda now: now._replace(hosts={**now.hosts, name: address}) if now.hosts else now)
+
+    def with_this_host(current: Proxy) -> Proxy:
+        if not current.hosts:  # the proxies were removed meanwhile
+            return current
+        return current._replace(hosts={**current.hosts, name: address})
+
+    return change_setting(context, cluster, with_this_host)
 
 
-def apply(context: CommandContext, cluster: Cluster, text: str) -> tuple[str, ...]:
+def apply(context: CommandContext, cluster: Cluster, config_text: str) -> tuple[str, ...]:
     """Brings this host's proxies in line with the settings, and returns the units that were reloaded. Raises PgctlError."""
     cluster = preserve_behaviours(context, cluster, {program: host.text_of(program.path) for program in programs.ALL})
-    proxy = stored(cluster)
-    name = identity(text)[0]
+    proxy = stored_setting(cluster)
+    name = name_and_address(config_text)[0]
     if name not in proxy.hosts:
         context.warn(f"{name} is not in the setting proxy, so its proxies are stopped until its agent runs")
         services.stop(programs.ALL, hosts.LAYOUT)
         return ()
-    return services.apply(proxy, site(text, proxy, cluster.settings), hosts.LAYOUT, context.clock.wall())
+    return services.apply(proxy, read_host_facts(config_text, proxy, cluster.settings), hosts.LAYOUT, context.clock.wall())

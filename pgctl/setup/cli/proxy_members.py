@@ -1,4 +1,8 @@
-"""Asks the members whether their hosts can follow a choice of proxies, and waits until they have."""
+"""Asks the members' agents whether their hosts can run the proxies, and waits until the hosts have applied a change.
+
+A host "follows" when it applies the cluster-wide setting `proxy` by itself. A `Standing` is an agent's answer about that. A
+behaviour is a way of treating clients that a later release has added to the proxies; see `proxy.behaviours`.
+"""
 
 from collections.abc import Sequence
 
@@ -22,107 +26,130 @@ _FOLLOW_WITHIN = 90.0
 _POLL_INTERVAL = Seconds(0.5)
 
 
-def check(context: CommandContext, cluster: Cluster, proxy: Proxy, own: str) -> tuple[Member, ...]:
-    """Returns the members besides `own` that follow now, and warns of the rest. Raises ConfigError if any host cannot."""
-    results = _ask(context, cluster.members, proxy)
-    found = {each.member: standing for each in results if (standing := _standing(each)) is not None}
-    if failed := {name: each for name, each in found.items() if each.error}:
+def check_hosts(context: CommandContext, cluster: Cluster, proxy: Proxy, own_name: str) -> tuple[Member, ...]:
+    """Checks that every member's host can run these proxies. Raises ConfigError if one cannot.
+
+    Returns the members other than `own_name` that will apply the change now, and warns of those that will not.
+    """
+    results = _ask_agents(context, cluster.members, proxy)
+    standings = {result.member: standing for result in results if (standing := _parse_standing(result)) is not None}
+    if failures := {name: standing for name, standing in standings.items() if standing.error}:
         raise ConfigError(
-            f"{', '.join(failed)} cannot run these proxies, so nothing was changed",
-            detail="; ".join(f"{name}: {each.error}" for name, each in failed.items()),
-            hint="; ".join(f"On {', '.join(names)}: {hint}" for hint, names in _by_hint(failed).items()),
+            f"{', '.join(failures)} cannot run these proxies, so nothing was changed",
+            detail="; ".join(f"{name}: {standing.error}" for name, standing in failures.items()),
+            hint="; ".join(f"On {', '.join(names)}: {hint}" for hint, names in _names_by_hint(failures).items()),
         )
-    needs = f", if it has {', '.join(each.name for each in programs.needed(proxy))}" if proxy.hosts else ""
+    condition = f", if it has {', '.join(program.name for program in programs.needed(proxy))}" if proxy.hosts else ""
     command = "pgctl setup --proxy" if proxy.hosts else "pgctl proxy remove"
-    for name in (each.name for each in membership.with_silent(cluster) if each.name != own):
-        if name not in found:
-            context.warn(f"{name} is unreachable. It follows when it is back{needs}")
-        elif found[name].abstains:
-            context.warn(f"{name} {found[name].abstains}, and is not waited for. On its host: {command}")
-    return tuple(each for each in cluster.members if each.name in found.keys() - {own} and not found[each.name].abstains)
+    for name in (member.name for member in membership.with_silent(cluster) if member.name != own_name):
+        if name not in standings:
+            context.warn(f"{name} is unreachable. It follows when it is back{condition}")
+        elif standings[name].abstains:
+            context.warn(f"{name} {standings[name].abstains}, and is not waited for. On its host: {command}")
+    follower_names = {name for name, standing in standings.items() if name != own_name and not standing.abstains}
+    return tuple(member for member in cluster.members if member.name in follower_names)
 
 
-def following(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[Member]:
+def find_followers(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[Member]:
     """Returns those of the members that answer, and that follow the setting by themselves."""
-    standings = {each.member: _standing(each) for each in _ask(context, members, proxy)}
-    return [each for each in members if (standing := standings[each.name]) and not (standing.abstains or standing.error)]
+    standings = {result.member: _parse_standing(result) for result in _ask_agents(context, members, proxy)}
+    followers = []
+    for member in members:
+        standing = standings[member.name]
+        if standing and not standing.abstains and not standing.error:
+            followers.append(member)
+    return followers
 
 
-def _by_hint(failed: dict[str, Standing]) -> dict[str, list[str]]:
-    return {each.hint: [name for name in failed if failed[name].hint == each.hint] for each in failed.values()}
+def _names_by_hint(failures: dict[str, Standing]) -> dict[str, list[str]]:
+    names_by_hint: dict[str, list[str]] = {}
+    for name, standing in failures.items():
+        names_by_hint.setdefault(standing.hint, []).append(name)
+    return names_by_hint
 
 
 def warn_of_unknown_behaviours(context: CommandContext, cluster: Cluster) -> None:
-    """Warns a new host if no other has this release. Only that stores in the settings how their proxies treat clients."""
-    proxy = proxy_host.stored(cluster)
-    is_stored = any(each.setting in (cluster.config or {}) for each in behaviours.ALL)
+    """Warns on a new host if its proxies may treat clients differently from those of the other hosts.
+
+    That is so if all other hosts run an earlier release, which does not record their behaviours in the cluster's settings.
+    """
+    proxy = proxy_host.stored_setting(cluster)
+    is_stored = any(behaviour.setting in (cluster.config or {}) for behaviour in behaviours.ALL)
     if is_stored or not proxy.hosts:
         return
-    results = _ask(context, [each for each in cluster.members if each.name in proxy.hosts], proxy)
-    answers = [each for each in results if each.status == 200 or each.is_unsupported]
-    if answers and not any(map(_names_behaviours, answers)):
+    results = _ask_agents(context, [member for member in cluster.members if member.name in proxy.hosts], proxy)
+    answers = [result for result in results if result.status == 200 or result.is_unsupported]
+    if answers and not any(map(_reports_behaviours, answers)):
         context.warn(
             "the other hosts run an earlier release, whose pooler and read port may treat clients differently. "
             "Install this release there, and this host will do as they do"
         )
 
 
-def wait_for_behaviours(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
+def wait_for_behaviours(context: CommandContext, cluster: Cluster, behaviour_names: Sequence[str]) -> None:
     """Waits until the hosts' proxies have these behaviours, and warns of hosts that cannot say so. Raises PgctlError."""
-    members = _knowing_behaviours(context, cluster)
-    for name in sorted(proxy_host.stored(cluster).hosts.keys() - {each.name for each in members}):
+    members = _find_members_reporting_behaviours(context, cluster)
+    for name in sorted(proxy_host.stored_setting(cluster).hosts.keys() - {member.name for member in members}):
         context.warn(f"{name} does not say whether its proxies follow. They do so when its host is up and has this release")
-    wait(context, cluster.scope, members, names)
+    wait_until_applied(context, cluster.scope, members, behaviour_names)
 
 
-def _knowing_behaviours(context: CommandContext, cluster: Cluster) -> list[Member]:
-    """Returns the members with proxies whose agents say which behaviours those have."""
-    proxy = proxy_host.stored(cluster)
-    members = [each for each in cluster.members if each.name in proxy.hosts]
-    knowing = {each.member for each in _ask(context, members, proxy) if _names_behaviours(each)}
-    return [each for each in members if each.name in knowing]
+def _find_members_reporting_behaviours(context: CommandContext, cluster: Cluster) -> list[Member]:
+    """Returns the members with proxies whose agents report the behaviours of those proxies."""
+    proxy = proxy_host.stored_setting(cluster)
+    members = [member for member in cluster.members if member.name in proxy.hosts]
+    reporting_names = {result.member for result in _ask_agents(context, members, proxy) if _reports_behaviours(result)}
+    return [member for member in members if member.name in reporting_names]
 
 
-def _names_behaviours(result: MemberResult) -> bool:
+def _reports_behaviours(result: MemberResult) -> bool:
     return "behaviours" in json_values.fields(json_values.load(result.body))
 
 
-def wait(context: CommandContext, scope: str, members: Sequence[Member], with_behaviours: Sequence[str] = ()) -> None:
-    """Waits until these members run the proxies of the setting, and are in it. Raises PgctlError."""
+def wait_until_applied(
+    context: CommandContext, scope: str, members: Sequence[Member], with_behaviours: Sequence[str] = ()
+) -> None:
+    """Waits until these members' proxies run with the current setting, and with the given behaviours. Raises PgctlError."""
 
     def has_followed(result: MemberResult) -> bool:
-        standing = _standing(result) or Standing()
+        standing = _parse_standing(result) or Standing()
         return standing.applied and set(with_behaviours) <= set(standing.behaviours)
 
     deadline = context.deadline(_FOLLOW_WITHIN)
     while members:
-        proxy = proxy_host.stored(context.read_cluster(scope, event_history=False))
-        late = ", ".join(each.member for each in _ask(context, members, proxy) if not has_followed(each))
-        if not late:
-            context.print_message(f"The change has been applied on {show_list([each.name for each in members])} too.")
+        proxy = proxy_host.stored_setting(context.read_cluster(scope, event_history=False))
+        pending_names = ", ".join(
+            result.member for result in _ask_agents(context, members, proxy) if not has_followed(result)
+        )
+        if not pending_names:
+            context.print_message(f"The change has been applied on {show_list([member.name for member in members])} too.")
             return
         if context.clock.now() > deadline:
             raise PgctlError(
-                f"the cluster's setting is changed, but {late} did not follow",
+                f"the cluster's setting is changed, but {pending_names} did not follow",
                 hint="`journalctl -u pgctl-proxy` there says why. It keeps trying.",
             )
-        context.print_status(f"waiting for the proxies of {late}")
+        context.print_status(f"waiting for the proxies of {pending_names}")
         context.clock.sleep(_POLL_INTERVAL)
 
 
-def holders(context: CommandContext, cluster: Cluster, proxy: Proxy) -> list[str]:
+def find_address_holders(context: CommandContext, cluster: Cluster, proxy: Proxy) -> list[str]:
     """Returns the members that say that their hosts have the virtual address."""
-    return [each.member for each in _ask(context, cluster.members, proxy) if (_standing(each) or Standing()).holds_address]
+    return [
+        result.member
+        for result in _ask_agents(context, cluster.members, proxy)
+        if (_parse_standing(result) or Standing()).holds_address
+    ]
 
 
-def _ask(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[MemberResult]:
+def _ask_agents(context: CommandContext, members: Sequence[Member], proxy: Proxy) -> list[MemberResult]:
     return member_operations.send(context, members, operations.CHECK_PROXIES, CheckProxies(proxy), timeout=10.0)
 
 
-def _standing(result: MemberResult) -> Standing | None:
-    """None if the member does not answer."""
+def _parse_standing(result: MemberResult) -> Standing | None:
+    """Returns a member's answer about its proxies, or None if the member is unreachable."""
     if standing := result.read(operations.CHECK_PROXIES):
         return standing
     if result.status == 501:
         return Standing(abstains="runs Patroni or an earlier pgctl")
-    return Standing(result.text, "`pgctl doctor` checks its agent.") if result.status else None
+    return Standing(error=result.text, hint="`pgctl doctor` checks its agent.") if result.status else None

@@ -1,4 +1,9 @@
-"""Leads all members through a change of the passwords or the CA. `setup.rotation` says why its order is safe."""
+"""Takes all members through a rotation, which is a change of the cluster's passwords or of its CA.
+
+One member takes the new secret first, and spreads it to the others, which then accept both the old and the new one. Next
+all members use the new secret, and finally each drops the old one. `setup.rotation` says why this order is safe. A mark
+identifies a secret without revealing it.
+"""
 
 import secrets
 from collections.abc import Callable, Mapping, Sequence
@@ -26,49 +31,56 @@ from pgctl.setup.rotation.presented import Listener
 from pgctl.setup.rotation.progress import Progress, Secret, Step
 
 _TIMEOUTS = {Step.REPORT: 45.0, Step.TAKE: 35.0, Step.SPREAD: 45.0, Step.USE: 45.0, Step.FINISH: 125.0}
-"""Seconds. A report waits for the step that an interrupted run has left running."""
-_ANSWER_WITHIN, _REPLAYED_WITHIN, _PAUSE = Seconds(5.0), 30.0, Seconds(0.5)
-_LOST = "Bring that host back, or if it is permanently lost: pgctl forget {}."
+"""The seconds that each step may take. REPORT may have to wait for a step that an interrupted run has left running."""
+_ANSWER_WITHIN = Seconds(5.0)
+_REPLAYED_WITHIN = 30.0
+_POLL_INTERVAL = Seconds(0.5)
+_LOST_HOST_HINT = "Bring that host back, or if it is permanently lost: pgctl forget {}."
 
 
 class Rotation:
-    """One run. All methods raise PgctlError."""
+    """One run of `pgctl rotate`, which starts a rotation or finishes an interrupted one. All methods raise PgctlError."""
 
     def __init__(self, context: CommandContext, secret: Secret) -> None:
-        """Asks every member how far it is, and changes nothing."""
+        """Checks that a rotation is possible, and asks every member for its progress. It changes nothing."""
         self._context = context
         self._secret = secret
         self._mark = ""
         self.cluster = context.read_cluster()
-        self.members = {str(each.name): each for each in _of_both_sites(self.cluster)}
-        _check(self.cluster, secret)
+        self.members = {str(member.name): member for member in _members_of_both_sites(self.cluster)}
+        _check_rotation_allowed(self.cluster, secret)
         for status in member_operations.ask_status(context, tuple(self.members.values())):
             if not status.answered:
-                hint = _LOST.format(status.name)
-                why = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
-                raise RequestRefused(f"{status.name} is unreachable", detail=why, hint=hint)
-        self._found = self._ask(Step.REPORT, *self.members)
-        self.holder = progress.source_of_unfinished_change(self._found)
+                hint = _LOST_HOST_HINT.format(status.name)
+                reason = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
+                raise RequestRefused(f"{status.name} is unreachable", detail=reason, hint=hint)
+        self._progress_by_member = self._request_step(Step.REPORT, *self.members)
+        self.holder = progress.source_of_unfinished_change(self._progress_by_member)
         """The member that has the secret of an unfinished change."""
         self._partner_voters: Sequence[EtcdStatus] = ()
-        self._voters()
+        self._check_etcd_members()
 
-    def has(self, mark: str) -> bool:
-        """Whether this is the secret of the unfinished change or, without one, that of all members."""
-        return all(each.mark == mark for name, each in self._found.items() if self.holder in (None, name))
+    def has_secret(self, mark: str) -> bool:
+        """Returns whether `mark` identifies the secret of the unfinished change or, without one, that of all members."""
+        return all(report.mark == mark for name, report in self._progress_by_member.items() if self.holder in (None, name))
 
-    def run(self, make: Callable[[], object]) -> None:
-        """`make` returns the new secret, and is not called to finish a change."""
-        first = self.holder or next(iter(self.members))
+    def run(self, make_secret: Callable[[], object]) -> None:
+        """Carries out the rotation. `make_secret` returns the new secret, and is not called when finishing an earlier
+        change.
+        """
+        source = self.holder or next(iter(self.members))
         self._context.hint_if_interrupted = f"A change that is half done is safe, but cannot be withdrawn. {hosts.CONTINUE}"
         if self.holder is None:
-            self._found |= self._ask(Step.TAKE, first, new=make(), replaces=self._found[first].mark)
-        self._mark = self._found[first].mark
+            self._progress_by_member |= self._request_step(
+                Step.TAKE, source, new=make_secret(), replaces=self._progress_by_member[source].mark
+            )
+        self._mark = self._progress_by_member[source].mark
         try:
-            self._spread(first)
-            for name in self._change_roles() if self._secret is Secret.PASSWORDS else self._change_certificates():
+            self._spread(source)
+            finish_order = self._change_roles() if self._secret is Secret.PASSWORDS else self._change_certificates()
+            for name in finish_order:
                 self._context.print_status(f"{name} drops the old one")
-                self._ask(Step.FINISH, name)
+                self._request_step(Step.FINISH, name)
                 self._context.print_message(f"{name} no longer accepts the old {self._noun}.")
         except PgctlError as error:
             error.hint = f"{error.hint} The change is half done, which is safe. {hosts.CONTINUE}".strip()
@@ -78,45 +90,60 @@ class Rotation:
     def _noun(self) -> str:
         return "passwords" if self._secret is Secret.PASSWORDS else "CA"
 
-    def _spread(self, first: str) -> None:
-        """Also to those that have it, the holder included: a run may have stopped between their file and their reload."""
+    def _spread(self, source: str) -> None:
+        """Has the member `source` send the new secret to every member.
+
+        That includes members that already have it, and `source` itself, because an earlier run may have stopped after a
+        member wrote its file and before it reloaded.
+        """
         for name in self.members:
             self._context.print_status(f"{name} takes the new {self._noun}")
-            self._ask(Step.SPREAD, first, to=name)
+            self._request_step(Step.SPREAD, source, to=name)
             self._context.print_message(f"{name} accepts the old and the new {self._noun}.")
 
-    def _check_members(self) -> None:
-        """A host that has joined meanwhile may have the old secret only."""
+    def _refuse_new_members(self) -> None:
+        """Raises PgctlError if a host has joined since the run began, because that host may have only the old secret."""
         self.cluster = self._context.read_cluster()
-        if new := {each.name for each in _of_both_sites(self.cluster)} - self.members.keys():
-            raise PgctlError(f"{', '.join(sorted(new))} has joined meanwhile")
+        if new_names := {member.name for member in _members_of_both_sites(self.cluster)} - self.members.keys():
+            raise PgctlError(f"{', '.join(sorted(new_names))} has joined meanwhile")
 
     def _change_roles(self) -> Sequence[str]:
-        """Returns the members once each one's server knows the new passwords, without which its agent would be shut out."""
-        self._check_members()
-        text = host.required_text(hosts.LAYOUT.configuration)
-        if passwords.progress(text).mark != self._mark:
+        """Changes the roles' passwords on the primary, and returns the members' names once every server accepts them.
+
+        An agent that dropped the old password before its server had replayed the change could no longer log in.
+        """
+        self._refuse_new_members()
+        config_text = host.required_text(hosts.LAYOUT.configuration)
+        if passwords.progress(config_text).mark != self._mark:
             raise PgctlError(f"{hosts.LAYOUT.configuration} does not have the new passwords")
-        roles = {each.username: each for each in passwords.accounts(text) if each.is_role}
-        own = self._context.configuration().superuser[0]
+        roles = {account.username: account for account in passwords.accounts(config_text) if account.is_role}
+        superuser = self._context.configuration().superuser[0]
         tls = session.host_certificate(self._context)
-        new = session.Login(own, roles[own].password, "postgres", tls)
-        either = session.Login(own, roles[own].previous or roles[own].password, "postgres", tls, fallback=new)
-        with session.Session.open_internal(*_place(self.cluster.leader_member), either, "postgres") as opened:
-            hashes = {pg_syntax.quoted(name): opened.password_hash(each.password) for name, each in roles.items()}
-            opened.run("set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic")
-            opened.run("; ".join(f"alter role {name} password '{each}'" for name, each in hashes.items()), _REPLAYED_WITHIN)
-        self._ask(Step.USE, *self.members)
+        new_login = session.Login(superuser, roles[superuser].password, "postgres", tls)
+        old_or_new_login = session.Login(
+            superuser, roles[superuser].previous or roles[superuser].password, "postgres", tls, fallback=new_login
+        )
+        with session.Session.open_internal(
+            *_server_address(self.cluster.leader_member), old_or_new_login, "postgres"
+        ) as connection:
+            hashes = {pg_syntax.quoted(name): connection.password_hash(account.password) for name, account in roles.items()}
+            connection.run(
+                "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
+            )
+            connection.run(
+                "; ".join(f"alter role {name} password '{hashed}'" for name, hashed in hashes.items()), _REPLAYED_WITHIN
+            )
+        self._request_step(Step.USE, *self.members)
         self._context.print_message(f"These roles have their new passwords now: {', '.join(roles)}.")
         for member in self.members.values():
-            self._await_login(member, new)
+            self._await_login(member, new_login)
         return tuple(self.members)
 
     def _await_login(self, member: Member, login: session.Login) -> None:
         deadline = self._context.deadline(_REPLAYED_WITHIN)
         while True:
             try:
-                with session.Session(*_place(member), login):
+                with session.Session(*_server_address(member), login):
                     return
             except session.SqlError as error:
                 if self._context.clock.now() > deadline:
@@ -124,79 +151,92 @@ class Rotation:
                     message = f"the server of {member.name} does not accept the new passwords"
                     raise PgctlError(message, detail=error.message, hint=hint) from error
             self._context.print_status(f"{member.name} replays the change")
-            self._context.clock.sleep(_PAUSE)
+            self._context.clock.sleep(_POLL_INTERVAL)
 
     def _change_certificates(self) -> Sequence[str]:
-        """Returns the members once nobody presents an old certificate. That with etcd's leader comes last."""
+        """Has all members use their new certificates, and checks that the witnesses have theirs.
+
+        Returns the members' names in the order in which they drop the old CA: the host of etcd's leader comes last.
+        """
         self._context.print_status("the servers and proxies load their new certificates")
-        self._ask(Step.USE, *self.members)
-        self._check_members()
-        voters = self._voters()
-        for witness in (each for each in voters if each.name not in self.members):
+        self._request_step(Step.USE, *self.members)
+        self._refuse_new_members()
+        voters = self._check_etcd_members()
+        for witness in (voter for voter in voters if voter.name not in self.members):
             self._check_witness(witness.name, witness.url)
-        leaders = {each.name for each in voters if each.leads}
+        leaders = {voter.name for voter in voters if voter.leads}
         return sorted(self.members, key=lambda name: name in leaders)
 
-    def _voters(self) -> Sequence[EtcdStatus]:
-        """The members of the etcd that a change of the CA restarts. Raises RequestRefused unless all are healthy."""
+    def _check_etcd_members(self) -> Sequence[EtcdStatus]:
+        """Returns the etcd members that a change of the CA restarts, at both sites. Raises RequestRefused unless all are
+        healthy.
+        """
         options = self._context.own_etcd if self._secret is Secret.CA else None
         voters = etcd_members.read_voting_members(options, self._context.clock, _ANSWER_WITHIN) if options else ()
-        places = filter(None, (addresses.host_port(each.api_url or "") for each in self.cluster.partner_members))
-        if options and (of_partner := [addresses.join(place[0], configuration.CLIENT_PORT) for place in places]):
-            at_partner = {**options, "hosts": of_partner}
-            self._partner_voters = etcd_members.read_voting_members(at_partner, self._context.clock, _ANSWER_WITHIN)
+        partner_apis = filter(None, (addresses.host_port(member.api_url or "") for member in self.cluster.partner_members))
+        if options and (
+            partner_hosts := [addresses.join(address, configuration.CLIENT_PORT) for address, _ in partner_apis]
+        ):
+            partner_options = {**options, "hosts": partner_hosts}
+            self._partner_voters = etcd_members.read_voting_members(partner_options, self._context.clock, _ANSWER_WITHIN)
         voters = (*voters, *self._partner_voters)
-        for each in voters:
-            if each.problem:
+        for voter in voters:
+            if voter.problem:
                 raise RequestRefused(
-                    f"etcd on {each.name} is unreachable", detail=each.problem, hint=_LOST.format(each.name)
+                    f"etcd on {voter.name} is unreachable", detail=voter.problem, hint=_LOST_HOST_HINT.format(voter.name)
                 )
         return voters
 
     def _check_witness(self, name: str, url: str) -> None:
-        place = addresses.host_port(url) or ("", configuration.CLIENT_PORT)
+        """Raises PgctlError, with the command that fixes it, unless the witness presents a certificate of the new CA."""
+        host_and_port = addresses.host_port(url) or ("", configuration.CLIENT_PORT)
         try:
-            shown = presented.read_certificate(Listener(name, *place), hosts.LAYOUT) or ""
+            certificate = presented.read_certificate(Listener(name, *host_and_port), hosts.LAYOUT) or ""
         except OSError as error:
             raise PgctlError(f"etcd on {name} is unreachable", detail=str(error)) from error
-        if not ca.is_issued_by(shown, authority.read_anchor(hosts.LAYOUT)):
+        if not ca.is_issued_by(certificate, authority.read_anchor(hosts.LAYOUT)):
             if any(each.name == name for each in self._partner_voters):  # it has to ask a member of its own cluster
                 hint = (
                     f"Run `pgctl token new` in its cluster, and on {name} `pgctl rotate ca --witness HOST TOKEN` with that."
                 )
                 raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
-            member, token = hosts.new_token(self._context).split()[-2:]
+            member, token = hosts.create_join_command(self._context).split()[-2:]
             hint = f"Run this on {name}: `pgctl rotate ca --witness {member} {token}`."
             raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
 
-    def _ask(self, step: Step, *names: str, **more: Any) -> dict[str, Progress]:
-        """Asks these members at once. The login is read each time, as this host's file is among those that change."""
-        request = Rotate(self._secret, self._mark, **more)
+    def _request_step(self, step: Step, *names: str, **request_fields: Any) -> dict[str, Progress]:
+        """Requests a step from these members in parallel, and returns the progress of each.
+
+        The REST login is read again for each request, because the rotation changes this host's configuration too.
+        """
+        request = Rotate(self._secret, self._mark, **request_fields)
         calls = [ApiCall.for_operation(self.members[name], operations.ROTATE[step], request) for name in names]
         ctl = load.load_agent_file(hosts.LAYOUT.configuration).ctl
         with closing(MemberClient(ctl, clock=self._context.clock, requester=local_user())) as client:
             answers = client.call_all(calls, budget=self._context.budget(_TIMEOUTS[step]))
-        return {each.call.name: _progress(step, member_operations.read_answer(each)) for each in answers}
+        return {answer.call.name: _parse_progress(step, member_operations.read_answer(answer)) for answer in answers}
 
 
-def _of_both_sites(cluster: Cluster) -> list[Member]:
+def _members_of_both_sites(cluster: Cluster) -> list[Member]:
     """Returns the members, and after them those of the standby cluster, which has the same CA and passwords."""
-    own = sorted(membership.with_silent(cluster), key=lambda member: member.name)
-    return own + sorted(cluster.partner_members, key=lambda member: member.name)
+    local_members = sorted(membership.with_silent(cluster), key=lambda member: member.name)
+    return local_members + sorted(cluster.partner_members, key=lambda member: member.name)
 
 
-def _progress(step: Step, result: MemberResult) -> Progress:
+def _parse_progress(step: Step, result: MemberResult) -> Progress:
+    """Returns the progress that a member has reported. Raises PgctlError if the request failed."""
     if answer := result.read(operations.ROTATE[step]):
         return answer
     if result.is_unsupported:
         hint = "Install this release on every host, and run `pgctl upgrade`."
         raise RequestRefused(f"the agent of {result.member} is too old for this", hint=hint)
     if result.status is None:
-        raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST.format(result.member))
+        raise PgctlError(f"{result.member} is unreachable", detail=result.text, hint=_LOST_HOST_HINT.format(result.member))
     raise PgctlError(f"{result.member}: {result.failure}", hint=result.failure.hint)
 
 
-def _check(cluster: Cluster, secret: Secret) -> None:
+def _check_rotation_allowed(cluster: Cluster, secret: Secret) -> None:
+    """Raises RequestRefused if the cluster's state or role rules out a rotation of this secret."""
     if cluster.settings.pause:
         raise RequestRefused("no secret is changed in maintenance mode", hint="Use `pgctl resume` or `pgctl start` first.")
     if cluster.leader_member is None:
@@ -209,11 +249,11 @@ def _check(cluster: Cluster, secret: Secret) -> None:
         raise RequestRefused("a standby cluster has the roles of its primary cluster", hint=hint)
 
 
-def _place(member: Member | None) -> tuple[str, int]:
-    place = addresses.host_port(member.conn_url or "") if member else None
-    if place is None:
+def _server_address(member: Member | None) -> tuple[str, int]:
+    host_and_port = addresses.host_port(member.conn_url or "") if member else None
+    if host_and_port is None:
         raise PgctlError(f"the server of {member.name if member else 'the leader'} has no known address")
-    return place
+    return host_and_port
 
 
 def new_passwords() -> Mapping[str, str]:

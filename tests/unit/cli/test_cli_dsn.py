@@ -207,7 +207,7 @@ def test_doctor_names_a_pooler_that_pg_hba_has_lost():
         cluster = Cluster(
             "prod", members=tuple(map(Member, names)), settings=settings_document.read(config)[0], config=config
         )
-        return [fact.problem for fact in doctor.of_settings(proxy, cluster)]
+        return [fact.problem for fact in doctor.check_settings(proxy, cluster)]
 
     assert problems("ab", config) == []
     config["postgresql"]["pg_hba"].pop(0)

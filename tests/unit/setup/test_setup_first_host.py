@@ -19,7 +19,7 @@ def test_no_adoption_is_offered_if_the_data_come_from_elsewhere(monkeypatch, tmp
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
     server = Server("/old", 5432, "/bin", "postgresql.service", is_running=True, has_user_data=True)
     here = Host("db1", ("192.0.2.1",), {"/bin": 15}, (server,))
-    wanted = first_host.Wanted("prod", None, None, 5432, str(tmp_path), False, None)
+    wanted = first_host.MemberOptions("prod", None, None, 5432, str(tmp_path), False, None)
     with pytest.raises(UsageError, match="an answer is needed"):
         first_host.choose(here, wanted, ask=True, may_adopt=True)
     _, here, needs = first_host.choose(here, wanted, ask=True, may_adopt=False)
@@ -32,9 +32,9 @@ def test_no_adoption_is_offered_if_the_data_come_from_elsewhere(monkeypatch, tmp
 )
 def test_a_later_run_for_something_else_is_refused(member, given):
     with pytest.raises(UsageError, match="this host"):
-        first_host.require_same(member, given)
+        first_host.require_same_member(member, given)
 
 
 def test_the_same_command_may_be_repeated():
-    first_host.require_same(MEMBER, {})
-    first_host.require_same(ADOPTED, {"scope": "prod", "adopt": True, "port": 5432})
+    first_host.require_same_member(MEMBER, {})
+    first_host.require_same_member(ADOPTED, {"scope": "prod", "adopt": True, "port": 5432})

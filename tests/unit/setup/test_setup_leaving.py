@@ -53,7 +53,7 @@ def test_a_server_without_a_unit_gets_one_and_a_single_configuration_file():
 def test_the_operator_learns_that_scheduled_backups_end(tmp_path, command, is_warned):
     (tmp_path / "postgresql.conf").write_text(f"archive_command = '{command}'\n")
     member = SimpleNamespace(data_dir=str(tmp_path), config_dir="")
-    _, fate = leave._hand_over(None, member, (), facts.debian_server("15/main", 5432, str(tmp_path)))
+    _, fate = leave._plan_hand_over(None, member, (), facts.debian_server("15/main", 5432, str(tmp_path)))
     assert ("nothing takes or expires backups" in fate) == is_warned
 
 
@@ -70,7 +70,7 @@ def dispose_of_keys(tmp_path, backups, *, serves_on=False, archive_command=""):
     context = SimpleNamespace(local_time=lambda: datetime(2027, 1, 2, tzinfo=UTC))
     member = SimpleNamespace(name="b", data_dir=str(tmp_path / "data"), config_dir="")
     cluster = backups and site.cluster(*"abc", leader="a")._replace(backup=backups)
-    steps, sentence = leave._backup_keys(context, member, cluster, serves_on=serves_on)
+    steps, sentence = leave._plan_backup_keys(context, member, cluster, keeps_serving=serves_on)
     host.Worker(Layout(str(tmp_path / "pgctl"), owner=getpass.getuser())).run(steps)
     return sentence, sorted(tmp_path.rglob("pgbackrest.conf"))
 

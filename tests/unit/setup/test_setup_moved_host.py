@@ -13,7 +13,7 @@ def test_a_host_whose_agent_runs_in_patronis_unit_is_refused(tmp_path, monkeypat
     found = {"/etc/patroni/patroni.yml": (Unit("patroni", (("ExecStart", "patroni FILE"),)), {})}
     monkeypatch.setattr(hosts, "LAYOUT", Layout(str(tmp_path)))
     monkeypatch.setattr(load, "patroni_units", lambda: found)
-    assert hosts.own_file("leave it") is None
+    assert hosts.read_config_text("leave it") is None
     found["/etc/patroni/patroni.yml"] = (Unit("patroni", (("ExecStart", "pgctl-agent --instead-of patroni"),)), {})
     with pytest.raises(ConfigError, match="patroni runs the agent with /etc/patroni/patroni.yml"):
-        hosts.own_file("leave it")
+        hosts.read_config_text("leave it")

@@ -21,7 +21,9 @@ LACKS = Standing("this host lacks keepalived", "apt install keepalived")
 
 
 def take(**given):
-    return proxies.take({"proxy": None, "virtual_address": None, "no_virtual_address": False, "pooler": None, **given})
+    return proxies.pop_options(
+        {"proxy": None, "virtual_address": None, "no_virtual_address": False, "pooler": None, **given}
+    )
 
 
 @pytest.mark.parametrize(
@@ -34,7 +36,7 @@ def take(**given):
     ],
 )
 def test_an_option_changes_its_own_part_of_the_choice_alone(given, after):
-    assert take(**given).over(ALL) == after
+    assert take(**given).applied_to(ALL) == after
 
 
 @pytest.mark.parametrize(
@@ -58,7 +60,9 @@ def check(tmp_path):
             prod.agent(name).answers["POST", "/proxy-check"] = (
                 (200, answer._asdict()) if isinstance(answer, Standing) else answer
             )
-        return [each.name for each in proxy_members.check(context, context.read_cluster(event_history=False), ALL, "a")]
+        return [
+            each.name for each in proxy_members.check_hosts(context, context.read_cluster(event_history=False), ALL, "a")
+        ]
 
     yield run
     context.close()

@@ -16,7 +16,7 @@ def test_a_standby_does_not_leave_a_leader_of_which_only_the_key_is_left(monkeyp
     cluster = readings.healthy()
     monkeypatch.setattr(member_operations, "ask_cluster", lambda *_: readings.read(cluster, lost=("a",)).answer_by_name)
     with pytest.raises(RequestRefused, match="the leader a does not answer"):
-        leave._check(Mock(), cluster, "b")
+        leave._check_can_leave(Mock(), cluster, "b")
 
 
 def test_a_host_does_not_count_as_removed_from_an_etcd_that_does_not_answer(monkeypatch):

@@ -103,7 +103,7 @@ def test_the_follower_ends_unless_it_has_a_reason_to_wait(tmp_path, monkeypatch,
     monkeypatch.setattr(standing, "has_follower", lambda: True)
     monkeypatch.setattr(heartbeat, "read", lambda _: None if reason == "no agent" else "version")
     monkeypatch.setattr(proxy_host, "apply", apply)
-    monkeypatch.setattr(proxy_host, "_superuser", lambda _: ("postgres", "a"))
+    monkeypatch.setattr(proxy_host, "_read_superuser", lambda _: ("postgres", "a"))
     context = Mock(**{"wait_for_change.side_effect": Waits, "clock.sleep.side_effect": Waits})
     config = {"proxy": {"hosts": {"db2" if reason == "not entered" else "db1": "192.0.2.1"}}}
     context.read_cluster.return_value = SimpleNamespace(drains={}, config=config, member=lambda _: None)

@@ -1,4 +1,8 @@
-"""`pgctl access`: the files with which a person or job uses the cluster from a host that is no member."""
+"""Implements `pgctl access`, which manages the files with which a person or job uses the cluster from another host.
+
+An access file holds a token. A grant is the record of one file in the DCS: its holder, the token's hash, its expiry and
+what it permits.
+"""
 
 import os
 import secrets
@@ -27,10 +31,10 @@ from pgctl.rest import certificates, schema
 from pgctl.rest.client import CallResult, MemberClient
 
 _DAY = 86400.0
-_LIFETIME = 90 * _DAY
-_LONGEST = 3660 * _DAY
-_MOST_FILES = 200
-"""Every agent reads the list in each cycle."""
+_DEFAULT_LIFETIME = 90 * _DAY
+_MAX_LIFETIME = 3660 * _DAY
+_MAX_FILES = 200
+"""The number of grants is limited because every agent reads them all in each cycle."""
 
 Grants = tuple[Grant, ...]
 
@@ -59,7 +63,7 @@ def access(context: CommandContext, what: str, names: tuple[str, ...], operate: 
     if what != "new" and (operate or expires is not None):
         raise UsageError("--operate and --expires belong to `access new`")
     if what == "new":
-        _new(context, names, operate, _LIFETIME if expires is None else expires)
+        _create_file(context, names, operate, _DEFAULT_LIFETIME if expires is None else expires)
     elif what == "revoke":
         _revoke(context, names)
     elif names:
@@ -70,16 +74,19 @@ def access(context: CommandContext, what: str, names: tuple[str, ...], operate: 
 
 
 def _read_scope(context: CommandContext) -> str:
-    """Returns the cluster's name, once it is known that the cluster exists and that its DCS is at hand."""
+    """Returns the cluster's name. Raises PgctlError unless the command has direct access to the DCS, and the cluster
+    exists.
+    """
     context.require_dcs()
     return context.read_cluster(event_history=False).scope
 
 
-def _new(context: CommandContext, names: Sequence[str], may_operate: bool, lifetime: float) -> None:
+def _create_file(context: CommandContext, names: Sequence[str], may_operate: bool, lifetime: float) -> None:
+    """Prints a new access file, stores its grant in the DCS, and tries the file with every agent."""
     if len(names) != 1 or not access_grants.is_name(names[0]):
         hint = "Use up to 64 ASCII letters, digits and . _ @ + -, as in `pgctl access new alice > alice.yaml`."
         raise UsageError("`access new` needs the name of one person or job", hint=hint)
-    if not lifetime <= _LONGEST:
+    if not lifetime <= _MAX_LIFETIME:
         raise UsageError("--expires must be ten years or less")
     if context.output_format not in (Format.PRETTY, Format.YAML):
         raise UsageError("an access file is always YAML", hint="Leave out --format.")
@@ -92,26 +99,29 @@ def _new(context: CommandContext, names: Sequence[str], may_operate: bool, lifet
     section = _new_section(context.configuration().ctl, members)
     now = context.clock.wall()
     grant = Grant(names[0], access_grants.digest(section.token), Wall(int(now + lifetime)), may_operate, local_user())
-    summary = f"{grant.name} may {grant.right} {cluster.scope} until {_expiry(grant)}."
+    summary = f"{grant.name} may {grant.right} {cluster.scope} until {_format_expiry(grant)}."
     comment = (
         f"{summary} The ID of this file is {grant.id}.\nKeep it secret. Use it with -c, or as ~/.config/pgctl/pgctl.yaml."
     )
     # The file comes first, so that a full disk leaves no valid token that nobody has.
     context.print_text(access_file.write(cluster.scope, section, comment))
-    _change(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
+    _change_grants(context, cluster.scope, lambda grants: _with_grant(grants, grant, now))
     context.sent_requests.append(f"access file for {grant.name}")
     messages.write_lines(sys.stderr, f"{summary} To end that sooner: `pgctl access revoke {grant.name}`")
     if lifetime % _DAY:  # 30 may have been meant as days, and 1y6m as 18 months
-        messages.write_lines(sys.stderr, f"--expires means {_spell_out(lifetime)}. Write days as 30d, months as 6months.")
+        messages.write_lines(
+            sys.stderr, f"--expires means {_format_exact_duration(lifetime)}. Write days as 30d, months as 6months."
+        )
     _try_file(context, section, members)
 
 
-def _spell_out(seconds: float) -> str:
+def _format_exact_duration(seconds: float) -> str:
     """Returns a duration without rounding it, such as "365 days and 6 minutes"."""
     parts = []
     for unit, size in (("day", _DAY), ("hour", 3600), ("minute", 60), ("second", 1)):
         count, seconds = divmod(seconds, size)
-        parts += [show_count(int(count), unit)] if count else []
+        if count:
+            parts.append(show_count(int(count), unit))
     return show_list(parts)
 
 
@@ -125,43 +135,48 @@ def _make_stdout_private() -> None:
             os.fchmod(descriptor, 0o600)
 
 
-def _new_section(own: CtlSection, members: Sequence[Member]) -> CtlSection:
-    """Returns a login with a new token. It takes only certificates from the CA's file, which may also hold a key."""
+def _new_section(local_section: CtlSection, members: Sequence[Member]) -> CtlSection:
+    """Returns the `ctl` section of an access file, with a new token.
+
+    Only the certificates are copied from the CA's file, because that file may also hold a key.
+    """
     return CtlSection(
-        insecure=own.insecure,
-        verify=own.verify,
+        insecure=local_section.insecure,
+        verify=local_section.verify,
         agents=tuple(schema.endpoint(member.api_url or "", "") for member in members),
         token=access_grants.TOKEN_PREFIX + secrets.token_hex(access_grants.TOKEN_BYTES),
-        cacert_text="".join(certificates.split(options.read_file(own.cacert))) if own.cacert else "",
+        cacert_text="".join(certificates.split(options.read_file(local_section.cacert))) if local_section.cacert else "",
     )
 
 
-def _with_grant(grants: Grants, new: Grant, now: Wall) -> Grants:
+def _with_grant(grants: Grants, new_grant: Grant, now: Wall) -> Grants:
     """Adds a grant. Expired ones stay while there is space, so that their holders learn why they are refused."""
-    kept = grants if len(grants) < _MOST_FILES else tuple(grant for grant in grants if grant.is_valid(now))
-    if len(kept) >= _MOST_FILES:
-        raise RequestRefused(f"the new file is not valid: a cluster can have {_MOST_FILES}", hint="Revoke some first.")
-    return (*kept, new)
+    remaining_grants = grants if len(grants) < _MAX_FILES else tuple(grant for grant in grants if grant.is_valid(now))
+    if len(remaining_grants) >= _MAX_FILES:
+        raise RequestRefused(f"the new file is not valid: a cluster can have {_MAX_FILES}", hint="Revoke some first.")
+    return (*remaining_grants, new_grant)
 
 
 def _try_file(context: CommandContext, section: CtlSection, members: Sequence[Member]) -> None:
-    """Warns of agents with which the file does not work, or does not protect anything."""
-    for answer in _ask(context, section, members, schema.DCS):
+    """Warns of agents that reject the file, of agents that serve requests without any login, and of missing TLS."""
+    for answer in _ask_agents(context, section, members, schema.DCS):
         if answer.response is None or relay.read(answer.response.text) is None:
             context.warn(f"the file does not work with {answer.call.name} now: {relayed_store.describe_failure(answer)}")
-    anonymous = _ask(context, section._replace(token=""), members, schema.permission(schema.RESTART))
-    if names := [answer.call.name for answer in anonymous if answer.document.get("permitted")]:
+    anonymous_restarts = _ask_agents(context, section._replace(token=""), members, schema.permission(schema.RESTART))
+    if names := [answer.call.name for answer in anonymous_restarts if answer.document.get("permitted")]:
         context.warn(
             f"requests to {', '.join(names)} need no login, so they also work without a file: set restapi.authentication"
         )
-    readers = _ask(context, section._replace(token=""), members, schema.CONFIG)
-    if names := [answer.call.name for answer in readers if answer.document]:
+    anonymous_reads = _ask_agents(context, section._replace(token=""), members, schema.CONFIG)
+    if names := [answer.call.name for answer in anonymous_reads if answer.document]:
         context.warn(f"anybody can read the settings and their secrets from {', '.join(names)}: set restapi.reader")
     if any(url.startswith("http:") for url in section.agents):
         context.warn("the REST API has no TLS, so the file's token crosses the network unencrypted: set restapi.certfile")
 
 
-def _ask(context: CommandContext, section: CtlSection, members: Sequence[Member], path: str) -> tuple[CallResult, ...]:
+def _ask_agents(
+    context: CommandContext, section: CtlSection, members: Sequence[Member], path: str
+) -> tuple[CallResult, ...]:
     calls = [member_operations.get_call(member, path) for member in members]
     with closing(MemberClient(section, clock=context.clock)) as client:
         return client.call_all(calls, budget=context.budget(4.0))
@@ -175,21 +190,21 @@ def _revoke(context: CommandContext, names: Sequence[str]) -> None:
         return grant.name in names or grant.id in names
 
     def without_named(grants: Grants) -> Grants:
-        known = {word for grant in grants for word in (grant.name, grant.id)}
-        if unknown := [name for name in names if name not in known]:
+        known_names = {word for grant in grants for word in (grant.name, grant.id)}
+        if unknown_names := [name for name in names if name not in known_names]:
             raise RequestRefused(
-                f'nothing was revoked: there is no access file "{unknown[0]}"', hint="`pgctl access` lists them."
+                f'nothing was revoked: there is no access file "{unknown_names[0]}"', hint="`pgctl access` lists them."
             )
         return tuple(grant for grant in grants if not is_named(grant))
 
-    revoked = tuple(filter(is_named, _change(context, _read_scope(context), without_named)))
+    revoked = tuple(filter(is_named, _change_grants(context, _read_scope(context), without_named)))
     lines = tuple(f"The file {grant.id} of {grant.name} is revoked." for grant in revoked)
     table = Table(("Name", "ID"), tuple((grant.name, grant.id) for grant in revoked))
     context.print_output(CommandOutput(lines, table, [{"name": grant.name, "id": grant.id} for grant in revoked]))
 
 
-def _change(context: CommandContext, scope: str, change: Callable[[Grants], Grants]) -> Grants:
-    """Stores the changed grants, and returns the former ones. If another command comes between, it begins again."""
+def _change_grants(context: CommandContext, scope: str, change: Callable[[Grants], Grants]) -> Grants:
+    """Stores the changed grants, and returns the former ones. It starts over if another command writes in between."""
     store = context.store(scope)
     deadline = context.deadline()
     while True:
@@ -200,15 +215,22 @@ def _change(context: CommandContext, scope: str, change: Callable[[Grants], Gran
             raise RequestRefused("nothing was stored: other commands keep changing the access files", hint="Try again.")
 
 
-def _expiry(grant: Grant) -> str:
+def _format_expiry(grant: Grant) -> str:
     return times.to_text(times.local_time(grant.expires))
 
 
 def _render(grants: Grants, now: Wall) -> CommandOutput:
     rows = tuple(
-        (grant.name, grant.id, grant.right, _expiry(grant), "valid" if grant.is_valid(now) else "expired", grant.issued_by)
+        (
+            grant.name,
+            grant.id,
+            grant.right,
+            _format_expiry(grant),
+            "valid" if grant.is_valid(now) else "expired",
+            grant.issued_by,
+        )
         for grant in grants
     )
     table = Table(("Name", "ID", "May", "Expires", "State", "Issued by"), rows)
-    value = [dict(zip(("name", "id", "may", "expires", "state", "issued_by"), row, strict=True)) for row in rows]
-    return CommandOutput((table if rows else "There is no access file.",), table, value)
+    records = [dict(zip(("name", "id", "may", "expires", "state", "issued_by"), row, strict=True)) for row in rows]
+    return CommandOutput((table if rows else "There is no access file.",), table, records)

@@ -1,4 +1,8 @@
-"""`pgctl join`: this host becomes a member of a cluster that `setup` has made."""
+"""Implements `pgctl join`, which makes this host a member of a cluster that `setup` has made.
+
+`member` is the existing member that admits this host, and the `Newcomer` is this host. A `Placement` holds the options
+--site, --tag and --delay. A witness is a host that runs only etcd.
+"""
 
 from collections.abc import Sequence
 
@@ -81,10 +85,10 @@ def join(
     The command ends when this host counts for the quorum of etcd, its server follows the leader, and commits work. For a
     witness it waits only for etcd.
     """
-    placed = placement.read(site, tags, delay)
-    _check_witness(placed, witness=witness)
-    context.warn(*placement.misspelt_tags(placed))
-    shown = next_host.read_token(token)
+    host_placement = placement.read(site, tags, delay)
+    _check_witness(host_placement, witness=witness)
+    context.warn(*placement.misspelt_tags(host_placement))
+    parsed_token = next_host.read_token(token)
     if not dry_run:
         hosts.require_root()
     hosts.act_as_owner()
@@ -93,122 +97,138 @@ def join(
             f"{member} is this host itself", hint="Name another host. Use its address if its name resolves to this one."
         )
     layout = hosts.LAYOUT
-    text = hosts.own_file("join another one")
-    here = survey.read(layout, context.clock, etcd or "")
-    own = hosts.own_address(address, here) if address else contact.own_address(member)
-    new = Newcomer(hosts.member_name(name, here), own, witness)
-    if text:
-        new = _as_configured(text, new, name, address)
-    told = (
-        admission.needs_in(text, layout)
-        if text
-        else contact.ask_needs(member, shown, layout, context.clock, witness=witness)
-    )
-    found, steps = _plan(here, told or Needs(etcd=witness), new, member, ignored)
+    config_text = hosts.read_config_text("join another one")
+    this_host = survey.read(layout, context.clock, etcd or "")
+    own_address = hosts.check_own_address(address, this_host) if address else contact.own_address(member)
+    newcomer = Newcomer(hosts.member_name(name, this_host), own_address, witness)
+    if config_text:
+        newcomer = _read_configured_newcomer(config_text, newcomer, name, address)
+    cluster_needs: Needs | None  # None if the member runs an earlier release, which does not report them
+    if config_text:
+        cluster_needs = admission.needs_in(config_text, layout)
+    else:
+        cluster_needs = contact.ask_needs(member, parsed_token, layout, context.clock, witness=witness)
+    found_obstacles, steps = _check_and_plan(this_host, cluster_needs or Needs(etcd=witness), newcomer, member, ignored)
     if dry_run:
-        _print_plan(context, new, member, placed, (*plan.begin(here), *steps))
-        if told is None:
+        _print_plan(context, newcomer, member, host_placement, (*plan.begin(this_host), *steps))
+        if cluster_needs is None:
             context.warn(f"{member} runs an earlier release, so data, ports and programs are checked only in the real run")
-        hosts.end_dry_run(context, found)
+        hosts.end_dry_run(context, found_obstacles)
         return ExitCode.DONE
-    hosts.refuse(found)
-    if text is None and not yes:
-        what = "the witness " if witness else ""
-        prompt.confirm(f"This host becomes {what}{new.name}, at {own}. Continue?", hint="Use --yes to skip the question.")
+    hosts.refuse_obstacles(found_obstacles)
+    if config_text is None and not yes:
+        role = "the witness " if witness else ""
+        prompt.confirm(
+            f"This host becomes {role}{newcomer.name}, at {own_address}. Continue?", hint="Use --yes to skip the question."
+        )
 
     context.hint_if_interrupted = hosts.CONTINUE_OR_LEAVE
-    host.Worker(layout).run(plan.begin(here))
-    if text is None:
-        text = next_host.fetch_files(member, shown, new, here, layout, context.clock)
-        if told is None:  # a member of an earlier release shows its configuration only to a host that it has admitted
-            found, steps = _plan(here, admission.needs_in(text, layout), new, member, ignored)
-            hosts.refuse(found, f"it has got only its certificates in {layout.directory}")
-        steps = (*steps, File(layout.configuration, text))
+    host.Worker(layout).run(plan.begin(this_host))
+    if config_text is None:
+        config_text = next_host.fetch_files(member, parsed_token, newcomer, this_host, layout, context.clock)
+        if cluster_needs is None:
+            # A member of an earlier release shows its configuration only to a host that it has admitted.
+            found_obstacles, steps = _check_and_plan(
+                this_host, admission.needs_in(config_text, layout), newcomer, member, ignored
+            )
+            hosts.refuse_obstacles(found_obstacles, f"it has got only its certificates in {layout.directory}")
+        steps = (*steps, File(layout.configuration, config_text))
     host.Worker(layout).run(steps)
-    _start(context, text, here, new, member, placed)
-    return ExitCode.DONE if new.witness else outcome.confirm(context, context.read_cluster(event_history=False), new.name)
+    _start(context, config_text, this_host, newcomer, member, host_placement)
+    if newcomer.witness:
+        return ExitCode.DONE
+    return outcome.confirm(context, context.read_cluster(event_history=False), newcomer.name)
 
 
-def _as_configured(text: str, new: Newcomer, name: str | None, address: str | None) -> Newcomer:
+def _read_configured_newcomer(
+    config_text: str, newcomer: Newcomer, name_option: str | None, address_option: str | None
+) -> Newcomer:
     """Returns the host as an earlier run has configured it. Raises UsageError if the options name another."""
-    _, known_name = configuration.scope_and_name(text)
-    if not configuration.section(text, "postgresql"):
-        return Newcomer(known_name, new.address, witness=True)
-    known = Newcomer(known_name, first_host.read_member(text).address)
-    if (address and new.address != known.address) or name not in (None, known.name):
+    _, configured_name = configuration.scope_and_name(config_text)
+    if not configuration.section(config_text, "postgresql"):
+        return Newcomer(configured_name, newcomer.address, witness=True)
+    configured_host = Newcomer(configured_name, first_host.read_member(config_text).address)
+    if (address_option and newcomer.address != configured_host.address) or name_option not in (None, configured_host.name):
         raise UsageError(
-            f"this host is {known.name} at {known.address} already", hint="To change that, run `pgctl leave` first."
+            f"this host is {configured_host.name} at {configured_host.address} already",
+            hint="To change that, run `pgctl leave` first.",
         )
-    return known
+    return configured_host
 
 
-def _plan(
-    here: Host, needs: Needs, new: Newcomer, member: str, ignored: tuple[str, ...]
+def _check_and_plan(
+    this_host: Host, needs: Needs, newcomer: Newcomer, member: str, ignored: tuple[str, ...]
 ) -> tuple[list[Obstacle], tuple[Step, ...]]:
     """Returns this host's obstacles for a cluster with these needs, and the steps that prepare it. Changes nothing."""
-    other_etcds = tuple(each for each in needs.etcd_members if each.name != new.name)
-    needs = (Needs() if new.witness else needs)._replace(address=new.address, etcd_members=other_etcds, ignored=ignored)
-    here = survey.complete(here, needs)
-    found = list(obstacles.find(here, needs, hosts.LAYOUT))
-    if needs.data_dir and not here.is_configured:
+    other_etcds = tuple(etcd_member for etcd_member in needs.etcd_members if etcd_member.name != newcomer.name)
+    if newcomer.witness:
+        needs = Needs()  # it runs no server
+    needs = needs._replace(address=newcomer.address, etcd_members=other_etcds, ignored=ignored)
+    this_host = survey.complete(this_host, needs)
+    found_obstacles = list(obstacles.find(this_host, needs, hosts.LAYOUT))
+    if needs.data_dir and not this_host.is_configured:
         try:
             contact.check_server(member, needs.port)
         except PeerError as error:
-            found.append(Obstacle(str(error), advice=error.hint))
-    return found, tuple(plan.prepare(here, needs, hosts.LAYOUT))
+            found_obstacles.append(Obstacle(str(error), advice=error.hint))
+    return found_obstacles, tuple(plan.prepare(this_host, needs, hosts.LAYOUT))
 
 
-def _start(context: CommandContext, text: str, here: Host, new: Newcomer, member: str, placed: Placement) -> None:
-    """Starts etcd and the agent of a host that has the configuration `text`. Raises PgctlError."""
+def _start(
+    context: CommandContext, config_text: str, this_host: Host, newcomer: Newcomer, member: str, host_placement: Placement
+) -> None:
+    """Starts etcd and the agent of a host whose configuration is written. Raises PgctlError."""
     layout = hosts.LAYOUT
-    scope, _ = configuration.scope_and_name(text)
-    _check_witness(placed, witness=new.witness)
-    context.print_message(f"{new.name} ({new.address}) joins {scope}")
+    scope, _ = configuration.scope_and_name(config_text)
+    _check_witness(host_placement, witness=newcomer.witness)
+    context.print_message(f"{newcomer.name} ({newcomer.address}) joins {scope}")
     hosts.use_file_of_agent(context)
-    if not new.witness:
-        text = _write_placement(text, placed)
+    if not newcomer.witness:
+        config_text = _write_placement(config_text, host_placement)
         _check_proxies(context)
-    host.Worker(layout).run([plan.RELOAD_UNITS, *plan.use_watchdog(here)])
-    if configuration.has_own_etcd(text, layout):
-        etcd_program.check_version(new.name, here.etcd_version or "", configuration.section(text, "etcd3"), context.clock)
-        members = next_host.join_etcd(new.name, new.address, layout, context.clock, via=member)
+    host.Worker(layout).run([plan.RELOAD_UNITS, *plan.use_watchdog(this_host)])
+    if configuration.has_own_etcd(config_text, layout):
+        etcd_program.check_version(
+            newcomer.name, this_host.etcd_version or "", configuration.section(config_text, "etcd3"), context.clock
+        )
+        members = next_host.join_etcd(newcomer.name, newcomer.address, layout, context.clock, via=member)
         context.print_message(f"etcd: {etcd_members.fault_tolerance(members)}")
-    if not new.witness:
-        _start_server(context, text, here, placed.delay)
-    elif placed.site is not None:
-        _record_witness_site(context, new.name, placed.site)
+    if not newcomer.witness:
+        _start_server(context, config_text, this_host, host_placement.delay)
+    elif host_placement.site is not None:
+        _record_witness_site(context, newcomer.name, host_placement.site)
 
 
-def _check_witness(placed: Placement, *, witness: bool) -> None:
+def _check_witness(host_placement: Placement, *, witness: bool) -> None:
     """Raises UsageError if a witness is given options that only a server can have."""
-    if witness and placed.tags:
+    if witness and host_placement.tags:
         raise UsageError("a witness has no server, so it takes neither --tag nor --delay")
 
 
-def _write_placement(text: str, placed: Placement) -> str:
-    """Writes the site, tags and delay into this host's file, and returns its text. An agent that runs takes them up."""
-    changed = placement.write(text, placed)
-    if placed.site or placed.tags:
+def _write_placement(config_text: str, host_placement: Placement) -> str:
+    """Writes the site, tags and delay into this host's configuration, reloads a running agent, and returns the new text."""
+    changed = placement.write(config_text, host_placement)
+    if host_placement.site or host_placement.tags:
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, changed), plan.RELOAD_AGENT])
     return changed
 
 
-def _start_server(context: CommandContext, text: str, here: Host, delay: str | None) -> None:
-    """Starts the agent with the configuration `text`, and waits until its server follows the leader."""
-    _, name = configuration.scope_and_name(text)
+def _start_server(context: CommandContext, config_text: str, this_host: Host, delay: str | None) -> None:
+    """Starts the agent, and waits until its server follows the leader."""
+    _, name = configuration.scope_and_name(config_text)
     cluster = context.read_cluster(event_history=False)  # fails early with the cause, such as a missing file of the DCS
-    _warn_of_site(context, cluster, name, placement.site_in(text))
-    sizes = {**json_values.fields(cluster.settings.postgresql.get("parameters"))}
-    sizes |= json_values.fields(configuration.section(text, "postgresql").get("parameters"))
-    if too_large := list(memory_limits.too_large(sizes, here.memory)):
+    _warn_of_site(context, cluster, name, placement.site_in(config_text))
+    parameters = {**json_values.fields(cluster.settings.postgresql.get("parameters"))}
+    parameters |= json_values.fields(configuration.section(config_text, "postgresql").get("parameters"))
+    if oversized_parameters := list(memory_limits.too_large(parameters, this_host.memory)):
         hint = f"Lower it by `pgctl edit-config`, or for this host in postgresql.parameters of {hosts.LAYOUT.configuration}."
-        raise ConfigError(f"the cluster has {too_large[0]}", hint=f"{hint} {hosts.CONTINUE}")
-    proxies.install(context, proxies.Wanted())  # before this server can become the primary
+        raise ConfigError(f"the cluster has {oversized_parameters[0]}", hint=f"{hint} {hosts.CONTINUE}")
+    proxies.install(context, proxies.ProxyOptions())  # before this server can become the primary
     host.Worker(hosts.LAYOUT).run([plan.START_AGENT])
     hosts.wait_until_up(context, name)
     outcome.check_proxies(context, name)
-    follows = "streams from the leader" if delay is None else f"follows the leader with a delay of {delay}"
-    context.print_message(f"{name} {follows}. `pgctl list` shows the cluster.")
+    replication_state = "streams from the leader" if delay is None else f"follows the leader with a delay of {delay}"
+    context.print_message(f"{name} {replication_state}. `pgctl list` shows the cluster.")
 
 
 def _record_witness_site(context: CommandContext, name: str, site: str) -> None:
@@ -220,12 +240,12 @@ def _record_witness_site(context: CommandContext, name: str, site: str) -> None:
 
 
 def _warn_of_site(context: CommandContext, cluster: Cluster, name: str, site: str | None) -> None:
-    others = (other for host_name, other in sites.by_host(cluster).items() if host_name != name)
-    context.warn(*placement.site_warnings(site, others))
+    other_sites = (other_site for host_name, other_site in sites.by_host(cluster).items() if host_name != name)
+    context.warn(*placement.site_warnings(site, other_sites))
 
 
 def _check_proxies(context: CommandContext) -> None:
-    """Names a missing package before this host's etcd counts for the quorum. Raises ConfigError."""
+    """Raises ConfigError if this host cannot run the cluster's proxies, before its etcd counts for the quorum."""
     try:
         proxies.check_for_cluster(context.read_cluster(event_history=False))
     except (StoreUnreachable, NoSuchCluster):
@@ -237,21 +257,32 @@ def _check_proxies(context: CommandContext) -> None:
         context.close()  # the hosts of etcd are about to change
 
 
-def _print_plan(context: CommandContext, new: Newcomer, member: str, placed: Placement, first: Sequence[Step]) -> None:
+def _print_plan(
+    context: CommandContext, newcomer: Newcomer, member: str, host_placement: Placement, preparation_steps: Sequence[Step]
+) -> None:
     """Prints the steps of a dry run. Files from the other host are placeholders, for fetching them uses up the token."""
-    layout, (name, address, witness) = hosts.LAYOUT, new
-    files = (layout.ca_certificate, layout.certificate, *(() if witness else (layout.ca_key,)))
-    theirs = f"(from {member}, which signs this host's certificate)"
+    layout = hosts.LAYOUT
+    name, address, witness = newcomer
+    fetched_paths = [layout.ca_certificate, layout.certificate]
+    if not witness:
+        fetched_paths.append(layout.ca_key)
+    placeholder = f"(from {member}, which signs this host's certificate)"
     peers = {"OTHERS": "...", name: configuration.peer_url(address)}
-    own_lines = "" if witness else placement.as_lines(placed)
-    record_site = (Call(f"record the site {placed.site} in the setting witness_sites", lambda: None),) if placed.site else ()
+    placement_lines = "" if witness else placement.as_lines(host_placement)
+    record_site = (
+        (Call(f"record the site {host_placement.site} in the setting witness_sites", lambda: None),)
+        if host_placement.site
+        else ()
+    )
     hosts.print_steps(
         context,
         (
-            *first,
+            *preparation_steps,
             ca.request_certificate(layout, name),
-            *(File(path, theirs) for path in files),
-            File(layout.configuration, f"(that of {member}, with the name {name} and the address {address}){own_lines}"),
+            *(File(path, placeholder) for path in fetched_paths),
+            File(
+                layout.configuration, f"(that of {member}, with the name {name} and the address {address}){placement_lines}"
+            ),
             File(layout.etcd, configuration.etcd_file(name, address, peers, layout)),
             plan.RELOAD_UNITS,
             plan.START_ETCD,

@@ -1,10 +1,15 @@
-"""`pgctl leave`: take this host out of the cluster that `setup` or `join` has put it into."""
+"""Implements `pgctl leave`, which takes this host out of the cluster that `setup` or `join` has put it into.
+
+The host's data meet one of two ends. Usually they are set aside: the data directory is renamed. On the cluster's last host
+they are handed over: an ordinary systemd service runs the server from then on.
+"""
 
 import os
 from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import click
 
@@ -31,8 +36,32 @@ from pgctl.setup.steps import Call, Command, File, Step
 
 _LEAVE_ETCD_WITHIN = Seconds(30.0)
 _READY_WITHIN = 60.0
-_NO_ADDRESS = " Applications then need the address and port of the server itself."
-_ALONE = "If the other hosts are gone, or have forgotten this one: pgctl leave --local."
+_DIRECT_CONNECTION_NOTE = " Applications then need the address and port of the server itself."
+_LOCAL_HINT = "If the other hosts are gone, or have forgotten this one: pgctl leave --local."
+
+
+class _Departure(NamedTuple):
+    """What the command has found out and planned, before it changes anything."""
+
+    config_text: str
+    """The agent's configuration. It is empty if a `setup` or `join` was interrupted before writing it."""
+    name: str
+    member: Member | None
+    """None if the host has no server, as on a witness."""
+    informs_cluster: bool
+    cluster: Cluster | None
+    """None if the cluster is not informed, or if no agent has created it."""
+    other_names: Sequence[str]
+    """The cluster's other members, including unreachable ones."""
+    has_data: bool
+    is_handed_over: bool
+    """Whether an interrupted run has already given the data to a systemd service."""
+    needs_switchover: bool
+    data_steps: tuple[Step, ...]
+    """The steps that set the data aside or hand them over, and that deal with the keys of the backups."""
+    cleanup_steps: Sequence[Step]
+    data_message: str
+    keys_message: str | None
 
 
 @options.command("leave", formatted=False)
@@ -52,80 +81,135 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
     """
     hosts.act_as_owner()
     layout = hosts.LAYOUT
-    text = hosts.own_file("leave it") or ""
-    if not text and not os.path.exists(layout.key):
+    config_text = hosts.read_config_text("leave it") or ""
+    if not config_text and not os.path.exists(layout.key):
         context.print_message("This host is in no cluster.")
         return ExitCode.DONE
     if not dry_run:
         hosts.require_root()
     hosts.use_file_of_agent(context)
-    member = first_host.read_member(text) if configuration.section(text, "postgresql") else None
-    name = configuration.scope_and_name(text)[1]
-    tells = bool(text) and not local
-    cluster = _read(context) if tells else None
-    others = [each.name for each in membership.with_silent(cluster) if each.name != name] if cluster else []
-    has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
-    steps: tuple[Step, ...] = ()
-    fate = "It has no data."
-    known = servers.read(layout.owner)
-    handed_over = _handed_over(member, known) if member and has_data else None
-    serves_on = has_data and ((tells and not others and not _is_standby_cluster(cluster)) or handed_over is not None)
-    if member and has_data:
-        steps, fate = _hand_over(context, member, known, handed_over) if serves_on else _set_aside(context, member)
-        if cluster and others:
-            _check(context, cluster, name)
-    of_keys, fate_of_keys = _backup_keys(context, member, cluster, serves_on=serves_on) if member else ((), None)
-    steps = (*leaving.release_units(servers.hold_files()), *steps, *of_keys)
-    pgpass = configuration.section(text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
-    cleanup = leaving.remove_files(
-        layout, str(pgpass), watchdog=host.succeeds(("systemctl", "is-enabled", "pgctl-watchdog"))
-    )
-    leads = cluster is not None and bool(others) and cluster.leader_name == name
-    context.print_message(f"This host {'switches over, and then ' if leads else ''}leaves its cluster. {fate}")
-    if fate_of_keys:
-        context.print_message(fate_of_keys)
-    if without_proxies := services.removal(layout):
-        served_elsewhere = others or local or _is_standby_cluster(cluster)
-        context.print_message("Its proxies stop, and sessions through them end." + ("" if served_elsewhere else _NO_ADDRESS))
-    if cluster and not others and (pair := cluster.settings.pair):
-        context.print_message(f"That ends {cluster.scope}. Run `pgctl unpair` on {pair.partner}, unless you have done so.")
+    departure = _plan_departure(context, config_text, local=local)
+    proxy_steps = _announce(context, departure, local=local)
     if dry_run:
-        hosts.print_steps(context, (*without_proxies, leaving.STOP_AGENT, *steps, *cleanup))
+        hosts.print_steps(context, (*proxy_steps, leaving.STOP_AGENT, *departure.data_steps, *departure.cleanup_steps))
         return ExitCode.DONE
     if not yes:
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
     context.hint_if_interrupted = f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards."
-    if cluster and leads:
-        _switch_over(context, cluster)
-    removed = standing.removed_file(layout)  # or its agent would bring the proxies back
-    host.Worker(layout).run([File(removed, ""), *without_proxies])
-    if cluster:
-        proxies.forget(context, cluster, [name])
-    host.Worker(layout).run([leaving.STOP_AGENT, Command(("rm", "-f", removed))])
-    if member and handed_over is None and _runs(member):
-        raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
-    if cluster and others and name in forget.known_names(cluster, [name]):
-        _forget(context, name)
-    code = outcome.confirm(context, cluster) if cluster and others and has_data else ExitCode.DONE
-    host.Worker(layout).run(steps)
-    if tells and context.own_etcd:
-        _leave_etcd(context, text, name)
-    elif cluster and not others:
-        context.store(cluster.scope).remove_cluster(budget=context.budget())
-    host.Worker(layout).run(cleanup)
-    rest = f" If the cluster still lists it, on another host: pgctl forget {name}" if text and local else ""
-    context.print_message(f"This host has left.{rest}")
+    code = _depart(context, departure, proxy_steps)
+    advice = (
+        f" If the cluster still lists it, on another host: pgctl forget {departure.name}" if config_text and local else ""
+    )
+    context.print_message(f"This host has left.{advice}")
     return code
 
 
-def _read(context: CommandContext) -> Cluster | None:
+def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -> _Departure:
+    """Decides what happens to this host's data and files, and changes nothing. Raises PgctlError if it cannot leave."""
+    layout = hosts.LAYOUT
+    member = first_host.read_member(config_text) if configuration.section(config_text, "postgresql") else None
+    name = configuration.scope_and_name(config_text)[1]
+    informs_cluster = bool(config_text) and not local
+    cluster = _read_cluster(context) if informs_cluster else None
+    other_names = [other.name for other in membership.with_silent(cluster) if other.name != name] if cluster else []
+    has_data = member is not None and os.path.exists(f"{member.data_dir}/PG_VERSION")
+    host_servers = servers.read(layout.owner)
+    service = _find_handed_over_service(member, host_servers) if member and has_data else None
+    is_last_host = informs_cluster and not other_names and not _is_standby_cluster(cluster)
+    keeps_serving = has_data and (is_last_host or service is not None)
+
+    steps: tuple[Step, ...] = ()
+    data_message = "It has no data."
+    if member and has_data:
+        steps, data_message = (
+            _plan_hand_over(context, member, host_servers, service) if keeps_serving else _plan_set_aside(context, member)
+        )
+        if cluster and other_names:
+            _check_can_leave(context, cluster, name)
+    key_steps, keys_message = (
+        _plan_backup_keys(context, member, cluster, keeps_serving=keeps_serving) if member else ((), None)
+    )
+    steps = (*leaving.release_units(servers.hold_files()), *steps, *key_steps)
+
+    pgpass = configuration.section(config_text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
+    has_watchdog = host.succeeds(("systemctl", "is-enabled", "pgctl-watchdog"))
+    return _Departure(
+        config_text=config_text,
+        name=name,
+        member=member,
+        informs_cluster=informs_cluster,
+        cluster=cluster,
+        other_names=other_names,
+        has_data=has_data,
+        is_handed_over=service is not None,
+        needs_switchover=cluster is not None and bool(other_names) and cluster.leader_name == name,
+        data_steps=steps,
+        cleanup_steps=leaving.remove_files(layout, str(pgpass), watchdog=has_watchdog),
+        data_message=data_message,
+        keys_message=keys_message,
+    )
+
+
+def _announce(context: CommandContext, departure: _Departure, *, local: bool) -> Sequence[Step]:
+    """Prints what is about to happen, and returns the steps that remove this host's proxies, if it has any."""
+    cluster = departure.cluster
+    context.print_message(
+        f"This host {'switches over, and then ' if departure.needs_switchover else ''}leaves its cluster. "
+        f"{departure.data_message}"
+    )
+    if departure.keys_message:
+        context.print_message(departure.keys_message)
+    proxy_steps = services.removal(hosts.LAYOUT)
+    if proxy_steps:
+        served_elsewhere = departure.other_names or local or _is_standby_cluster(cluster)
+        context.print_message(
+            "Its proxies stop, and sessions through them end." + ("" if served_elsewhere else _DIRECT_CONNECTION_NOTE)
+        )
+    if cluster and not departure.other_names and (pair := cluster.settings.pair):
+        context.print_message(f"That ends {cluster.scope}. Run `pgctl unpair` on {pair.partner}, unless you have done so.")
+    return proxy_steps
+
+
+def _depart(context: CommandContext, departure: _Departure, proxy_steps: Sequence[Step]) -> ExitCode:
+    """Takes this host out of the cluster and out of etcd, and returns the command's exit code. Raises PgctlError."""
+    layout = hosts.LAYOUT
+    cluster = departure.cluster
+    name = departure.name
+    if cluster and departure.needs_switchover:
+        _switch_over(context, cluster)
+
+    removal_marker = standing.removed_file(layout)  # without this file the agent would bring the proxies back
+    host.Worker(layout).run([File(removal_marker, ""), *proxy_steps])
+    if cluster:
+        proxies.forget_hosts(context, cluster, [name])
+    host.Worker(layout).run([leaving.STOP_AGENT, Command(("rm", "-f", removal_marker))])
+    if departure.member and not departure.is_handed_over and _is_running(departure.member):
+        raise RequestRefused("the server still runs without its agent", hint="Stop it by pg_ctl, and run this again.")
+
+    code = ExitCode.DONE
+    if cluster and departure.other_names:
+        if name in forget.known_names(cluster, [name]):
+            _forget(context, name)
+        if departure.has_data:
+            code = outcome.confirm(context, cluster)
+
+    host.Worker(layout).run(departure.data_steps)
+    if departure.informs_cluster and context.own_etcd:
+        _leave_etcd(context, departure.config_text, name)
+    elif cluster and not departure.other_names:
+        context.store(cluster.scope).remove_cluster(budget=context.budget())
+    host.Worker(layout).run(departure.cleanup_steps)
+    return code
+
+
+def _read_cluster(context: CommandContext) -> Cluster | None:
     """Returns the cluster, or None if no agent has created it. Raises StoreUnreachable."""
     try:
         return context.read_cluster()
     except NoSuchCluster:
         return None
     except StoreUnreachable as error:
-        error.hint = f"{error.hint} {_ALONE}".strip()
+        error.hint = f"{error.hint} {_LOCAL_HINT}".strip()
         raise
 
 
@@ -133,15 +217,15 @@ def _is_standby_cluster(cluster: Cluster | None) -> bool:
     return cluster is not None and cluster.settings.standby_cluster is not None
 
 
-def _check(context: CommandContext, cluster: Cluster, name: str) -> None:
+def _check_can_leave(context: CommandContext, cluster: Cluster, name: str) -> None:
     """Raises RequestRefused unless the cluster can do without this member."""
     if cluster.settings.pause:
         raise RequestRefused("no host leaves in maintenance mode", hint="Use `pgctl resume` or `pgctl start` first.")
     if cluster.leader_member is None:
-        raise RequestRefused(f"{cluster.scope} has no leader", hint=f"`pgctl explain` says why. {_ALONE}")
+        raise RequestRefused(f"{cluster.scope} has no leader", hint=f"`pgctl explain` says why. {_LOCAL_HINT}")
     leader = member_operations.read_picture(context, cluster).members[cluster.leader_member.name]
-    if leader.source is Source.NONE:  # its key outlives it, and this member may be the one to take over
-        raise RequestRefused(f"the leader {leader.name} does not answer", hint=f"`pgctl status` says more. {_ALONE}")
+    if leader.source is Source.NONE:  # a dead leader's lock lasts a while, and this member may have to take over
+        raise RequestRefused(f"the leader {leader.name} does not answer", hint=f"`pgctl status` says more. {_LOCAL_HINT}")
     if cluster.leader_name == name:
         try:
             switchover.rehearse(context, cluster, FailoverRequest(name, None), "switchover")
@@ -150,16 +234,16 @@ def _check(context: CommandContext, cluster: Cluster, name: str) -> None:
             raise
 
 
-def _set_aside(context: CommandContext, member: Member) -> tuple[tuple[Step, ...], str]:
-    """Returns the steps that make room for another clone, and a sentence about them."""
-    place = os.path.realpath(member.data_dir)
-    if os.path.ismount(place) or not os.access(os.path.dirname(place), os.W_OK):
-        return (), f"Its data stay in {place}, which cannot be renamed: empty it before this host joins another cluster."
-    kept = _place_aside(context, member)
-    return (leaving.set_aside(place, kept),), f"Its data move to {kept}: delete them when you do not need them."
+def _plan_set_aside(context: CommandContext, member: Member) -> tuple[tuple[Step, ...], str]:
+    """Returns the steps that rename the data directory, so that the host can join again, and a message about that."""
+    data_dir = os.path.realpath(member.data_dir)
+    if os.path.ismount(data_dir) or not os.access(os.path.dirname(data_dir), os.W_OK):
+        return (), f"Its data stay in {data_dir}, which cannot be renamed: empty it before this host joins another cluster."
+    new_path = _set_aside_path(context, member)
+    return (leaving.set_aside(data_dir, new_path),), f"Its data move to {new_path}: delete them when you do not need them."
 
 
-def _place_aside(context: CommandContext, member: Member) -> str:
+def _set_aside_path(context: CommandContext, member: Member) -> str:
     return f"{os.path.realpath(member.data_dir)}.left-{context.local_time():%Y%m%dT%H%M%S}"
 
 
@@ -167,85 +251,109 @@ def _keys_directory(member: Member) -> str:
     return f"{os.path.realpath(member.data_dir)}.pgbackrest"
 
 
-def _backup_keys(
-    context: CommandContext, member: Member, cluster: Cluster | None, *, serves_on: bool
+def _plan_backup_keys(
+    context: CommandContext, member: Member, cluster: Cluster | None, *, keeps_serving: bool
 ) -> tuple[tuple[Step, ...], str | None]:
-    """Returns the steps for the passphrase and the keys of the backups, and a sentence about them, if this host has any."""
+    """Returns the steps that dispose of the backups' passphrase and keys, if this host has any, and a message about that."""
     directory = _keys_directory(member)
-    places = {Ordinal.FIRST: directory, Ordinal.SECOND: f"{directory}/{Ordinal.SECOND}"}
-    own = [ordinal for ordinal, place in places.items() if os.path.exists(f"{place}/pgbackrest.conf")]
-    if not own:
+    directory_of_repository = {Ordinal.FIRST: directory, Ordinal.SECOND: f"{directory}/{Ordinal.SECOND}"}
+    repositories = [
+        ordinal for ordinal, path in directory_of_repository.items() if os.path.exists(f"{path}/pgbackrest.conf")
+    ]
+    if not repositories:
         return (), None
-    if serves_on and _archives(member):
+    if keeps_serving and _is_archiving(member):
         return (), f"The passphrase and the keys of the backups stay in {directory}, because archive_command needs them."
-    holders = leaving.holders_of_keys(cluster, own, member.name) if cluster else []
-    step, sentence = leaving.dispose_of_keys(directory, holders, f"{_place_aside(context, member)}.pgbackrest-keys")
-    return (step,), sentence
+    holders = leaving.holders_of_keys(cluster, repositories, member.name) if cluster else []
+    step, message = leaving.dispose_of_keys(directory, holders, f"{_set_aside_path(context, member)}.pgbackrest-keys")
+    return (step,), message
 
 
-def _handed_over(member: Member, known: Sequence[Server]) -> Server | None:
-    """Returns the service to which an interrupted run has given the data."""
-    own = (each for each in known if each.data_dir == os.path.realpath(member.data_dir) and each.starts_at_boot)
-    return next((each for each in own if each.entry or not leaving.is_written_by_agent(_settings(member))), None)
+def _find_handed_over_service(member: Member, host_servers: Sequence[Server]) -> Server | None:
+    """Returns the systemd service to which an interrupted run has already handed the data over, if there is one."""
+    enabled_servers = (
+        server for server in host_servers if server.data_dir == os.path.realpath(member.data_dir) and server.starts_at_boot
+    )
+    return next(
+        (
+            server
+            for server in enabled_servers
+            if server.entry or not leaving.is_written_by_agent(_read_server_config(member))
+        ),
+        None,
+    )
 
 
-def _hand_over(
-    context: CommandContext, member: Member, known: Sequence[Server], server: Server | None
+def _plan_hand_over(
+    context: CommandContext, member: Member, host_servers: Sequence[Server], server: Server | None
 ) -> tuple[tuple[Step, ...], str]:
-    """Returns the steps that make the last server a service of the system, and a sentence about them. Raises PgctlError."""
+    """Returns the steps that make the last server an ordinary systemd service, and a message about that.
+
+    `server` is the service that an interrupted run has prepared, if any. Raises PgctlError.
+    """
     if os.path.exists(f"{member.data_dir}/standby.signal"):
         hint = "If it is to serve on, promote it with `pgctl failover`. To set its data aside: pgctl leave --local."
         raise RequestRefused("the last server is a standby", hint=hint)
-    if os.path.exists(f"{_keys_directory(member)}/{READ_ONLY_MARK}") and _archives(member):
+    if os.path.exists(f"{_keys_directory(member)}/{READ_ONLY_MARK}") and _is_archiving(member):
         hint = "Run `pgctl backup disable` first, or its WAL would fill the disk."
         raise RequestRefused("the server archives to a repository that its cluster does not own", hint=hint)
     steps: tuple[Step, ...] = ()
     if server is None:
-        server = _choose_service(member, known)
+        server = _choose_service(member, host_servers)
         if server.entry:
-            steps = leaving.hand_over_to_debian(server, _settings(member), hosts.LAYOUT)
+            steps = leaving.hand_over_to_debian(server, _read_server_config(member), hosts.LAYOUT)
         else:
             config_dir = member.config_dir or server.data_dir
-            settings = _settings(member)
-            base = _settings(member, leaving.BASE_CONF) if leaving.is_written_by_agent(settings) else ""
-            steps = leaving.hand_over_to_unit(server, config_dir, settings, base, hosts.LAYOUT)
-    answers = Call("wait until the server accepts connections", partial(_await_server, context, server))
+            settings = _read_server_config(member)
+            base_settings = _read_server_config(member, leaving.BASE_CONF) if leaving.is_written_by_agent(settings) else ""
+            steps = leaving.hand_over_to_unit(server, config_dir, settings, base_settings, hosts.LAYOUT)
+    wait_step = Call("wait until the server accepts connections", partial(_await_server, context, server))
     service = f"Debian's {server.entry}" if server.entry else server.unit
-    fate = (
+    data_message = (
         f"It is the last one: its server restarts as {service}, with all data, settings and passwords. "
         f"Nothing renews its certificate any more, {member.data_dir}/server.crt."
     )
-    if _archives(member):
-        fate += " It still archives its WAL, but nothing takes or expires backups any more: run pgBackRest from cron."
-    return (*steps, *leaving.start(server), answers), fate
+    if _is_archiving(member):
+        data_message += (
+            " It still archives its WAL, but nothing takes or expires backups any more: run pgBackRest from cron."
+        )
+    return (*steps, *leaving.start(server), wait_step), data_message
 
 
-def _choose_service(member: Member, known: Sequence[Server]) -> Server:
-    """Returns the unit that is made for these data, else a new entry in Debian's list, else a new unit.
+def _choose_service(member: Member, host_servers: Sequence[Server]) -> Server:
+    """Chooses the service that will run the server. Raises ConfigError if its PostgreSQL version is not installed.
 
-    Raises ConfigError.
+    The first choice is an existing unit for this data directory, the second a new entry in Debian's list of clusters
+    (pg_lsclusters), and the last a new unit.
     """
     data_dir = os.path.realpath(member.data_dir)
     major = host.required_text(f"{data_dir}/PG_VERSION").strip()
-    units = [each for each in known if each.data_dir == data_dir and each.unit and not each.entry]
-    last_used = (host.text_of(f"{data_dir}/postmaster.opts") or "").partition('/postgres "')[0]
-    candidates = (last_used, member.bin_dir, *(each.bin_dir for each in units))
-    installed = survey.find_binaries(*candidates)
-    fitting = [path for path in (*candidates, *installed) if str(installed.get(path)) == major]
-    if not fitting:
-        install = distribution.read().install_command(f"postgresql-{major}")
-        raise ConfigError(f"PostgreSQL {major} is not installed", hint=f"{install}. Then run this again.")
-    if unit := next((each for each in units if each.bin_dir in fitting), None):
+    units = [server for server in host_servers if server.data_dir == data_dir and server.unit and not server.entry]
+    # postmaster.opts holds the last command line, such as: /usr/lib/postgresql/17/bin/postgres "-D" ...
+    last_bin_dir = (host.text_of(f"{data_dir}/postmaster.opts") or "").partition('/postgres "')[0]
+    candidate_bin_dirs = (last_bin_dir, member.bin_dir, *(server.bin_dir for server in units))
+    major_of_bin_dir = survey.find_binaries(*candidate_bin_dirs)
+    matching_bin_dirs = [
+        path for path in (*candidate_bin_dirs, *major_of_bin_dir) if str(major_of_bin_dir.get(path)) == major
+    ]
+    if not matching_bin_dirs:
+        install_command = distribution.read().install_command(f"postgresql-{major}")
+        raise ConfigError(f"PostgreSQL {major} is not installed", hint=f"{install_command}. Then run this again.")
+    if unit := next((server for server in units if server.bin_dir in matching_bin_dirs), None):
         return unit
-    taken = {each.entry for each in known if each.starts_at_boot or (each.has_user_data and each.data_dir != data_dir)}
-    name = next((name for name in ("main", member.scope) if f"{major}/{name}" not in taken), "pgctl")
-    of_debian = facts.debian_server(f"{major}/{name}", member.port, data_dir)
-    if of_debian.bin_dir == fitting[0] and not member.config_dir and os.path.isdir(facts.DEBIAN_CONFIG_DIR):
-        return of_debian
-    return Server(data_dir, member.port, fitting[0], leaving.STANDALONE_UNIT)
+    taken_entries = {
+        server.entry
+        for server in host_servers
+        if server.starts_at_boot or (server.has_user_data and server.data_dir != data_dir)
+    }
+    name = next((name for name in ("main", member.scope) if f"{major}/{name}" not in taken_entries), "pgctl")
+    debian_server = facts.debian_server(f"{major}/{name}", member.port, data_dir)
+    if debian_server.bin_dir == matching_bin_dirs[0] and not member.config_dir and os.path.isdir(facts.DEBIAN_CONFIG_DIR):
+        return debian_server
+    return Server(data_dir, member.port, matching_bin_dirs[0], leaving.STANDALONE_UNIT)
 
 
-def _settings(member: Member, name: str = "postgresql.conf") -> str:
+def _read_server_config(member: Member, name: str = "postgresql.conf") -> str:
     """Returns a configuration file of the server, whatever its encoding. Raises PgctlError."""
     path = Path(member.config_dir or member.data_dir, name)
     with explained(f"cannot read {path}"):
@@ -255,18 +363,25 @@ def _settings(member: Member, name: str = "postgresql.conf") -> str:
 def _await_server(context: CommandContext, server: Server) -> None:
     """Raises PgctlError unless the server becomes ready. Not every unit waits for that, or fails with its server."""
     deadline = context.deadline(_READY_WITHIN)
-    while (host.text_of(f"{server.data_dir}/postmaster.pid") or "").split()[-1:] != ["ready"]:
+    while not _is_ready(server):
         if context.clock.now() > deadline:
             hint = f"`journalctl -u {server.unit}` and the server's log say why. {hosts.CONTINUE}"
             raise PgctlError(f"{server.unit} has not brought the server up", hint=hint)
         context.clock.sleep(Seconds(0.2))
 
 
-def _archives(member: Member) -> bool:
-    return ".pgbackrest/" in _settings(member)
+def _is_ready(server: Server) -> bool:
+    """Returns whether the server accepts connections, which the last line of postmaster.pid says."""
+    words = (host.text_of(f"{server.data_dir}/postmaster.pid") or "").split()
+    return bool(words) and words[-1] == "ready"
 
 
-def _runs(member: Member) -> bool:
+def _is_archiving(member: Member) -> bool:
+    """Returns whether postgresql.conf refers to pgctl's configuration of pgBackRest, as archive_command does."""
+    return ".pgbackrest/" in _read_server_config(member)
+
+
+def _is_running(member: Member) -> bool:
     with suppress(PgctlError):
         return bool(host.run((f"{member.bin_dir}/pg_ctl", "status", "-D", member.data_dir)))
     return False
@@ -285,18 +400,22 @@ def _forget(context: CommandContext, name: str) -> None:
         raise PgctlError(f"the leader has not forgotten {name}", detail=result.text, hint=hosts.CONTINUE)
 
 
-def _leave_etcd(context: CommandContext, text: str, name: str) -> None:
-    """Removes this host's etcd member, through the others. Raises PgctlError."""
-    section = configuration.section(text, "etcd3")
-    url = configuration.own_peer_url(host.text_of(hosts.LAYOUT.etcd) or "")
+def _leave_etcd(context: CommandContext, config_text: str, name: str) -> None:
+    """Removes this host's etcd member, by a request to the other etcd members. Raises PgctlError."""
+    section = configuration.section(config_text, "etcd3")
+    peer_url = configuration.own_peer_url(host.text_of(hosts.LAYOUT.etcd) or "")
     with closing(EtcdMembers(section, context.clock)) as etcd:
         members = etcd.list()
-    own = etcd_members.find_member(members, url)
-    others = tuple(each.host for each in members if each != own and not each.learner)
-    if own is None or not others:
+    own_member = etcd_members.find_member(members, peer_url)
+    other_hosts = tuple(member.host for member in members if member != own_member and not member.learner)
+    if own_member is None or not other_hosts:
         return
-    host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, configuration.with_store_hosts(text, others))])
-    with closing(EtcdMembers({**section, "hosts": list(others)}, context.clock)) as etcd:
-        etcd.remove(own, _LEAVE_ETCD_WITHIN)
-    etcd_members.await_quorum({**section, "hosts": list(others)}, context.clock)  # they may have lost their leader
-    context.print_message(f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(tuple(set(members) - {own}))}")
+    host.Worker(hosts.LAYOUT).run(
+        [File(hosts.LAYOUT.configuration, configuration.with_store_hosts(config_text, other_hosts))]
+    )
+    with closing(EtcdMembers({**section, "hosts": list(other_hosts)}, context.clock)) as etcd:
+        etcd.remove(own_member, _LEAVE_ETCD_WITHIN)
+    etcd_members.await_quorum({**section, "hosts": list(other_hosts)}, context.clock)  # they may have lost their leader
+    context.print_message(
+        f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(tuple(set(members) - {own_member}))}"
+    )

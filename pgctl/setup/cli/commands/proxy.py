@@ -1,4 +1,4 @@
-"""`pgctl proxy`: keep this host's proxies configured, or remove them."""
+"""Implements `pgctl proxy`, which keeps this host's proxies configured, or removes them."""
 
 import click
 
@@ -29,25 +29,35 @@ def proxy(context: CommandContext, what: str, until_applied: bool, yes: bool) ->
     if privileges.invoking_uid() != 0:
         raise ConfigError("only root can change the proxies", hint="Run it by sudo.")
     hosts.act_as_owner()
-    text = hosts.own_file("run proxies")
-    if text is None:
+    config_text = hosts.read_config_text("run proxies")
+    if config_text is None:
         raise ConfigError("this host belongs to no cluster", hint="`pgctl setup --proxy` makes one with proxies.")
     hosts.use_file_of_agent(context)
     if what == "follow":
-        if until_applied:
-            proxy_host.follow(context)
-        else:
-            layout = hosts.LAYOUT
-            with privileges.as_root():
-                watcher.replace_this_process(layout.owner, (layout.configuration, layout.certificate, layout.ca_certificate))
+        _follow(context, until_applied=until_applied)
+    else:
+        _remove(context, config_text, yes=yes)
+
+
+def _follow(context: CommandContext, *, until_applied: bool) -> None:
+    """Turns this process into the watcher, which runs this command with `until_applied` whenever something changes."""
+    if until_applied:
+        proxy_host.follow(context)
         return
-    name = configuration.scope_and_name(text)[1]
+    layout = hosts.LAYOUT
+    with privileges.as_root():
+        watcher.replace_this_process(layout.owner, (layout.configuration, layout.certificate, layout.ca_certificate))
+
+
+def _remove(context: CommandContext, config_text: str, *, yes: bool) -> None:
+    """Removes this host's proxies, and waits until the proxies of the other hosts have dropped this host."""
+    name = configuration.scope_and_name(config_text)[1]
     cluster = context.read_cluster(event_history=False)
     if not yes:
         question = f"Sessions through {name} end, and no other host's proxy reaches its server any more. Continue?"
         prompt.confirm(question, hint="Use --yes to skip the question.")
     context.hint_if_interrupted = f"{hosts.CONTINUE} `pgctl setup --proxy` undoes it."
     host.Worker(hosts.LAYOUT).run([File(standing.removed_file(hosts.LAYOUT), ""), *services.removal(hosts.LAYOUT)])
-    proxies.forget(context, cluster, [name])
+    proxies.forget_hosts(context, cluster, [name])
     proxies.await_others(context, name)
     context.print_message(f"{name} runs no proxies")

@@ -1,5 +1,6 @@
-"""`pgctl reset-votes`: rebuild etcd from this host after a permanent loss of quorum."""
+"""Implements `pgctl reset-votes`, which rebuilds etcd from this host after a permanent loss of quorum."""
 
+from collections.abc import Sequence
 from contextlib import closing, suppress
 
 from pgctl.cli import options
@@ -15,9 +16,10 @@ from pgctl.primitives.units import Seconds
 from pgctl.setup import configuration, host, plan
 from pgctl.setup.cli import hosts, outcome
 from pgctl.setup.etcd_members import EtcdMembers
+from pgctl.setup.steps import Step
 
 _PRIMARY_WITHIN = 180.0
-_GIVES_UP = """\
+_LOSS_WARNING = """\
 {name} will be the only etcd member. This gives up:
   - the etcd members {lost}
   - what {name} has not received from them: the last requests and settings and, unless it was the primary or a
@@ -41,26 +43,34 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     """
     hosts.act_as_owner()
     layout = hosts.LAYOUT
-    text = hosts.own_file("make a new one")
-    if text is None or not configuration.has_own_etcd(text, layout) or host.is_empty(f"{layout.etcd_data}/member"):
+    config_text = hosts.read_config_text("make a new one")
+    if (
+        config_text is None
+        or not configuration.has_own_etcd(config_text, layout)
+        or host.is_empty(f"{layout.etcd_data}/member")
+    ):
         raise ConfigError(
             "this host is not an etcd member",
             hint="Run this on a host where `pgctl setup` or `pgctl join` has started etcd.",
         )
-    name = configuration.scope_and_name(text)[1]
-    own = configuration.own_store_host(host.text_of(layout.etcd) or "")
-    section = configuration.section(text, "etcd3")
-    _check_lost(context, section)
-    known = _others(context, {**section, "hosts": [own]}, name)
-    lost = ", ".join(known or [each for each in section["hosts"] if each != own]) or "all others"
-    context.print_text(_GIVES_UP.format(name=name, lost=lost))
-    answers = hosts.etcd_answers(context, {**section, "hosts": [own]})
-    copy = f"{layout.etcd_data}/member.before-reset-{context.local_time():%Y%m%dT%H%M%S}"
-    keep = plan.back_up_etcd_data(layout, copy)
+    name = configuration.scope_and_name(config_text)[1]
+    own_host = configuration.own_store_host(host.text_of(layout.etcd) or "")
+    etcd_section = configuration.section(config_text, "etcd3")
+    _require_quorum_lost(context, etcd_section)
+    lost_names = _read_other_etcd_names(context, {**etcd_section, "hosts": [own_host]}, name)
+    if not lost_names:  # name them by their addresses instead
+        lost_names = [address for address in etcd_section["hosts"] if address != own_host]
+    lost = ", ".join(lost_names) or "all others"
+    context.print_text(_LOSS_WARNING.format(name=name, lost=lost))
+    wait_step = hosts.etcd_wait_step(context, {**etcd_section, "hosts": [own_host]})
+    backup_path = f"{layout.etcd_data}/member.before-reset-{context.local_time():%Y%m%dT%H%M%S}"
+    backup_steps = plan.back_up_etcd_data(layout, backup_path)
     if dry_run:
         context.print_text("\n")
-        shown = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
-        hosts.print_steps(context, (*keep, *plan.reset_votes(shown, "(as it is)\n", own, layout, answers)))
+        placeholder_config = "# (as it is, but with this)\netcd3:\n  hosts: []\n"
+        hosts.print_steps(
+            context, (*backup_steps, *plan.reset_votes(placeholder_config, "(as it is)\n", own_host, layout, wait_step))
+        )
         return ExitCode.DONE
     hosts.require_root()
     if not yes:
@@ -68,20 +78,26 @@ def reset_votes(context: CommandContext, yes: bool, dry_run: bool) -> ExitCode:
     context.hint_if_interrupted = (
         "If `pgctl list` gets no answer, run the same command again. If it shows no leader: pgctl failover."
     )
-    try:
-        host.Worker(layout).run(keep)
-    except PgctlError as error:
-        hint = f"They are unchanged, and etcd is stopped. Make room in {layout.etcd_data}, and run the same command again."
-        raise PgctlError("etcd's data could not be copied", detail=str(error), hint=hint) from error
-    context.print_message(f"etcd's data as they were are kept in {copy}.")
-    host.Worker(layout).run(plan.reset_votes(text, host.text_of(layout.etcd) or "", own, layout, answers))
-    context.print_message(f"etcd: {describe_tolerance((EtcdStatus(name, own),))}")
-    if not configuration.section(text, "postgresql"):
+    _back_up_etcd(backup_steps)
+    context.print_message(f"etcd's data as they were are kept in {backup_path}.")
+    host.Worker(layout).run(plan.reset_votes(config_text, host.text_of(layout.etcd) or "", own_host, layout, wait_step))
+    context.print_message(f"etcd: {describe_tolerance((EtcdStatus(name, own_host),))}")
+    if not configuration.section(config_text, "postgresql"):
         return ExitCode.DONE
     hosts.use_file_of_agent(context)
     leader = _await_primary(context, name)
     context.print_message(f"{leader} is the leader. `pgctl token new` prints the line by which another host joins.")
     return outcome.confirm(context, context.read_cluster(event_history=False))
+
+
+def _back_up_etcd(steps: Sequence[Step]) -> None:
+    """Runs the steps that stop etcd and copy its data. Raises PgctlError."""
+    layout = hosts.LAYOUT
+    try:
+        host.Worker(layout).run(steps)
+    except PgctlError as error:
+        hint = f"They are unchanged, and etcd is stopped. Make room in {layout.etcd_data}, and run the same command again."
+        raise PgctlError("etcd's data could not be copied", detail=str(error), hint=hint) from error
 
 
 def _await_primary(context: CommandContext, name: str) -> str:
@@ -90,7 +106,7 @@ def _await_primary(context: CommandContext, name: str) -> str:
     The DCS still has the keys of the lost hosts, so only the answer of an agent counts. Raises PgctlError.
     """
     deadline = context.deadline(_PRIMARY_WITHIN)
-    why = ""
+    reason = ""
     while context.clock.now() < deadline:
         with suppress(StoreUnreachable):
             cluster = context.read_cluster(event_history=False)
@@ -99,27 +115,27 @@ def _await_primary(context: CommandContext, name: str) -> str:
             if leader is not None and leader.reachable and membership.is_leading(cluster.leader_member):
                 return leader.name
             blocker = None if cluster.leader else failover_outcome.if_leader_fails(cluster, statuses).blockers.get(name)
-            why = f"{name} {blocker.text}" if blocker else ""
+            reason = f"{name} {blocker.text}" if blocker else ""
             if blocker and blocker.lacks_wal:
-                context.print_progress(name, f"is promoted by a failover, and the commits that it lacks are lost ({why})")
+                context.print_progress(name, f"is promoted by a failover, and the commits that it lacks are lost ({reason})")
                 switchover.run(context, cluster, FailoverRequest(None, name), statuses, "failover")
         context.clock.sleep(Seconds(1.0))
     hint = f"`pgctl explain` says why. `pgctl failover --candidate {name}` promotes this member."
-    raise PgctlError("etcd works again, but the cluster has no primary", detail=why, hint=hint)
+    raise PgctlError("etcd works again, but the cluster has no primary", detail=reason, hint=hint)
 
 
-def _check_lost(context: CommandContext, section: configuration.Section) -> None:
+def _require_quorum_lost(context: CommandContext, etcd_section: configuration.Section) -> None:
     """Raises RequestRefused if etcd answers, because it then has a quorum."""
-    with closing(EtcdMembers(section, context.clock)) as members, suppress(StoreUnreachable, OutcomeUnknown):
-        members.keys()
+    with closing(EtcdMembers(etcd_section, context.clock)) as etcd, suppress(StoreUnreachable, OutcomeUnknown):
+        etcd.keys()  # a read that needs a quorum
         raise RequestRefused(
             "etcd has a quorum: it answers",
             hint="`pgctl forget NAME` removes a lost host from etcd, and `pgctl list` shows what else may fail.",
         )
 
 
-def _others(context: CommandContext, section: configuration.Section, name: str) -> list[str]:
+def _read_other_etcd_names(context: CommandContext, etcd_section: configuration.Section, name: str) -> list[str]:
     """Returns the other members of this host's etcd. Without a quorum etcd lists them only until it is restarted."""
-    with closing(EtcdMembers(section, context.clock)) as members, suppress(StoreUnreachable, OutcomeUnknown):
-        return sorted(member.name for member in members.list() if member.name != name)
+    with closing(EtcdMembers(etcd_section, context.clock)) as etcd, suppress(StoreUnreachable, OutcomeUnknown):
+        return sorted(member.name for member in etcd.list() if member.name != name)
     return []

@@ -1,4 +1,4 @@
-"""`pgctl rotate`: change the passwords or the CA of a cluster that `setup` has made."""
+"""Implements `pgctl rotate`, which changes the passwords or the CA of a cluster that `setup` has made."""
 
 from contextlib import closing
 
@@ -18,13 +18,13 @@ from pgctl.setup.rotation import authority, passwords, succession
 from pgctl.setup.rotation.progress import Secret
 from pgctl.setup.steps import File, systemctl
 
-_LONGEST = 64 * 1024
-_BY_HAND = "docs/how-to/secrets.md has the steps for other clusters."
+_MAX_FILE_BYTES = 64 * 1024
+_MANUAL_STEPS_HINT = "docs/how-to/secrets.md has the steps for other clusters."
 _FILE = click.Path(dir_okay=False)
 
 
 @options.command("rotate", formatted=False)
-@click.argument("what", type=click.Choice([each.value for each in Secret]))
+@click.argument("what", type=click.Choice([secret.value for secret in Secret]))
 @click.option("--cert", type=_FILE, metavar="FILE", help="Your own CA's certificate, followed by those above it.")
 @click.option("--key", type=_FILE, metavar="FILE", help="Its key, which every member gets.")
 @click.option(
@@ -46,29 +46,30 @@ def rotate(
         raise UsageError("--cert, --key and --witness belong to `rotate ca`")
     if bool(cert) != bool(key) or (cert and witness):
         raise UsageError("give both --cert and --key, or --witness alone")
-    given = None
+    supplied_ca = None
     if cert and key:  # before root becomes the owner, who could not read root's files
-        given = options.read_file(key, limit=_LONGEST), options.read_file(cert, limit=_LONGEST)
-        succession.check(*given, context.clock.wall())
+        supplied_ca = options.read_file(key, limit=_MAX_FILE_BYTES), options.read_file(cert, limit=_MAX_FILE_BYTES)
+        succession.check(*supplied_ca, context.clock.wall())
     hosts.act_as_owner(keep_root=bool(witness))
-    text = host.text_of(LAYOUT.configuration) or ""
-    if configuration.section(text, "ctl").get("cacert") != LAYOUT.ca_certificate:
-        raise ConfigError("this host is in no cluster that `pgctl setup` has made", hint=_BY_HAND)
-    if bool(witness) == bool(configuration.section(text, "postgresql")):
+    config_text = host.text_of(LAYOUT.configuration) or ""
+    if configuration.section(config_text, "ctl").get("cacert") != LAYOUT.ca_certificate:
+        raise ConfigError("this host is in no cluster that `pgctl setup` has made", hint=_MANUAL_STEPS_HINT)
+    is_witness_host = not configuration.section(config_text, "postgresql")
+    if bool(witness) != is_witness_host:
         raise UsageError(f"this host is {'no' if witness else 'a'} witness", hint=f"On a member run `pgctl rotate {what}`.")
     hosts.use_file_of_agent(context)
     if witness:
-        _witness(context, text, *witness)
+        _renew_witness_certificate(context, config_text, *witness)
         return ExitCode.DONE
     before = context.read_cluster(event_history=False)
     if what == Secret.CA:
-        _ca(context, given, yes=yes)
+        _rotate_ca(context, supplied_ca, yes=yes)
     else:
-        _passwords(context, text, yes=yes)
+        _rotate_passwords(context, config_text, yes=yes)
     context.hint_if_interrupted = "The change is complete. `pgctl status` shows whether the cluster serves."
-    with closing(CommandContext()) as renewed:  # the first one still has the old passwords and certificates
-        renewed.options = context.options
-        return outcome.confirm(renewed, before)
+    with closing(CommandContext()) as fresh_context:  # `context` still has the old passwords and certificates
+        fresh_context.options = context.options
+        return outcome.confirm(fresh_context, before)
 
 
 def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool) -> None:
@@ -77,13 +78,14 @@ def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool)
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
 
 
-def _passwords(context: CommandContext, text: str, *, yes: bool) -> None:
+def _rotate_passwords(context: CommandContext, config_text: str, *, yes: bool) -> None:
     change = Rotation(context, Secret.PASSWORDS)
-    found = tuple(passwords.accounts(text))
-    if not any(each.path == passwords.SUPERUSER for each in found):
-        raise ConfigError(f"{LAYOUT.configuration} has no name and password of the superuser", hint=_BY_HAND)
-    roles, api = (", ".join({each.username: 0 for each in found if each.is_role == role}) for role in (True, False))
-    plan = f"The roles {roles} and the REST accounts {api} get new passwords on {', '.join(change.members)}."
+    accounts = tuple(passwords.accounts(config_text))
+    if not any(account.path == passwords.SUPERUSER for account in accounts):
+        raise ConfigError(f"{LAYOUT.configuration} has no name and password of the superuser", hint=_MANUAL_STEPS_HINT)
+    roles = ", ".join(dict.fromkeys(account.username for account in accounts if account.is_role))
+    rest_accounts = ", ".join(dict.fromkeys(account.username for account in accounts if not account.is_role))
+    plan = f"The roles {roles} and the REST accounts {rest_accounts} get new passwords on {', '.join(change.members)}."
     _confirm(context, change, f"{plan} Other programs that use them, such as Prometheus, then need the new ones.", yes=yes)
     change.run(rotation.new_passwords)
     context.print_message(
@@ -93,26 +95,35 @@ def _passwords(context: CommandContext, text: str, *, yes: bool) -> None:
     _mention_access_files(context, "stay valid")
 
 
-def _ca(context: CommandContext, given: tuple[str, str] | None, *, yes: bool) -> None:
+def _rotate_ca(context: CommandContext, supplied_ca: tuple[str, str] | None, *, yes: bool) -> None:
+    """Changes the CA on all members. `supplied_ca` is the user's key and certificate; without them a new CA is made."""
     change = Rotation(context, Secret.CA)
-    files = host.required_text(LAYOUT.ca_certificate), host.required_text(LAYOUT.ca_key)
-    has_it = given is not None and change.has(ca.mark(given[1]))
-    if has_it and change.holder is None:
+    old_certificate = host.required_text(LAYOUT.ca_certificate)
+    old_key = host.required_text(LAYOUT.ca_key)
+    has_supplied_ca = supplied_ca is not None and change.has_secret(ca.mark(supplied_ca[1]))
+    if has_supplied_ca and change.holder is None:
         context.print_message("The cluster has this CA already.")
         return
-    if given and change.holder and not has_it:
+    if supplied_ca and change.holder and not has_supplied_ca:
         hint = "Finish it first: pgctl rotate ca, without --cert and --key."
         raise RequestRefused(f"a change of the CA is half done on {change.holder}", hint=hint)
-    source = f'"{x509.subject_of(given[1])}"' if given else "the new CA"
+    source = f'"{x509.subject_of(supplied_ca[1])}"' if supplied_ca else "the new CA"
     plan = f"{', '.join(change.members)} get certificates from {source}."
-    plan += " Every member gets its key, and every certificate that it signs counts as a member's." if given else ""
-    plan += " etcd restarts on one host after the other." if context.own_etcd else ""
+    if supplied_ca:
+        plan += " Every member gets its key, and every certificate that it signs counts as a member's."
+    if context.own_etcd:
+        plan += " etcd restarts on one host after the other."
     _confirm(context, change, plan, yes=yes)
     now = context.clock.wall()
-    change.run(lambda: succession.new_key_file(*(given or succession.new_ca(now)), *files, now))
+
+    def make_key_file() -> str:
+        new_key, new_certificate = supplied_ca or succession.new_ca(now)
+        return succession.new_key_file(new_key, new_certificate, old_certificate, old_key, now)
+
+    change.run(make_key_file)
     context.print_message(
         f'The CA is now "{x509.subject_of(authority.read_anchor(LAYOUT))}". Earlier join tokens no longer work.',
-        f"Give {LAYOUT.ca_certificate}{', or your root certificate,' if given else ''} to all clients (sslrootcert). "
+        f"Give {LAYOUT.ca_certificate}{', or your root certificate,' if supplied_ca else ''} to all clients (sslrootcert). "
         "The previous one works for them until the next change.",
         "Client certificates that the old CA has signed no longer work.",
     )
@@ -121,36 +132,53 @@ def _ca(context: CommandContext, given: tuple[str, str] | None, *, yes: bool) ->
     )
 
 
-def _mention_access_files(context: CommandContext, fate: str) -> None:
-    """Names the files, because whoever had the old secrets could make one."""
+def _mention_access_files(context: CommandContext, consequence: str) -> None:
+    """Names the valid access files, because whoever had the old secrets could have made one.
+
+    `consequence` completes the sentence "The access files of alice ...".
+    """
     try:
         grants, _ = context.store(context.scope(None)).read_grants(budget=context.budget())
     except StoreUnreachable as error:
         context.warn(f"the access files could not be read, so check them with `pgctl access`: {error}")
         return
     if names := sorted({grant.name for grant in grants if grant.is_valid(context.clock.wall())}):
-        context.print_message(f"The access files of {', '.join(names)} {fate}. To end one: `pgctl access revoke NAME`")
+        context.print_message(
+            f"The access files of {', '.join(names)} {consequence}. To end one: `pgctl access revoke NAME`"
+        )
 
 
-def _witness(context: CommandContext, text: str, member: str, token: str) -> None:
-    """Gets a certificate as at its join, but only from a member that its old CA vouches for."""
-    (fingerprint, secret), name = next_host.read_token(token), configuration.scope_and_name(text)[1]
-    store = configuration.section(text, "etcd3")
-    own = configuration.own_store_host(host.required_text(LAYOUT.etcd))
-    for each in etcd_members.read_voting_members(store, context.clock, Seconds(5.0)):
-        if each.problem and each.name != name:
-            raise RequestRefused(f"etcd on {each.name} is unreachable, so this one may not restart", detail=each.problem)
-    anchor = contact.find_ca(member, fingerprint)
-    asked = host.required_text(LAYOUT.request)
-    request = Request(secret, name, contact.rest_address(own)[0], asked, context.clock.wall(), True, host.own_addresses())
+def _renew_witness_certificate(context: CommandContext, config_text: str, member: str, token: str) -> None:
+    """Gets this witness a certificate of the new CA, and restarts its etcd.
+
+    The witness asks `member` as it did when it joined, but trusts that member only if the witness's old CA vouches for it.
+    """
+    fingerprint, secret = next_host.read_token(token)
+    name = configuration.scope_and_name(config_text)[1]
+    etcd_section = configuration.section(config_text, "etcd3")
+    own_host = configuration.own_store_host(host.required_text(LAYOUT.etcd))
+    for status in etcd_members.read_voting_members(etcd_section, context.clock, Seconds(5.0)):
+        if status.problem and status.name != name:
+            raise RequestRefused(f"etcd on {status.name} is unreachable, so this one may not restart", detail=status.problem)
+    new_ca_certificate = contact.find_ca(member, fingerprint)
+    signing_request = host.required_text(LAYOUT.request)
+    request = Request(
+        secret=secret,
+        name=name,
+        address=contact.rest_address(own_host)[0],
+        certificate=signing_request,
+        time=context.clock.wall(),
+        witness=True,
+        also=host.own_addresses(),
+    )
     answer = contact.request_admission(member, request, LAYOUT.ca_certificate, context.clock)
     context.hint_if_interrupted = hosts.CONTINUE
     host.Worker(LAYOUT).run(
         [
             File(LAYOUT.certificate, answer.certificate, 0o644),
-            File(LAYOUT.ca_certificate, anchor, 0o644),
+            File(LAYOUT.ca_certificate, new_ca_certificate, 0o644),
             systemctl("restart", "pgctl-etcd"),
-            hosts.etcd_answers(context, {**store, "hosts": [own]}),
+            hosts.etcd_wait_step(context, {**etcd_section, "hosts": [own_host]}),
         ]
     )
     context.print_message(f"{name} has a certificate of the new CA. Now run `pgctl rotate ca` on a member again.")

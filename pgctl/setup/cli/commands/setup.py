@@ -1,4 +1,8 @@
-"""`pgctl setup`: create a cluster of one member, and its DCS, on this host. Other hosts join it later."""
+"""Implements `pgctl setup`, which creates a cluster of one member, and its DCS, on this host. Other hosts join later.
+
+An `Origin` says where the cluster's data come from: an empty or adopted server, a backup, or another cluster. An obstacle
+is something about this host that must be fixed before the command changes anything.
+"""
 
 import secrets
 from collections.abc import Callable, Sequence
@@ -26,10 +30,10 @@ from pgctl.setup.steps import Call, Step
 _MORE_HOSTS = 2
 """With the first host that makes three, of which any one may fail."""
 _ORIGINS = features.load_origins()
-_DATA = distribution.read().data_dir
+_DEFAULT_DATA_DIR = distribution.read().data_dir
 
 
-def _origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
+def _add_origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
     for origin in _ORIGINS:
         command = origin.options(command)
     return command
@@ -41,7 +45,9 @@ def _origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @hosts.address
 @hosts.site
 @click.option("--port", type=click.IntRange(1, 65535), default=5432, show_default=True, help="Port of PostgreSQL.")
-@click.option("--data-dir", default=_DATA, show_default=True, metavar="PATH", help="PostgreSQL's data directory.")
+@click.option(
+    "--data-dir", default=_DEFAULT_DATA_DIR, show_default=True, metavar="PATH", help="PostgreSQL's data directory."
+)
 @click.option("--version", type=int, metavar="MAJOR", help="Version of PostgreSQL.  [default: the newest installed]")
 @click.option(
     "--async", "asynchronous", is_flag=True, help="Replicate asynchronously. A failover may then lose the last commits."
@@ -65,7 +71,7 @@ def _origin_options(command: Callable[..., Any]) -> Callable[..., Any]:
     default=None,
     help="Replace a lost primary before its lease has ended. A network outage of two seconds can then cause a failover.",
 )
-@_origin_options
+@_add_origin_options
 @hosts.etcd
 @hosts.ignore
 @hosts.yes
@@ -80,7 +86,7 @@ def setup(
     ignored: tuple[str, ...],
     yes: bool,
     dry_run: bool,
-    **wanted: Any,
+    **other_options: Any,
 ) -> ExitCode:
     """Make this host the first one of a cluster.
 
@@ -93,101 +99,114 @@ def setup(
     The command ends when the cluster accepts writes, also through its proxies. With --from-backup it has the backup's data
     then. With --standby-of it streams from its source instead. An adopted server may still need the restart that is printed.
     """
-    placed = placement.read(site)
-    front = proxies.take(wanted)
-    origins = [each.take(context, wanted) for each in _ORIGINS]  # each removes its own options
-    origin: Origin = next(filter(None, origins))
-    networks = applications.check(database, networks)
+    host_placement = placement.read(site)
+    proxy_options = proxies.pop_options(other_options)
+    origins = [module.take(context, other_options) for module in _ORIGINS]  # each removes its own options
+    origin: Origin = next(filter(None, origins))  # the last module always returns one
+    networks = applications.check_options(database, networks)
     if not dry_run:
         hosts.require_root()
     hosts.act_as_owner()
-    text = hosts.own_file("make a new one")
-    if text and (wanted["version"] or wanted["asynchronous"]):
+    config_text = hosts.read_config_text("make a new one")
+    if config_text and (other_options["version"] or other_options["asynchronous"]):
         context.warn("--version and --async count only in the first run: see `pgctl upgrade` and `pgctl edit-config`")
     ask = not (yes or dry_run)
 
-    here = survey.read(hosts.LAYOUT, context.clock, etcd or "")
-    all_proxies, of_origin = _ask_origin(origin, wanted, front, text)
-    member, here, needs = _choose_member(here, wanted, text, origin, ask=ask)
-    proxy = proxies.needed(context, all_proxies, is_member=here.is_member)
+    this_host = survey.read(hosts.LAYOUT, context.clock, etcd or "")
+    all_proxies, origin_obstacles = _ask_origin(origin, other_options, proxy_options, config_text)
+    member, this_host, needs = _choose_member(this_host, other_options, config_text, origin, ask=ask)
+    proxy = proxies.needed(context, all_proxies, is_member=this_host.is_member)
     needs = needs._replace(proxy=proxy, proxy_advice=origin.proxy_advice, ignored=ignored)
-    here = survey.complete(here, needs)
-    found = [*of_origin, *obstacles.find(here, needs, hosts.LAYOUT)]
-    if member.store is not None and not (text or dry_run):
-        found += first_host.obstacles_in_store(context, member.store)
-    if of_origin or not dry_run:
-        hosts.refuse(found)
-    if ask and not text:
+    this_host = survey.complete(this_host, needs)
+    found_obstacles = [*origin_obstacles, *obstacles.find(this_host, needs, hosts.LAYOUT)]
+    if member.store is not None and not (config_text or dry_run):
+        found_obstacles += first_host.obstacles_in_store(context, member.store)
+    if origin_obstacles or not dry_run:  # otherwise a dry run prints its steps first
+        hosts.refuse_obstacles(found_obstacles)
+    if ask and not config_text:
         first_host.confirm(member, adopts=needs.adopts)
 
     if not dry_run:
-        host.Worker(hosts.LAYOUT).run(plan.begin(here))  # before the origin, which may write certificates
-    if text:
-        text = configuration.without_secrets(text) if dry_run else text
-    else:
-        member = origin.member(member._replace(pg_hba=defaults.with_application_rules(member.pg_hba, database, networks)))
+        host.Worker(hosts.LAYOUT).run(plan.begin(this_host))  # before the origin, which may write certificates
+    if not config_text:
+        pg_hba = defaults.with_application_rules(member.pg_hba, database, networks)
+        member = origin.member(member._replace(pg_hba=pg_hba))
         new_password = (lambda: "RANDOM") if dry_run else partial(secrets.token_urlsafe, 18)
-        text = configuration.agent_file(member, hosts.LAYOUT, new_password)
-    text = origin.configure(member, placement.write(text, placed))
-    steps = origin.steps(plan.first_host(member, here, needs, hosts.LAYOUT, text), shown=dry_run)
-    if site is not None and here.is_configured:
+        config_text = configuration.agent_file(member, hosts.LAYOUT, new_password)
+    elif dry_run:
+        config_text = configuration.without_secrets(config_text)
+    config_text = origin.configure(member, placement.write(config_text, host_placement))
+    steps = origin.steps(plan.first_host(member, this_host, needs, hosts.LAYOUT, config_text), shown=dry_run)
+    if site is not None and this_host.is_configured:
         steps = (*steps, plan.RELOAD_AGENT)
     if dry_run:
-        later = (*proxies.planned(front, text), *_fast_failover(context, fast_failover))
-        hosts.print_steps(context, (*plan.begin(here), *steps, *later))
-        hosts.end_dry_run(context, found)
+        later_steps = (*proxies.dry_run_steps(proxy_options, config_text), *_fast_failover_steps(context, fast_failover))
+        hosts.print_steps(context, (*plan.begin(this_host), *steps, *later_steps))
+        hosts.end_dry_run(context, found_obstacles)
         return ExitCode.DONE
 
-    context.hint_if_interrupted = hosts.CONTINUE if here.is_member else hosts.CONTINUE_OR_LEAVE
-    _start(context, member, text, steps, origin)
-    proxies.install(context, front, ask=not yes)
-    host.Worker(hosts.LAYOUT).run(_fast_failover(context, fast_failover))
+    context.hint_if_interrupted = hosts.CONTINUE if this_host.is_member else hosts.CONTINUE_OR_LEAVE
+    _start(context, member, config_text, steps, origin)
+    proxies.install(context, proxy_options, ask=not yes)
+    host.Worker(hosts.LAYOUT).run(_fast_failover_steps(context, fast_failover))
     hosts.act_as_owner(keep_root=False)
     cluster = context.read_cluster(event_history=False)
-    _check_outcome(context, cluster, member, has_proxies=all_proxies.given)
-    applications.admit(context, cluster, database, networks)
+    _check_outcome(context, cluster, member, has_proxies=all_proxies.asks_for_proxies)
+    applications.add_hba_rules(context, cluster, database, networks)
     if database:
         password = applications.make_database(context, database, dsn.select_hosts(cluster, "any", None)[0])
         _print_connection_string(context, cluster, database, password)
-    awaits_restart = any(each.pending_restart for each in cluster.members if each.name == member.name)
-    code = ExitCode.DONE if awaits_restart else outcome.confirm(context, cluster)  # no proxy may reach it before that
+    return _finish(context, cluster, member.name, has_site=site is not None)
+
+
+def _finish(context: CommandContext, cluster: Cluster, name: str, *, has_site: bool) -> ExitCode:
+    """Waits until the cluster serves, prints how the next hosts join if it needs more, and returns the exit code."""
+    awaits_restart = any(member.pending_restart for member in cluster.members if member.name == name)
+    # The proxies may be unable to reach an adopted server before its restart, so the wait is skipped then.
+    code = ExitCode.DONE if awaits_restart else outcome.confirm(context, cluster)
     if code is ExitCode.DONE and len(membership.with_silent(cluster)) <= _MORE_HOSTS:
-        _invite_next_hosts(context, cluster, has_site=site is not None)
+        _invite_next_hosts(context, cluster, has_site=has_site)
     return code
 
 
 def _ask_origin(
-    origin: Origin, wanted: dict[str, Any], front: proxies.Wanted, text: str | None
-) -> tuple[proxies.Wanted, list[Obstacle]]:
+    origin: Origin, other_options: dict[str, Any], proxy_options: proxies.ProxyOptions, config_text: str | None
+) -> tuple[proxies.ProxyOptions, list[Obstacle]]:
     """Lets the origin adapt the options. Returns all proxies that the cluster is to have, and the origin's obstacles."""
     try:
-        origin.choose(wanted, text)
+        origin.choose(other_options, config_text)
     except ConfigError as error:
-        return front, [Obstacle(str(error), advice=error.hint)]
-    return origin.proxies(front), []
+        return proxy_options, [Obstacle(str(error), advice=error.hint)]
+    return origin.proxies(proxy_options), []
 
 
 def _choose_member(
-    here: Host, wanted: dict[str, Any], text: str | None, origin: Origin, *, ask: bool
+    this_host: Host, other_options: dict[str, Any], config_text: str | None, origin: Origin, *, ask: bool
 ) -> tuple[Member, Host, Needs]:
-    """Returns what `first_host.choose` does, for a first or a later run. Raises UsageError, ConfigError."""
-    if not text:
-        return first_host.choose(here, first_host.Wanted(**wanted), ask=ask, may_adopt=not origin.brings_data)
-    member, here, needs = first_host.resume(here, text, may_adopt=not origin.brings_data)
+    """Returns the member, the host's facts and the member's needs, for a first or a later run. Raises UsageError,
+    ConfigError.
+    """
+    if not config_text:
+        return first_host.choose(
+            this_host, first_host.MemberOptions(**other_options), ask=ask, may_adopt=not origin.brings_data
+        )
+    member, this_host, needs = first_host.resume(this_host, config_text, may_adopt=not origin.brings_data)
     source_of = click.get_current_context().get_parameter_source
-    given = {name: value for name, value in wanted.items() if source_of(name) is not click.core.ParameterSource.DEFAULT}
-    if origin.brings_data:  # a cluster that is paired again keeps its name, whichever the token's line suggests
-        given.pop("scope", None)
-    first_host.require_same(member, given)
-    return member, here, needs
+    given_options = {
+        name: value for name, value in other_options.items() if source_of(name) is not click.core.ParameterSource.DEFAULT
+    }
+    if origin.brings_data:  # a cluster that is paired again keeps its name, whatever --cluster the printed command has
+        given_options.pop("scope", None)
+    first_host.require_same_member(member, given_options)
+    return member, this_host, needs
 
 
-def _start(context: CommandContext, member: Member, text: str, steps: Sequence[Step], origin: Origin) -> None:
-    """Runs the steps, and waits for etcd and the server. `text` is the agent's configuration. Raises PgctlError."""
+def _start(context: CommandContext, member: Member, config_text: str, steps: Sequence[Step], origin: Origin) -> None:
+    """Runs the steps, and waits for etcd and the server. Raises PgctlError."""
     context.print_message(f"{member.name} ({member.address}) is a host of {member.scope}")
     host.Worker(hosts.LAYOUT).run(steps)
     if member.store is None:
-        hosts.etcd_answers(context, configuration.section(text, "etcd3")).run()
+        hosts.etcd_wait_step(context, configuration.section(config_text, "etcd3")).run()
     hosts.use_file_of_agent(context)
     origin.finish()
     hosts.wait_until_up(context, member.name)
@@ -195,10 +214,10 @@ def _start(context: CommandContext, member: Member, text: str, steps: Sequence[S
 
 def _check_outcome(context: CommandContext, cluster: Cluster, member: Member, *, has_proxies: bool) -> None:
     """Tries the server and its proxies as a client would. An adopted server needs a restart first. Raises PgctlError."""
-    own = cluster.member(member.name)
+    own_member = cluster.member(member.name)
     if cluster.leader_name == member.name and cluster.settings.standby_cluster is None:
         outcome.check_primary(context, member)
-    if own is not None and own.pending_restart:
+    if own_member is not None and own_member.pending_restart:
         context.print_message(
             "\nThe server was not interrupted. Before applications and other hosts reach it in the cluster, restart it:\n\n"
             f"    pgctl restart {member.scope} {member.name} --pending"
@@ -209,15 +228,15 @@ def _check_outcome(context: CommandContext, cluster: Cluster, member: Member, *,
 
 def _print_connection_string(context: CommandContext, cluster: Cluster, database: str, password: str | None) -> None:
     """Prints how the application of that database connects. There is no password if its role existed already."""
-    to = dsn.find_destination(cluster)._replace(database=database, username=database, password=password or "")
-    known = "" if password else ", with the password that it has already"
-    context.print_message(f"\nThe application {database} connects with this string{known}:\n")
-    context.print_text(f"    {connection_strings.DRIVERS['libpq'](to)}\n")
-    lasts = dsn.expiry_remark(cluster, to) or "It stays right when hosts come and go."
-    others = ", ".join(driver for driver in connection_strings.DRIVERS if driver != "libpq")
-    context.print_message(f"\n{lasts} This command prints it again, without the password:\n")
+    destination = dsn.find_destination(cluster)._replace(database=database, username=database, password=password or "")
+    password_note = "" if password else ", with the password that it has already"
+    context.print_message(f"\nThe application {database} connects with this string{password_note}:\n")
+    context.print_text(f"    {connection_strings.DRIVERS['libpq'](destination)}\n")
+    validity_note = dsn.expiry_remark(cluster, destination) or "It stays right when hosts come and go."
+    other_drivers = ", ".join(driver for driver in connection_strings.DRIVERS if driver != "libpq")
+    context.print_message(f"\n{validity_note} This command prints it again, without the password:\n")
     context.print_text(f"    pgctl dsn --for libpq --database {database} --username {database}\n")
-    context.print_message(f"\nFor another driver, give its name to --for: {others}.")
+    context.print_message(f"\nFor another driver, give its name to --for: {other_drivers}.")
     if cluster.settings.proxy and cluster.settings.proxy.pooler:
         context.print_message("Add --pooler only for an application that is made for transaction pooling.")
 
@@ -228,24 +247,30 @@ def _invite_next_hosts(context: CommandContext, cluster: Cluster, *, has_site: b
         context.print_message(
             "\nReplication is synchronous: commits will wait for a standby, so that a failover loses none."
         )
-    serves = "accepts writes" if cluster.settings.standby_cluster is None else "follows its source, and accepts no writes"
+    cluster_state = (
+        "accepts writes" if cluster.settings.standby_cluster is None else "follows its source, and accepts no writes"
+    )
     if cluster.synchronous and cluster.settings.synchronous_mode_strict and len(cluster.members) == 1:
-        serves = "needs a standby before it commits"
-    context.print_message(f"\nThe cluster {serves}. Within an hour, run one of these lines on each of the next two hosts:\n")
+        cluster_state = "needs a standby before it commits"
+    context.print_message(
+        f"\nThe cluster {cluster_state}. Within an hour, run one of these lines on each of the next two hosts:\n"
+    )
     for _ in range(_MORE_HOSTS):
-        context.print_text(f"    {hosts.new_token(context)}\n")
+        context.print_text(f"    {hosts.create_join_command(context)}\n")
     if has_site:
         context.print_message("\nAdd --site NAME to each line, with the site of that host.")
 
 
-def _fast_failover(context: CommandContext, wanted: bool | None) -> tuple[Call, ...]:
-    """The step that changes the cluster-wide setting, if an option asks for that."""
+def _fast_failover_steps(context: CommandContext, enable: bool | None) -> tuple[Call, ...]:
+    """Returns the step that changes the cluster-wide setting fast_failover, or no step if neither option was given."""
 
     def change() -> None:
         cluster = context.read_cluster(event_history=False)
-        settings_operations.change(context, cluster, {"fast_failover": wanted or None}, "a change of fast_failover")
+        settings_operations.change(context, cluster, {"fast_failover": enable or None}, "a change of fast_failover")
         context.print_message(
-            "Fast failover is on. `pgctl status` says whether it is in effect." if wanted else "Fast failover is off."
+            "Fast failover is on. `pgctl status` says whether it is in effect." if enable else "Fast failover is off."
         )
 
-    return () if wanted is None else (Call(f"set fast_failover to {str(wanted).lower()}", change),)
+    if enable is None:
+        return ()
+    return (Call(f"set fast_failover to {str(enable).lower()}", change),)

@@ -1,4 +1,4 @@
-"""`pgctl token`: the tokens by which hosts join."""
+"""Implements `pgctl token`, which manages the one-time tokens with which hosts join the cluster."""
 
 import click
 
@@ -28,43 +28,50 @@ def token(context: CommandContext, what: str, ids: tuple[str, ...], standby_clus
     if standby_cluster:
         if what != "new":
             raise UsageError("--standby-cluster belongs to `token new`")
-        context.print_text(f"{_for_standby_cluster(context)}\n")
+        context.print_text(f"{_create_standby_cluster_command(context)}\n")
         return
     if what == "new":
-        context.print_text(f"{hosts.new_token(context)}\n")
+        context.print_text(f"{hosts.create_join_command(context)}\n")
         return
     store = context.store(context.scope(None))
     tokens, revision = store.read_tokens(budget=context.budget())
     if what == "list":
         context.print_output(_render(context, tokens))
         return
-    if unknown := [each for each in ids or ("",) if each not in {known.id for known in tokens}]:
-        raise UsageError(f'there is no token "{unknown[0]}"', hint="`pgctl token` lists them by their ID.")
-    kept = tuple(each for each in tokens if each.id not in ids)
-    if not isinstance(store.write_tokens(kept, expect=revision, budget=context.budget()), Applied):
+    known_ids = {join_token.id for join_token in tokens}
+    for token_id in ids or ("",):  # `delete` without an ID fails like one with an unknown ID
+        if token_id not in known_ids:
+            raise UsageError(f'there is no token "{token_id}"', hint="`pgctl token` lists them by their ID.")
+    remaining_tokens = tuple(join_token for join_token in tokens if join_token.id not in ids)
+    if not isinstance(store.write_tokens(remaining_tokens, expect=revision, budget=context.budget()), Applied):
         raise RequestRefused("a token was made or used at this moment", hint="Look at the list, and try again.")
     context.print_message(f"revoked: {', '.join(ids)}")
 
 
-def _for_standby_cluster(context: CommandContext) -> str:
+def _create_standby_cluster_command(context: CommandContext) -> str:
     """Creates a token, and returns the command that makes a standby cluster with it. Raises PgctlError."""
     cluster = context.read_cluster(event_history=False)
     if cluster.settings.pair is not None:
         hint = "Its further hosts join by `pgctl token new` there. To replace it, run `pgctl unpair` first."
         raise RequestRefused(f"{cluster.scope} is paired with {cluster.settings.pair.partner} already", hint=hint)
-    member, secret = hosts.new_token(context).split()[-2:]
+    member, secret = hosts.create_join_command(context).split()[-2:]
     proxy = cluster.settings.proxy
-    proxies = "" if proxy is None or not proxy.hosts else " --pooler" if proxy.pooler else " --proxy"
-    return f"pgctl setup --standby-of {member} --token {secret} --cluster {cluster.scope}-dr{proxies}"
+    proxy_option = ""
+    if proxy is not None and proxy.hosts:
+        proxy_option = " --pooler" if proxy.pooler else " --proxy"
+    return f"pgctl setup --standby-of {member} --token {secret} --cluster {cluster.scope}-dr{proxy_option}"
 
 
 def _render(context: CommandContext, tokens: tuple[JoinToken, ...]) -> CommandOutput:
     """Lists all tokens, including used and expired ones, which show which hosts have joined."""
     now = context.clock.wall()
     rows = []
-    for each in tokens:
-        state = f"used by {each.used_by}" if each.used_by else "expired" if now >= each.expires else "open"
-        rows.append((each.id, times.to_text(times.local_time(each.expires)), state))
+    for join_token in tokens:
+        if join_token.used_by:
+            state = f"used by {join_token.used_by}"
+        else:
+            state = "expired" if now >= join_token.expires else "open"
+        rows.append((join_token.id, times.to_text(times.local_time(join_token.expires)), state))
     table = Table(("ID", "Expires", "State"), tuple(rows))
-    value = [dict(zip(("id", "expires", "state"), row, strict=True)) for row in rows]
-    return CommandOutput((table if rows else "There is no token.",), table, value)
+    records = [dict(zip(("id", "expires", "state"), row, strict=True)) for row in rows]
+    return CommandOutput((table if rows else "There is no token.",), table, records)

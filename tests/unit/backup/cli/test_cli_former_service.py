@@ -14,7 +14,7 @@ from pgctl.dcs.store import Applied
 from pgctl.primitives.errors import ConfigError
 from pgctl.setup import ca, configuration, defaults, host
 from pgctl.setup.cli import hosts, proxies
-from pgctl.setup.cli.proxies import Wanted
+from pgctl.setup.cli.proxies import ProxyOptions
 
 SETTINGS = {
     "notify": {"url": "https://hook/a"},
@@ -41,7 +41,7 @@ def restore(tmp_path, monkeypatch):
         write.return_value = Mock(spec=Applied)
         sealed = service.seal(service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY"), "p") if stored else ""
         former = FormerService(context, sealed, "p", {}, copy=copy)
-        former.proxies(wanted or Wanted())
+        former.proxies(wanted or ProxyOptions())
         member = configuration.Member("prod", "db1", "192.0.2.1", 5432, "/d", "/b")
         text = former.configure(configuration.agent_file(member, layout, lambda: "fresh"))
         host.Worker(layout).run(former.steps(ca.create(layout), shown=False))
@@ -68,8 +68,8 @@ def test_a_copy_takes_neither_address_nor_ca_nor_alerts(restore):
 
 
 def test_options_come_before_the_former_proxies(restore):
-    assert restore(wanted=Wanted(virtual_address="192.0.2.60"))[2]["proxy"]["virtual_address"] == "192.0.2.60"
-    assert "proxy" not in restore(wanted=Wanted(proxy=False))[2]
+    assert restore(wanted=ProxyOptions(virtual_address="192.0.2.60"))[2]["proxy"]["virtual_address"] == "192.0.2.60"
+    assert "proxy" not in restore(wanted=ProxyOptions(proxy=False))[2]
 
 
 def test_the_repository_of_an_earlier_release_gives_the_settings_of_its_backup(restore):
@@ -81,6 +81,8 @@ def test_the_repository_of_an_earlier_release_gives_the_settings_of_its_backup(r
 def test_proxies_that_cannot_run_stop_the_command_only_before_it_has_changed_anything(restore, monkeypatch):
     monkeypatch.setattr(proxies, "check", Mock(side_effect=ConfigError("this host lacks haproxy")))
     sealed = service.seal(service.Service(SETTINGS, ACCOUNTS, "CRT", "KEY"), "p")
-    assert FormerService(Mock(), sealed, "p", {}, copy=False).proxies(Wanted()) == Wanted(True, "192.0.2.50", True)
+    assert FormerService(Mock(), sealed, "p", {}, copy=False).proxies(ProxyOptions()) == ProxyOptions(
+        True, "192.0.2.50", True
+    )
     *_, settings, report = restore(stored=False)
     assert "proxy" not in settings and "- the settings proxy" in report
