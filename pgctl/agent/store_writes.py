@@ -22,10 +22,10 @@ from pgctl.ha.types.effects import (
     Request,
     RequestSwitchover,
     WriteConfig,
+    WriteEventHistory,
     WriteFailsafe,
     WriteHistory,
     WriteInitialize,
-    WriteJournal,
     WriteStatus,
     WriteSync,
     WriteUpgrade,
@@ -55,7 +55,7 @@ def perform(services: Services, request: Request[Any], ttl: Seconds, budget: Sec
             return _write_history(services, request, budget)
         case ClaimTimeline(claim, revision):
             return attempt_write(lambda: store.write_claim(claim, expect=revision, budget=budget))
-        case WriteJournal():
+        case WriteEventHistory():
             return _write_event_history(services, request, budget)
         case WriteInitialize(value, revision):
             return attempt_write(lambda: store.write_initialize(value, expect=revision, budget=budget))
@@ -114,7 +114,7 @@ def _time_of_promotion(services: Services, timeline: int) -> str:
     return "" if promoted_at is None else datetime.fromtimestamp(promoted_at, UTC).isoformat()
 
 
-def _write_event_history(services: Services, request: WriteJournal, budget: Seconds) -> Answer:
+def _write_event_history(services: Services, request: WriteEventHistory, budget: Seconds) -> Answer:
     """Writes the event history within a second. A failure is only logged, because that must never cut a cycle short."""
     short_budget = Seconds(min(budget, EVENT_HISTORY_WITHIN))
     answer = attempt_write(

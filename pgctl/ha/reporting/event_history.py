@@ -14,7 +14,7 @@ from typing import NamedTuple
 from pgctl.ha.derived import derived
 from pgctl.ha.reporting import downtime, own_events
 from pgctl.ha.reporting.own_events import OwnEvents
-from pgctl.ha.types.effects import WriteJournal
+from pgctl.ha.types.effects import WriteEventHistory
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import ReadView, View
 from pgctl.model.event_history import events
@@ -51,7 +51,7 @@ class RecordedConfig(NamedTuple):
     """The settings of the last cycle. They are the recorded ones if that cycle's write was applied."""
 
 
-def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Memory]:
+def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteEventHistory, ...], Memory]:
     """Returns the write that brings the event history up to date, if one is needed, and the updated memory."""
     cluster = view.cluster
     if not view.server.timeline:
@@ -61,7 +61,7 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteJournal, ...], Me
     new_history = with_missing_events(view, cluster, settings_digest)
     if new_history == cluster.event_history:
         return (), memory
-    return (WriteJournal(new_history, cluster.revision("events")),), memory
+    return (WriteEventHistory(new_history, cluster.revision("events")),), memory
 
 
 def with_missing_events(view: View, cluster: Cluster, settings_digest: str) -> EventHistory:

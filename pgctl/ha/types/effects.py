@@ -265,7 +265,7 @@ class PublishMember(Request[Answer]):
     member: Member
 
 
-class WriteJournal(Request[Answer]):
+class WriteEventHistory(Request[Answer]):
     """Writes the event history. The answer is always "applied", so that a failure here blocks no other effect.
 
     If the write is lost, the next cycle repeats it.

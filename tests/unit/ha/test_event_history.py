@@ -12,7 +12,7 @@ from pgctl.ha.reporting.downtime import Outage
 from pgctl.ha.reporting.event_history import RecordedConfig
 from pgctl.ha.reporting.own_events import OwnEvents
 from pgctl.ha.rules.tables import CORE
-from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteConfig, WriteJournal
+from pgctl.ha.types.effects import CloseFailoverRequest, HoldLease, StartJob, WriteConfig, WriteEventHistory
 from pgctl.ha.types.jobs import Bootstrap, Promote, Rebuild, Restart, StartPrimary, StartStandby, Stop
 from pgctl.ha.types.memory import Memory
 from pgctl.ha.types.view import JobState, RestartRequest
@@ -298,7 +298,7 @@ def test_each_requested_restart_that_falls_back_is_told_as_a_failure() -> None:
 
 def test_the_journal_comes_last_of_all_that_a_leader_does() -> None:
     decision = decide.decide(replace(view(), lease=replace(view().lease, held=True, deadline=Instant(130.0))), CORE)
-    assert isinstance(decision.effects[-1], WriteJournal)
+    assert isinstance(decision.effects[-1], WriteEventHistory)
     assert decision.rule == "lead.90"
 
 
