@@ -33,9 +33,10 @@ _LOCAL_WITHIN = Seconds(0.5)
 _MAX_TIMEOUT_FROM_SLOW_ANSWER = 2.0
 """One slow answer raises the timeouts to at most so many seconds: it may have been a watch that waited for a change."""
 _MAX_SHARES = 3
-"""A request's time is divided into at most so many shares, or into one for each configured server if those are more.
+"""A repeatable request divides its time among the servers that it may ask, but into at most so many equal shares.
 
-Learnt servers do not add shares, because they may be the configured ones under other names.
+If more servers are configured, each gets a share. Learnt servers add none, because they may be the configured ones under
+other names.
 """
 
 
@@ -96,12 +97,12 @@ class Endpoints:
         if len(local_urls) != 1 or local_urls[0] in self._urls[:1]:
             return
 
-        def promote_if_it_answers() -> None:
-            read(local_urls[0], _LOCAL_WITHIN)  # an error ends with the call, whose result nobody takes
+        def prefer_if_it_answers() -> None:
+            read(local_urls[0], _LOCAL_WITHIN)  # an error just ends this background call
             self._urls = tuple(sorted(self._urls, key=lambda known: known != local_urls[0]))
 
         with suppress(RuntimeError):  # no more threads can be started
-            Call(promote_if_it_answers, "local dcs")
+            Call(prefer_if_it_answers, "local dcs")
 
     def open_stream(self, begin: Callable[[str, Seconds], Stream], *, budget: Seconds) -> tuple[str, Stream]:
         """Opens a stream at the first server that answers, as `ask` does, and returns that server's URL and the stream.
@@ -146,7 +147,7 @@ class Endpoints:
         it cannot go to the next server after NoReply. Raises the last NotSent or NoReply.
 
         A DCS may be slow rather than lost. So each server gets at least twice as long as the last answer took. After a
-        round without any answer, each one that took the request gets twice as long as it has just had.
+        round without any answer, each server that accepted the request gets twice the time that it has just had.
         """
         deadline = self._clock.now() + budget
         self._discover_if_needed(Seconds(budget / 2))

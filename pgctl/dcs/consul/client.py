@@ -33,7 +33,7 @@ from pgctl.primitives.units import Instant, Seconds
 T = TypeVar("T")
 
 _ANSWER_MARGIN = Seconds(2.0)
-"""Time for a blocking query's answer, beyond its wait and the sixteenth that Consul may add."""
+"""The extra time that the answer to a blocking query gets, after Consul should have stopped waiting for a change."""
 _AUTHORIZE_PATH = "/v1/internal/acl/authorize"
 
 
@@ -95,15 +95,21 @@ class ConsulClient:
         return self._read(prefix, end, self._watch_http, index=since, recurse=True, wait=wait, consistency=consistency)
 
     def transact(self, operations: Sequence[Operation], *, end: Instant) -> Revision | tuple[str, ...]:
-        """Returns the new revision of the last written key, or the reasons for a rollback. Raises LeaseGone."""
+        """Runs a transaction, and returns the new revision of the last key that it wrote. Raises LeaseGone.
+
+        If Consul rolls the transaction back, as after a failed comparison, the result is a tuple of its reasons instead.
+        """
         answer: Revision | tuple[str, ...] = self._ask(
             lambda agent: _run_transaction(agent, operations), end, repeatable=False
         )
-        if isinstance(answer, tuple) and any(reason.startswith("invalid session") for reason in answer):
-            raise LeaseGone("Consul", answer[0])
-        if isinstance(answer, tuple) and (denial := messages.denial("; ".join(dict.fromkeys(answer)))):
-            raise denial  # Consul reports a missing right as it does a failed comparison
-        return answer
+        if not isinstance(answer, tuple):
+            return answer
+        reasons = answer
+        if any(reason.startswith("invalid session") for reason in reasons):
+            raise LeaseGone("Consul", reasons[0])
+        if denial := messages.denial("; ".join(dict.fromkeys(reasons))):
+            raise denial  # Consul reports a missing permission as a rollback too
+        return reasons
 
     def register_node(self, name: str, *, end: Instant) -> None:
         """Adds a node without an agent to the catalog, unless it is there. Its NodeMeta tells operators what it is for."""
@@ -216,7 +222,7 @@ class _Agent:
     consistency = "default"
 
     def __init__(self, http: Http, url: str, access: ConsulOptions, timeout: Seconds) -> None:
-        self.http = self
+        self.http = self  # python-consul calls `agent.http.get`, `.put` and `.post`
         self._pool = http
         self._url = url
         self._access = access

@@ -14,14 +14,17 @@ _PORT = 8500
 
 @dataclass(frozen=True, slots=True)
 class ConsulOptions:
-    """`checks` names health checks that the session depends on. `consistency` applies to watches only."""
+    """This says where the Consul agent is, and how to log in to it."""
 
     url: str
     token: str = field(default="", repr=False)
     dc: str = ""
+    """The datacenter; empty for the agent's own."""
     consistency: str = "default"
+    """The consistency mode of watches. All other reads are `consistent`."""
     tls: Tls | None = None
     checks: tuple[str, ...] = ()
+    """The health checks that the session depends on."""
 
 
 def read_options(options: Mapping[str, object]) -> ConsulOptions:

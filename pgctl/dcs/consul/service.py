@@ -26,7 +26,7 @@ _TAGS_BY_ROLE = {"primary": ("primary", "master"), "replica": ("replica",), "sta
 """Role → the service's tags. The first tag is also the path of the check. Other roles are not registered."""
 _REQUEST_WITHIN = Seconds(1.0)
 _RETRY_PAUSE = Seconds(10.0)
-"""Seconds before the next try."""
+"""Seconds to wait after a failed registration."""
 _VERIFY_EVERY = Seconds(5.0)
 """Seconds between two checks that Consul still has the service."""
 _LONGEST_NAME = 230

@@ -177,5 +177,5 @@ class ConsulStore(LeasedStore[Sessions]):
         self._client.close()
 
     def _unique_flags(self) -> int:
-        """Makes each write differ: see `messages.put`."""
+        """Returns flags that differ for each write, so that a key gets a new revision even if its value stays the same."""
         return int(self._clock.wall() * 1e6)

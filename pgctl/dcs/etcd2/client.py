@@ -37,7 +37,7 @@ _LOGIN_HINT = "Check etcd.username and etcd.password, and what that user's roles
 _COMPARE_ATTEMPTS = 4
 """Attempts at a comparison: a refresh may come between the read and the write."""
 _COMPARISON_FAILED_CODES = (100, 101, 102, 105)
-"""Error codes of a comparison that failed: nothing was changed. 102 is a directory."""
+"""Error codes of a failed comparison, which changes nothing: the key is missing, differs, is a directory, or exists."""
 _REFUSED_CODES = (104, 107, 108, 110, *range(200, 211))
 """Error codes after which nothing was changed. Others, such as 301 in an election, may follow an applied write."""
 _NOT_DONE_TEXTS = ("no leader", "not capable")
@@ -45,7 +45,10 @@ _NOT_DONE_TEXTS = ("no leader", "not capable")
 
 @dataclass(frozen=True, slots=True)
 class Etcd2Node:
-    """One key. `created` survives refreshes and swaps; `modified` is the index of the last change."""
+    """One key. `created` and `modified` are the *indexes*, etcd's serial numbers, of its creation and its last change.
+
+    A *refresh* restarts the key's ttl. Like a compare-and-swap, it moves `modified` and leaves `created` alone.
+    """
 
     key: str
     value: str
@@ -252,7 +255,8 @@ def _raise_unless_comparison_failed(payload: Mapping[str, object], status: int) 
         " ".join(str(payload[name]) for name in ("message", "cause") if payload.get(name)).strip()[:200]
         or f"status {status}"
     )
-    if status == 401 or (status == 403 and not code):  # with a code, 403 is about the kind of node
+    is_forbidden = status == 403 and not code  # with an error code, 403 is about the kind of node, not the login
+    if status == 401 or is_forbidden:
         raise client_errors.denial("etcd", text, _LOGIN_HINT)
     hint = ""
     outcome = client_errors.outcome_of_status(status)

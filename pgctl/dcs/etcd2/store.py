@@ -39,7 +39,10 @@ from pgctl.primitives.units import Instant, Seconds
 
 @dataclass(frozen=True, slots=True)
 class LeasedKey:
-    """A key on the lease. `created` is 0 if its write was sent after the index `sent_after` and not answered."""
+    """A key on the lease, with etcd's indexes of its creation and its last change.
+
+    If its write got no answer, both are 0. `sent_after` is then the highest index that was known when the write was sent.
+    """
 
     value: str
     created: Revision
@@ -159,6 +162,7 @@ class Etcd2Lease(LeaseMutex):
         """
 
         def refresh(index: Revision | None) -> Etcd2Node | None:
+            # Without an index the key's write was never answered. None makes `write_compared` read the key first.
             return self._client.refresh(key, ttl, index, end=end) if index else None
 
         if key == self._leader_key:  # compared, so that a late refresh fails: see the class's docstring
@@ -245,7 +249,9 @@ class Etcd2Store(Store):
         path = f"{self._base}/{keys.LEADER}"
         with self._lease.exclusive_use(budget) as end:
             self._lease.extend(ttl, end)
-            if guard and self._client.read_node(path, end=end) is None and not self._are_guards_unchanged(guard, end):
+            # Guards matter only for a new leader key. An existing one is judged by `_hold_existing`.
+            must_check_guards = bool(guard) and self._client.read_node(path, end=end) is None
+            if must_check_guards and not self._are_guards_unchanged(guard, end):
                 return store.COMPARISON_FAILED
             created = self._lease.write(path, name, math.ceil(ttl), store.ABSENT, end)
             if created is None:
@@ -283,7 +289,8 @@ class Etcd2Store(Store):
                 if document.get("errorCode") == _HISTORY_CLEARED:
                     return Revision(0)
                 node = document["node"]
-                key, modified = str(node["key"]), Revision(int(node["modifiedIndex"]))
+                key = str(node["key"])
+                modified = Revision(int(node["modifiedIndex"]))
             except (ValueError, KeyError, TypeError, AttributeError) as error:
                 raise NoReply("etcd ended the watch", detail=line.decode("utf-8", "replace")[:200]) from error
             name = key.removeprefix(f"{self._base}/")

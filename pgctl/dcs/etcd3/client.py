@@ -133,7 +133,7 @@ class Etcd3Client:
         )
         answer = messages.read_answer(response.status, response.body, path)
         if path in _QUORUM_PATHS:
-            member = messages.member(answer)
+            member = messages.member_id(answer)
             self._quorum_confirmed_at[member] = max(sent, self.quorum_confirmed_at(member))
         return answer
 
@@ -195,7 +195,7 @@ class Etcd3Client:
         body = json_body({"create_request": {"key": messages.b64("/")}})
         stream = self._http.stream("POST", f"{base}/watch", body=body, timeout=timeout)
         try:
-            return messages.cluster(messages.read_answer(stream.status, next(stream.lines(timeout), b"")))
+            return messages.cluster_id(messages.read_answer(stream.status, next(stream.lines(timeout), b"")))
         except Refusal:
             return ""
         finally:
@@ -219,9 +219,10 @@ class Etcd3Client:
         return "", ()
 
     def _speaks_http(self, url: str, timeout: Seconds) -> bool:
-        """Returns whether this address may be used.
+        """Returns whether an advertised address may serve HTTP, and not only gRPC.
 
-        A gRPC-only address drops the connection; a member that is down may return.
+        A gRPC-only address accepts the connection and then drops it. An address that cannot be reached gets the benefit of
+        the doubt, because its member may only be down.
         """
         if url in self._endpoints.urls:
             return True

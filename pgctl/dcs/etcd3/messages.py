@@ -91,12 +91,12 @@ def header_revision(reply: Document) -> Revision:
     return Revision(number(fields(reply.get("header")).get("revision")))
 
 
-def cluster(reply: Document) -> str:
+def cluster_id(reply: Document) -> str:
     """Returns the id of the cluster that answered."""
     return str(fields(reply.get("header")).get("cluster_id", ""))
 
 
-def member(reply: Document) -> str:
+def member_id(reply: Document) -> str:
     """Returns the id of the member that answered."""
     return str(fields(reply.get("header")).get("member_id", ""))
 
@@ -195,7 +195,7 @@ def read_alarms(reply: Document) -> tuple[Alarm, ...]:
 def read_members(reply: Document) -> tuple[str, tuple[str, ...]]:
     """Returns the cluster's id and its members' client addresses. Learners are omitted, because they answer nothing."""
     url_lists = [row.get("clientURLs") for row in rows(reply.get("members")) if not row.get("isLearner")]
-    return cluster(reply), tuple(str(url).rstrip("/") for urls in url_lists if isinstance(urls, list) for url in urls)
+    return cluster_id(reply), tuple(str(url).rstrip("/") for urls in url_lists if isinstance(urls, list) for url in urls)
 
 
 def api_prefix(version: Document) -> str | None:

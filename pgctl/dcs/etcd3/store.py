@@ -63,6 +63,7 @@ class Etcd3Lease(GrantedLease[int]):
         return Grant(number(reply.get("ID")), ttl, Instant(sent + min(ttl, number(reply.get("TTL")))))
 
     def _renew(self, grant: Grant[int], ttl: Seconds, end: Instant) -> Seconds | None:
+        """Sends keepalives until one is answered by a member of etcd that has recently confirmed a quorum."""
         began = self._clock.now()
         max_read_age_s = ttl * (_LEADER_READ_AGE if self._may_hold_lock else _FOLLOWER_READ_AGE)
         oldest_usable = began - max_read_age_s
@@ -74,7 +75,7 @@ class Etcd3Lease(GrantedLease[int]):
                 reply = self._client.call("/lease/keepalive", {"ID": str(grant.id)}, end=end, repeatable=True)
             except LeaseGone:
                 return None
-            confirmed_at = self._client.quorum_confirmed_at(messages.member(reply))
+            confirmed_at = self._client.quorum_confirmed_at(messages.member_id(reply))
             if confirmed_at >= oldest_usable:
                 granted_s = min(ttl, number(reply.get("TTL")))
                 return Seconds(granted_s - max(0.0, began - confirmed_at)) if granted_s > 0 else None

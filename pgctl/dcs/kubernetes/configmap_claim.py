@@ -55,7 +55,7 @@ class ConfigMapClaim:
         return None if self._is_ours(self._objects.read(self._object, end)) else self.claim(name, end)
 
     def restore(self, name: str, end: Instant) -> Rejected | None:
-        """Restores the leader's claim if a loser of the race overwrote it.
+        """Restores the leader's claim if another member has overwritten it, and has then failed to get the Lease.
 
         Returns Rejected if another member holds the leader lock on the ConfigMap.
         """
@@ -66,7 +66,7 @@ class ConfigMapClaim:
         return None
 
     def release(self, end: Instant) -> None:
-        """Removes the claim after the Lease was released. If that fails, only users of the Lease can be the leader."""
+        """Removes the claim after the Lease was released. While it stays, no member that uses ConfigMaps can take over."""
 
         def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
             if not self._is_ours(metadata):

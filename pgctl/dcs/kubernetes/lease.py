@@ -8,10 +8,11 @@ As with Patroni, the leader key names the holder, the `ttl` and the `renewTime`.
 of its keys. A leader key with the current lease's token is ours, even if the answer to its write was lost. A renewal is
 written on the object's version that was seen to be ours, so it never takes the leader lock back from another member.
 
-Guards in `acquire`: the server compares only the leader's object. Other objects are read before the write and again after,
-before any member acts on the leader lock. A key that has the same revision both times had it at the instant of the write, so
-the result equals that of a transaction. The cost is that a failed attempt may briefly show a leader. It then releases the
-leader lock. If it cannot, it reports an unknown outcome, and the guards are compared before the leader lock is used.
+*Guards* are other keys that must be unchanged for `acquire` to succeed. The API server compares only the leader's object. So
+the guards are read before the write and again after it, before any member acts on the leader lock. A key that has the same
+revision both times had it at the instant of the write, so the result equals that of a transaction. The cost is that a failed
+attempt may briefly show a leader. The process then releases the leader lock. If it cannot, it reports an unknown outcome,
+and the guards are compared before the leader lock is used.
 
 Limitation: a process may be killed between the write and the second read, and return within the ttl. It then finds a key
 with its name, and does not know that the guards were never compared.
@@ -38,7 +39,7 @@ from pgctl.primitives.errors import OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
 Subsets = Callable[[Instant], list[object] | None]
-"""Given a deadline, returns the subsets for the leader's Endpoints, or None to leave them unchanged."""
+"""Given a deadline, returns the `subsets` (addresses and ports) for the leader's Endpoints, or None to leave them alone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +57,7 @@ class HeldLock:
 class KubernetesLease(LeaseMutex):
     """A lease that exists only in this process, and that the leader extends by renewing the leader key.
 
-    `claims` is given if the leader lock is on a Lease object.
+    If the leader lock is on a Lease object, `claims` keeps members that use ConfigMaps from taking it (`configmap_claim`).
     """
 
     def __init__(
@@ -116,6 +117,7 @@ class KubernetesLease(LeaseMutex):
             sent_at = self._clock.now()
 
             def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
+                """Decides what to write on the leader's object. It is called again if that object has changed meanwhile."""
                 nonlocal sent_at
                 leader_key = self._objects.key(keys.LEADER)
                 guard_to_recheck = self._leader_lock.guard if self._leader_lock else {}

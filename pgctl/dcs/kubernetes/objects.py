@@ -32,7 +32,7 @@ _store_numbers = itertools.count()
 
 
 class ObjectChange(NamedTuple):
-    """What to write on an object; None takes an annotation or label away. `subsets` are those of Endpoints."""
+    """What to write on an object; None takes an annotation or label away. `subsets` are an Endpoints' addresses."""
 
     annotations: Mapping[str, str | None]
     labels: Mapping[str, str | None] | None = None
@@ -113,10 +113,10 @@ class KubernetesObjects:
         return self._record_answer(document, ref.resource)
 
     def _request_body(self, ref: ObjectRef, change: ObjectChange, metadata: Mapping[str, str]) -> Mapping[str, object]:
-        annotations, fields = _split_off_spec(ref, change.annotations)
+        annotations, spec = _split_off_spec(ref, change.annotations)
         labels = {**({} if ref.resource == "pods" else self.layout.own_labels), **(change.labels or {})}
         subsets = {} if change.subsets is None else {"subsets": change.subsets}
-        return {"metadata": {**metadata, "annotations": annotations, "labels": labels}, **fields, **subsets}
+        return {"metadata": {**metadata, "annotations": annotations, "labels": labels}, **spec, **subsets}
 
     def write_checked(
         self,
@@ -217,8 +217,8 @@ def _split_off_spec(
     """Splits a change into real annotations and, for a Lease, its `spec`."""
     if ref.resource != "leases":
         return dict(annotations), {}
-    plain_annotations, fields = layouts.lease_parts(annotations)
-    return plain_annotations, {"spec": fields}
+    plain_annotations, spec = layouts.lease_parts(annotations)
+    return plain_annotations, {"spec": spec}
 
 
 def metadata_of(document: Document, resource: str) -> ObjectMetadata:

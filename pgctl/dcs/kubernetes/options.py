@@ -47,9 +47,8 @@ def pod_labels(names: LabelNames, document: str, *, is_leader: bool) -> Labels:
     elif state == "running" and role and role != "primary" and not member.drained:  # no Service may select a drained one
         standard_value = role
         configured_value = names.follower_label_value if role == "replica" else role
-    labels: dict[str, str | None] = dict(
-        names.bootstrap_labels if state in _BOOTSTRAP_STATES else dict.fromkeys(names.bootstrap_labels)
-    )
+    is_bootstrapping = state in _BOOTSTRAP_STATES
+    labels = {name: value if is_bootstrapping else None for name, value in names.bootstrap_labels.items()}
     if names.tmp_role_label:
         labels[names.tmp_role_label] = standard_value
     return {**labels, names.role_label: configured_value}
@@ -79,9 +78,10 @@ class KubernetesOptions(NamedTuple):
 
 
 def read_options(section: StoreSection) -> KubernetesOptions:
-    """Raises ConfigError."""
+    """Parses the section `kubernetes`. Raises ConfigError."""
     options = section.options
-    endpoints, leases = (_flag(options, name) for name in ("use_endpoints", "use_leases"))
+    endpoints = _flag(options, "use_endpoints")
+    leases = _flag(options, "use_leases")
     labels = _texts(options, "labels")
     if endpoints and leases:
         raise ConfigError("kubernetes.use_endpoints and kubernetes.use_leases are both true", hint="Set only one of them.")

@@ -6,8 +6,8 @@ write; `configmap_claim` says why that is safe. Nothing expires by itself: `leas
 `observed` has the proof.
 
 This member's pod has labels such as `role=primary`, by which a Service finds it. They are written with its document, and
-corrected at each renewal of the lease. The leader also takes its label off other pods: a former leader that has lost the API
-server cannot.
+corrected at each renewal of the lease. The leader also takes the primary's label off other pods, because a former leader
+that cannot reach the API server is unable to do so itself.
 """
 
 import contextlib
@@ -49,16 +49,19 @@ class KubernetesStore(Store):
     def __init__(self, section: StoreSection, clock: Clock, client: KubernetesClient | None = None) -> None:
         """Raises ConfigError for wrong options, or if the API server cannot be located. Sends no request."""
         super().__init__(clock)
-        self._options = options = kubernetes_options.read_options(section)
-        self._client = client = client or KubernetesClient(section.options, clock)
+        options = kubernetes_options.read_options(section)
+        client = client or KubernetesClient(section.options, clock)
+        self._options = options
+        self._client = client
         self._layout = options.layout
         self.pod_namespace = client.namespace
-        self._member = member = section.member
+        self._member = section.member
         """The name of this process's own pod."""
         self._logged_rejection = ""
         """The last logged reason why this member cannot be the leader."""
-        self._objects = KubernetesObjects(client, self._layout, member, clock)
+        self._objects = KubernetesObjects(client, self._layout, self._member, clock)
         self._claims = ConfigMapClaim(self._objects) if self._layout.leases else None
+        """None unless the leader lock is on a Lease."""
         self._lease = KubernetesLease(self._objects, clock, self._subsets, self._claims)
         self._services = EndpointsServices(client, self._layout, options.ports, clock)
         self._slice = LeaderSlice(client, self._layout, options.ports, clock)
@@ -124,7 +127,8 @@ class KubernetesStore(Store):
         routing_end = self._routing_end(end)
         self._correct_labels(routing_end)
         self._unlabel_former_leaders(routing_end)
-        if (leader := self._lease.leader_name()) and self._layout.endpoints:
+        leader = self._lease.leader_name()  # None unless this process holds the leader lock
+        if leader and self._layout.endpoints:
             self._services.create_missing(self._objects.observed.objects("endpoints"), routing_end)
         if leader and self._claims:
             if self._slice.is_check_due:

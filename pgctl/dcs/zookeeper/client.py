@@ -222,7 +222,8 @@ class ZookeeperConnection:
             except Exception as error:
                 self.connect_failure = ConnectFailure(reason_of(error), hint_for(error))
                 raise
-            self.granted_timeout = Seconds(result[0] * 1.5 / 1000)  # kazoo keeps two thirds of it
+            read_timeout_ms = result[0]  # kazoo sets this to two thirds of the timeout that the server has granted
+            self.granted_timeout = Seconds(read_timeout_ms * 1.5 / 1000)
             self._session_login = self._client.client_id
             self._connected_at = began_at
             self.connect_failure = _NO_ANSWER
@@ -299,6 +300,6 @@ def reason_of(error: BaseException) -> str:
 
 def hint_for(error: BaseException) -> str:
     """Returns a hint for an error about credentials; empty for others."""
-    if "issing SASL support" in str(error):  # kazoo's message for its optional library
+    if "issing SASL support" in str(error):  # kazoo's "Missing SASL support", with or without the capital
         return "For zookeeper.sasl_options install the library pure-sasl: pip install pure-sasl."
     return _ACCESS_HINT if type(error).__name__ in (*_REASONS, "SASLException", "InvalidACLError") else ""

@@ -54,12 +54,10 @@ def poll(session: ZookeeperSession, options: Mapping[str, Any], clock: Clock, en
         return DcsServers(PRODUCT, (DcsServer(address, address, Health.UP, hosts=tuple(host for host, _ in configured)),))
     client_addresses = _client_addresses(voters, configured)
     ask = partial(_send_srvr, _tls(options), store.health_check_timeout(end, clock))
-    answers = dict(
-        threads.as_completed(ask, set(client_addresses.values()), "zookeeper server", max_parallel=len(client_addresses) + 1)
-    )
-    return judge(
-        voters, {voter: (client_address, answers[client_address]) for voter, client_address in client_addresses.items()}
-    )
+    targets = set(client_addresses.values())
+    answers = dict(threads.as_completed(ask, targets, "zookeeper server", max_parallel=len(client_addresses) + 1))
+    answers_by_voter = {voter: (target, answers[target]) for voter, target in client_addresses.items()}
+    return judge(voters, answers_by_voter)
 
 
 def read_voters(config: str) -> list[Voter]:

@@ -33,9 +33,9 @@ _REPORTED_WITHIN = 1.0
 """Seconds within which a server reports a session's sign of life to the ensemble's leader."""
 _PING_EVERY = 0.5
 _ALLOWANCE = 2.0
-"""Seconds by which the sign of life that a deadline counts from may be older than the renewal, when all is well."""
+"""A deadline counts from a ping before the renewal (point 2 above). Normally that ping is at most so many seconds older."""
 _LONG_TTL = 20.0
-"""Seconds. A lease of this length can spare the allowance."""
+"""From this ttl on, in seconds, it does no harm that the deadline comes earlier by `_ALLOWANCE`."""
 
 
 class ZookeeperLease(GrantedLease[ZookeeperSession]):
@@ -119,6 +119,6 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
 def _session_timeout(ttl: Seconds) -> Seconds:
     """Returns the session timeout to request. That is `ttl`, so that the keys of a lost member expire in time.
 
-    A short `ttl` cannot spare the allowance, so the allowance is added to it, up to `_LONG_TTL`.
+    A short lease would lose too much of its time to `_ALLOWANCE`. So that is added to a short `ttl`, up to `_LONG_TTL`.
     """
     return Seconds(max(ttl, min(ttl + _ALLOWANCE, _LONG_TTL)))

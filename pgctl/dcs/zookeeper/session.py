@@ -37,7 +37,7 @@ _REFUSED = frozenset({
     "NoChildrenForEphemeralsError", "EphemeralOnLocalSessionError", "SessionClosedRequireSaslError",
 })  # fmt: skip
 _NOT_DONE = frozenset({"NotReadOnlyCallError", "ThrottledOpError"})
-"""Errors are matched by exact class name, because a subclass has another meaning than its base."""
+"""These and `_REFUSED` are matched by exact class name, because a subclass has another meaning than its base."""
 _ROLLED_BACK = frozenset({"RolledBackError", "RuntimeInconsistency"})
 """The errors of a failed transaction's other steps."""
 
@@ -95,11 +95,8 @@ class ZookeeperSession(ZookeeperConnection):
         except Exception as error:
             raise self._translate_error(error, is_write=True) from error
         for step in answers:
-            if (
-                isinstance(step, Exception)
-                and not isinstance(step, NEGATIVE_ANSWERS)
-                and type(step).__name__ not in _ROLLED_BACK
-            ):
+            is_expected_error = isinstance(step, NEGATIVE_ANSWERS) or type(step).__name__ in _ROLLED_BACK
+            if isinstance(step, Exception) and not is_expected_error:
                 raise self._translate_error(step, is_write=True) from step
         return answers
 
@@ -127,9 +124,8 @@ class ZookeeperSession(ZookeeperConnection):
         name = type(error).__name__
         hint = hint_for(error)
         detail = "timed out" if isinstance(error, KazooTimeoutError) else reason_of(error)
-        if (
-            self.connect_failure.hint and not hint
-        ):  # kazoo reports a connection before the server has accepted the credentials
+        # kazoo reports a connection before the server has accepted the credentials, so a refused login may be the cause.
+        if self.connect_failure.hint and not hint:
             detail, hint = self.connect_failure
         if is_write and name not in _REFUSED | _NOT_DONE:
             return OutcomeUnknown("ZooKeeper gave no answer to a write", detail=detail, hint=hint)

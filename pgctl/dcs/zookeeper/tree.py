@@ -17,6 +17,7 @@ from pgctl.primitives.errors import StoreUnreachable
 from pgctl.primitives.units import Instant
 
 _DIRECTORIES = frozenset({"", "members", "optime"})
+"""The nodes with these names are directories even while they have no children. The empty name is the base node's."""
 _LEGACY_DIRECTORY = ".leases"
 """A directory that earlier releases used. Its nodes are not keys."""
 
@@ -53,9 +54,9 @@ def read_tree(session: ZookeeperSession, base: str, end: Instant) -> tuple[Mappi
         nodes = read_nodes(session, base, end)
         document_keys = [key for key in nodes if keys.member_name(key) is None]
         stats = session.read_all([methodcaller("exists_async", f"{base}/{key}") for key in document_keys], end)
-        if all(
-            stat is not None and stat.mzxid == nodes[key].revision for key, stat in zip(document_keys, stats, strict=True)
-        ):
+        keys_and_stats = zip(document_keys, stats, strict=True)
+        is_unchanged = all(stat is not None and stat.mzxid == nodes[key].revision for key, stat in keys_and_stats)
+        if is_unchanged:
             return nodes, revision
     raise StoreUnreachable("ZooKeeper is too busy", detail="the cluster's keys changed while they were read")
 
@@ -89,10 +90,11 @@ def read_nodes(
     nodes: dict[str, Znode] = {}
     if watch is not None:
         session.read(methodcaller("exists_async", base, watch=watch), end)  # only this watch reports a node's creation
-    level = [base]
+    level = [base]  # the paths at one depth of the tree, which are read together
     while level:
         requests = [methodcaller("get_async", path, watch=watch) for path in level]
-        answers = session.read_all(requests, end, may_be_denied=on_denial is not None and level != [base])
+        is_below_base = level != [base]  # a denial of the base node itself is always an error
+        answers = session.read_all(requests, end, may_be_denied=on_denial is not None and is_below_base)
         parents = []
         for path, answer in zip(level, answers, strict=True):
             key = path[len(base) + 1 :]
@@ -181,7 +183,7 @@ def write_node(
             transaction.delete(path, node.version)
         elif node is not None and (not ephemeral or node.owner == session.id):
             transaction.set_data(path, data, node.version)
-        else:
+        else:  # the node is new, or has to change its owner, which only creating it again can do
             if node is not None:
                 transaction.delete(path, node.version)
             transaction.create(path, b"", ephemeral=ephemeral)
