@@ -97,7 +97,10 @@ class ObjectKind(NamedTuple):
     is_obstacle: Callable[[int, int, str], bool] = lambda _running, _to, _detail: True
     """Given the running and the target major version and an object's detail, returns whether that object is in the way."""
     may_appear_meanwhile: bool = False
-    """Whether the handover of a live upgrade looks for them again, because clients may have created one meanwhile."""
+    """Whether the handover of a live upgrade looks for them again, because clients may have created one meanwhile.
+
+    New tables and the like need no such flag: the comparison of the schemas finds them.
+    """
 
     def query(self, seconds: int = 0) -> str:
         return self.sql.replace("{seconds}", str(seconds))

@@ -30,9 +30,7 @@ class AgentRelease(NamedTuple):
 
     @property
     def outdated(self) -> bool:
-        """Whether another release is installed. An agent from before 1.0 counts as outdated, being older than this
-        program.
-        """
+        """Whether another release is installed. An agent from before 1.0 does not say, and counts as outdated."""
         return self.running != self.installed if self.installed else self.is_before_1_0
 
     def __str__(self) -> str:

@@ -1,7 +1,8 @@
 """These handlers answer the REST requests about a major upgrade: to begin, cancel, roll back or finish one.
 
 Most of them only check the request and write the plan of the upgrade into the DCS. The members' cycles then carry the plan
-out. `plan.keeper` is the member that keeps the former version, so that the cluster can roll back.
+out. `plan.keeper` is the member that keeps the former version, so that the cluster can roll back. `plan.fault` is the
+error that has ended the upgrade or its rollback, and a plan is `revocable` until the other version takes over.
 """
 
 from pgctl.agent.api.validation.request import cluster_of
@@ -34,9 +35,7 @@ def check_host(services: SharedServices, command: Command[CheckHost]) -> HostRep
 
 
 def upgrade(executor: CommandExecutor, command: Command[Upgrade], view: View) -> Reply:
-    """Writes the plan of an upgrade into the DCS. The leader's cycles carry it out, or give it up if something prevents
-    it.
-    """
+    """Writes the plan of an upgrade into the DCS. The leader's cycles then carry it out, or give it up."""
     request = command.body
     cluster = executor.read_cluster()
     if (why := _upgrade_blocker(cluster, view, request.to)) is not None:

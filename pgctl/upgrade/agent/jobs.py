@@ -145,6 +145,7 @@ def hand_over(steps: Steps, job: HandOverUpgrade) -> None:
 
 
 def copy(steps: Steps, job: CopyUpgrade) -> str:
+    """Clones the new version's server beside the local data."""
     until = steps.after(_LONG_STEP_TIMEOUT)
     return f"identifier={live_upgrade(steps.server, partial(_report_progress, steps)).copy(job.source, job.to, until)}"
 
@@ -154,6 +155,7 @@ def drop_copy(steps: Steps, _job: DropUpgradeCopy) -> None:
 
 
 def change_over(steps: Steps, job: ChangeOver) -> str:
+    """Restarts the standby on its clone of the new version."""
     steps.stop_at_once()
     old_data_dir = live_upgrade(steps.server).change_over()
     start_message = steps.start_standby(job.conf)

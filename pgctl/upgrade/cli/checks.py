@@ -25,7 +25,7 @@ class Obstacle(NamedTuple):
         return self.finding.severity is Severity.ERROR
 
     def as_mapping(self) -> dict[str, object]:
-        """Returns the obstacle as it is printed in JSON and YAML. It has no `cause`, which would quote a server's log."""
+        """Returns the obstacle as it is printed in JSON and YAML. It omits `cause`, which these checks never set."""
         fields = {name: value for name, value in self.finding.to_mapping().items() if name != "cause"}
         return {**fields, "way": self.method}
 

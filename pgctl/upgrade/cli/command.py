@@ -1,4 +1,8 @@
-"""`pgctl upgrade`: a minor upgrade to the installed binaries, a major upgrade, or the rollback of one."""
+"""`pgctl upgrade`: a minor upgrade to the installed binaries, a major upgrade, or the rollback of one.
+
+A *forecast* lists the steps and blockers of a command before it runs. `cluster.upgrade` is the plan of the last major
+upgrade in the DCS, and its `keeper` is the member that keeps the former version for a rollback.
+"""
 
 from collections.abc import Sequence
 
@@ -307,7 +311,7 @@ def render(reading: Reading, obstacles: Sequence[Obstacle]) -> CommandOutput:
     if sum(len(databases.fixes(reading, database)) for database in reading.databases) >= _MIN_FIXES_FOR_SCRIPT:
         command = reading.command("upgrade", "--check", "--to", str(reading.to), "--sql")
         lines.append(f"A script for psql that fixes what it can, to read before you run it: {command}")
-    columns = [name for name in PUBLISHED_FIELDS if name != "cause"]  # a cause would quote a server's log
+    columns = [name for name in PUBLISHED_FIELDS if name != "cause"]  # these checks never set a cause
     rows = tuple(
         (*(str(getattr(obstacle.finding, name)) for name in columns), str(obstacle.method)) for obstacle in obstacles
     )

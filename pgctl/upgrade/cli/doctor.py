@@ -1,4 +1,8 @@
-"""The checks that this feature adds to `pgctl doctor`. Pure."""
+"""The checks that this feature adds to `pgctl doctor`. Pure.
+
+In the upgrade's plan in the DCS, `keeper` is the member that keeps the former version for a rollback, and `fault` is the
+error that has ended the upgrade or made the rollback impossible.
+"""
 
 from collections.abc import Iterator
 

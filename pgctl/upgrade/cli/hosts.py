@@ -25,12 +25,14 @@ _REMEDY_IN_PODS = "Pods have no major upgrade: move the data to a new cluster, a
 
 
 def unreachable(reading: Reading) -> Iterator[Finding]:
+    """Reports the members that gave no report on their hosts."""
     for name, host in reading.hosts.items():
         if isinstance(host, str):
             yield Finding(f"the host of {name} could not be checked", host, reading.command("explain", name), name)
 
 
 def earlier_agents(reading: Reading) -> Iterator[Finding]:
+    """Reports the agents that do not know this release's format of the upgrade's plan."""
     for name, host in reading.hosts_with_binaries.items():
         if host.format < FORMAT:
             remedy = f"install this release on its host, then {reading.command('upgrade')}"
@@ -200,7 +202,7 @@ def _report_lack_of_space(reading: Reading, names: Iterable[str], needed_bytes: 
 def members_with_replaceable_data(reading: Reading) -> tuple[str, ...]:
     """Returns the members whose data directory can be replaced by another version's.
 
-    An older agent does not report this, and its member is included.
+    `host.fixed` says why it cannot, as on a mount point. An older agent does not report that, and its member is included.
     """
     return tuple(name for name, host in reading.hosts_with_binaries.items() if not host.fixed)
 
@@ -239,7 +241,7 @@ def pg_upgrade_errors(reading: Reading) -> Iterator[Finding]:
 
 
 def rejected_ddl(reading: Reading) -> Iterator[Finding]:
-    """Reports the DDL that the new version has rejected in the trial."""
+    """Reports the DDL that the new version has rejected in a trial restore of the schema."""
     for name, host in reading.hosts_with_binaries.items():
         if host.refused:
             yield Finding(
@@ -263,6 +265,7 @@ def unknown_column_marks(reading: Reading) -> Iterator[Finding]:
 
 
 def incomplete_trial(reading: Reading) -> Iterator[Finding]:
+    """Reports that `pg_upgrade --check`, or the trial restore of the schema, could not be run."""
     for name, host in reading.hosts_with_binaries.items():
         if host.not_run:
             fix = host.not_run.hint or reading.command("explain", name)

@@ -1,6 +1,9 @@
 """This module words what `pgctl upgrade` prints about a major upgrade, live or in place. It is pure.
 
 A *forecast* lists the steps beforehand, for --dry-run and the confirmation. The `describe` functions report the progress.
+
+In the upgrade's plan in the DCS, `keeper` is the member that keeps the former version for a rollback, and `fault` is the
+error that has ended the upgrade or made the rollback impossible.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -171,6 +174,7 @@ def forecast_live(
 
 
 def _any_eligible(members: Iterable[Member]) -> bool:
+    """Returns whether one of these standbys could take over in a failover."""
     return any(is_streaming(member) and not member.tags.nofailover for member in members)
 
 

@@ -1,4 +1,8 @@
-"""Requests a major upgrade or its rollback, and follows it through the DCS. A later run can resume following it."""
+"""Requests a major upgrade or its rollback, and follows it through the DCS. A later run can resume following it.
+
+In the upgrade's plan in the DCS, `keeper` is the member that keeps the former version for a rollback, and `fault` is the
+error that has ended the upgrade or made the rollback impossible.
+"""
 
 from collections.abc import Iterable
 

@@ -29,9 +29,7 @@ class InstalledSoftware(NamedTuple):
     """This is what is installed on the members' hosts, compared with what runs there."""
 
     hosts: Hosts
-    """Each member's report, or why it gave none. It lacks the agents from before 1.0 that will restart with their
-    servers.
-    """
+    """Each member's report, or why it gave none. Agents from before 1.0 that pgctl can restart are not asked for one."""
     agents: OutdatedAgents
 
     @property
@@ -122,13 +120,10 @@ def _blockers(picture: Picture, installed: InstalledSoftware) -> tuple[str, ...]
 def _no_candidate_blocker(cluster: Cluster, members_to_restart: Sequence[Member]) -> tuple[str, ...]:
     """Blocks an upgrade whose last step, the switchover, would be refused."""
     standbys = [member for member in cluster.members if member.name != cluster.leader_name]
-    if (
-        cluster.leader_member not in members_to_restart
-        or not standbys
-        or not all(member.tags.nofailover for member in standbys)
-    ):
-        return ()
-    return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
+    needs_switchover = cluster.leader_member in members_to_restart
+    if needs_switchover and standbys and all(member.tags.nofailover for member in standbys):
+        return ("no standby may take over: `pgctl restart` stops each server for some seconds",)
+    return ()
 
 
 def _only_synchronous_standby_blocker(cluster: Cluster, members_to_restart: Sequence[Member]) -> tuple[str, ...]:

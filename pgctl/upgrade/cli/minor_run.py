@@ -1,6 +1,7 @@
 """This module runs a minor upgrade as a rolling restart, in which each restart of a member is a *turn*.
 
-It plans again before each turn, because the leader may change meanwhile.
+It plans again before each turn, because the leader may change meanwhile. `seen` is the latest observation of the cluster:
+`seen.keys` is the cluster as the DCS has it, and `seen.picture` adds what the members have answered.
 """
 
 from collections.abc import Sequence

@@ -33,7 +33,7 @@ Definitions = Mapping[str, str]
 
 VERSION = 2
 _EXTRA_COLUMNS_BY_VERSION = {1: {"relispopulated", "rolpassword"}, VERSION: set()}
-"""Version of the digests → the columns that it covers, although they are among the `ignored_columns` now."""
+"""Version of the digests → the columns that this version covered, and that are among a catalog's `ignored_columns` now."""
 
 
 class RecordedSchema(NamedTuple):
@@ -174,6 +174,7 @@ _STAMP = "SELECT " + ", ".join(
     f"(SELECT (count(*), sum(xmin::text::bigint))::text FROM {catalog})"
     for catalog in sorted({source.catalog for source in (*_DATABASE_CATALOGS, *_SHARED_CATALOGS)})
 )
+"""Returns the number of rows and the sum of their xmin for each catalog. See `read_stamp`."""
 
 
 def read_database(conn: Connection, until: Instant, version: int = VERSION) -> Definitions:
@@ -187,9 +188,7 @@ def read_globals(conn: Connection, until: Instant, version: int = VERSION) -> De
 
 
 def read_all(sessions: Iterable[tuple[str, Connection]], until: Instant, version: int = VERSION) -> dict[str, Definitions]:
-    """Returns the digests of each database's objects, and under the key "" those of the global objects. Raises
-    ServerError.
-    """
+    """Returns the digests of each database, and under the key "" those of the global objects. Raises ServerError."""
     schemas: dict[str, Definitions] = {}
     for name, conn in sessions:
         schemas[name] = read_database(conn, until, version)

@@ -41,13 +41,13 @@ COPY_MARK = "copy"
 _UNFINISHED = "unfinished"
 """The text of `COPY_MARK` until the clone is complete. From then on its text is the clone's system identifier."""
 OLD_SERVER_FILE = "like.json"
-"""A file in the upgrade's directory with what pg_upgrade needs to know about the stopped server."""
+"""A file in the work directory with what pg_upgrade needs to know about the stopped server."""
 SUBSCRIPTION_START_FILE = "pgctl.upgrade.json"
 """A file in a subscriber's data directory: where its subscriptions begin, and the publisher's system identifier."""
 
 
 def work_dir(data_dir: Path) -> Path:
-    """Returns the directory of the upgrade. `data` in it is the new data directory."""
+    """Returns the work directory. Its subdirectory `data` is the new data directory."""
     return files.sibling_path(data_dir, "upgrade")
 
 
@@ -56,7 +56,7 @@ def new_data_dir(data_dir: Path) -> Path:
 
 
 def write_mark(data_dir: Path, name: str, text: str = "") -> None:
-    """Writes a mark into the upgrade's directory. Raises ServerError."""
+    """Writes a mark into the work directory. Raises ServerError."""
     files.write(work_dir(data_dir) / name, text)
 
 
@@ -112,9 +112,7 @@ def new_wal_dir(data_dir: Path, major: int) -> Path | None:
 
 
 def prepared_identifier(data_dir: Path) -> str:
-    """Returns the system identifier of the prepared, empty data directory; empty if there is none, or pg_upgrade has
-    begun.
-    """
+    """Returns the system identifier of the prepared data directory; empty if there is none, or pg_upgrade has begun."""
     return "" if (work_dir(data_dir) / BEGUN_MARK).exists() else _read_mark(data_dir, PREPARED_MARK)
 
 
@@ -196,9 +194,8 @@ def clean_up(instance: Instance, *, keep_copy: bool = False) -> str:
     if keep_copy and copy_identifier(instance.data_dir) and not (work / _COMPLETE_MARK).exists():
         return ""
     for name in (PREPARED_MARK, BEGUN_MARK, _COMPLETE_MARK, COPY_MARK, OLD_SERVER_FILE):
-        files.read_versioned(
-            work / name
-        )  # raises if a later release of pgctl wrote the file, whose work this one must not touch
+        # This raises if a later release of pgctl wrote the file. This release must not repair what that one has begun.
+        files.read_versioned(work / name)
     has_begun = (work / BEGUN_MARK).exists()
     with files.writing(resolved_dir.parent):
         if has_begun:

@@ -27,11 +27,11 @@ from pgctl.upgrade.postgresql.rows import Table
 
 _POLL_INTERVAL = Seconds(0.005)
 _COMPARISONS = 5
-"""So many times are differing tables compared while clients write. A table that matches once is not compared again."""
+"""Differing tables are compared this many times while clients write. A table that matches once is not compared again."""
 _ACCEPTABLE_LAG = 1.0
 """Writes are stopped only once the subscriber catches up within so many seconds."""
 _CATCH_UP_ATTEMPTS = 30
-"""The handover is given up if catching up takes longer than that so many times."""
+"""The handover is given up if the subscriber needs more than `_ACCEPTABLE_LAG` in this many attempts to catch up."""
 _UNREPLICATED_KINDS = tuple(kind for kind in OBJECT_KINDS if kind.may_appear_meanwhile)
 _WOULD_BE_LOST = "which would be lost"
 _MAX_PREPARED_AGE = 60

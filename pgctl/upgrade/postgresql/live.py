@@ -5,6 +5,8 @@ the first server of the new version, and *follows* the serving one as a logical 
 version's server into a *copy* beside their own data, and change over to that after the handover.
 
 For a rollback the roles are reversed: the former primary then follows the new version.
+
+A `Connect` is a function that opens a session in the named database. The name "" stands for the default database.
 """
 
 from collections.abc import Iterator

@@ -95,7 +95,7 @@ def renewable_deadline(clock: Clock, until: Instant) -> Callable[[], Instant]:
 def _configure(instance: Instance, session: Connection, until: Instant) -> Connection:
     """Gives the session pgctl's settings, and lets its statements end with the job."""
     session.cancelled = instance.cancelled
-    with ExitStack() as stack:
+    with ExitStack() as stack:  # closes the session only if the statement fails
         stack.enter_context(session).rows(_SESSION_SETTINGS, None, until)
         stack.pop_all()
     return session

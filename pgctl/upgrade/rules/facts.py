@@ -1,6 +1,8 @@
 """These are the facts that the rules of a major upgrade test. `ha.facts.server` says how to add one.
 
 Each fact has one sentence for when it holds, and one for when it does not. `upgrade` is the plan of the upgrade in the DCS.
+Its `keeper` is the member that keeps the former version for a rollback, and `fault` is the error that ends it. It is
+`revocable` until the other version's data is authoritative.
 """
 
 from pgctl.ha.failover import failover_requests

@@ -3,6 +3,9 @@
 The leader prepares an empty data directory of the new version, stops its server, and runs pg_upgrade. The other members then
 clone it. `live` shares some functions of this module, among them those for members that are left with old data.
 
+In the plan, `old` and `new` are the system identifiers of the two versions' data. The plan is `revocable` until the new data
+is authoritative.
+
 Invariant. Only one version serves clients, and the plan comes to an end.
 
 Proof. The leader stops its server before its data is upgraded. One conditional write to the plan (UPGRADED) makes the new

@@ -7,6 +7,7 @@ with a clone change over to it, and stream what was written since; all others cl
 
 In the plan, `fault` is the error that ends the upgrade, and `revocable` means that the handover has not happened yet. The
 `keeper` is the former leader, if it keeps the old version for a rollback.
+
 Invariant. One version serves, nothing acknowledged is lost, and the plan comes to an end.
 
 Proof. Until the plan says UPGRADED, the old version's data is authoritative. The new primary is ineligible, because its data
