@@ -78,8 +78,8 @@ def _check_path(path: Path, data_dir: Path) -> Obstacle | None:
     is_in_tablespace = top_directory == "pg_tblspc" and len(relative_path.parts) > 2
     is_outside_version_directory = is_in_tablespace and not relative_path.parts[2].startswith("PG_")
     if not may_read:
-        is_read_only_by_rewind = top_directory == "pg_wal" or is_outside_version_directory
-        return Obstacle(printable_path, "the server's user may not read it", stops_clone=not is_read_only_by_rewind)
+        only_rewind_needs_it = top_directory == "pg_wal" or is_outside_version_directory
+        return Obstacle(printable_path, "the server's user may not read it", stops_clone=not only_rewind_needs_it)
     if len(os.fsencode(relative_path)) > _MAX_PATH_BYTES and top_directory not in ("pg_wal", "pg_tblspc"):
         return Obstacle(
             printable_path, f"its path in the data directory is longer than {_MAX_PATH_BYTES} bytes", stops_clone=True
@@ -101,7 +101,7 @@ def volumes(instance: Instance, log_files: Iterable[Path]) -> tuple[Volume, ...]
             sizes = os.statvfs(path)
             free = sizes.f_bavail * sizes.f_frsize
             total = sizes.f_blocks * sizes.f_frsize
-            volume = Volume(purpose, os.path.realpath(path), free, total, sizes.f_favail, sizes.f_files)
+            volume = Volume(purpose, os.path.realpath(path), free, total, free_inodes=sizes.f_favail, inodes=sizes.f_files)
             by_device.setdefault(path.stat().st_dev, volume)
     return tuple(by_device.values())
 
@@ -130,7 +130,11 @@ def is_sound(data_dir: Path, page: Page) -> bool | None:
 
 
 def _checksum(content: bytes, block: int) -> int:
-    """Computes 32 interleaved FNV-1a sums over the page without its checksum, and two more rounds of zeros."""
+    """Computes the checksum of a page as PostgreSQL's pg_checksum_page does.
+
+    The page's 32-bit words are dealt out to 32 *lanes*, and each lane is hashed by a variant of FNV-1a. The stored checksum
+    counts as zero, and each lane ends with two more words of zeros. The lanes and the block number are combined by XOR.
+    """
     lanes = len(_FNV_OFFSETS)
     blanked = content[:_CHECKSUM_OFFSET] + bytes(2) + content[_CHECKSUM_OFFSET + 2 :] + bytes(2 * 4 * lanes)
     words = memoryview(blanked).cast("I")

@@ -191,15 +191,18 @@ def disk_space(data_dir: Path | str) -> DiskSpace | None:
     """
     wal = Path(data_dir, "pg_wal")
     try:
-        return DiskSpace(*_free_and_total_bytes(data_dir), *_free_and_total_bytes(wal if wal.exists() else data_dir))
+        free, total = _free_and_total_bytes(data_dir)
+        wal_free, wal_total = _free_and_total_bytes(wal if wal.exists() else data_dir)
     except OSError:
         return None
+    return DiskSpace(free, total, wal_free, wal_total)
 
 
 def _free_and_total_bytes(path: Path | str) -> tuple[int, int]:
     """Returns the free space of a file system, rounded down to a thousandth of its size, and that size."""
     total, _, free = shutil.disk_usage(path)
-    return free - free % (total // 1000 or 1), total
+    thousandth = max(1, total // 1000)
+    return free - free % thousandth, total
 
 
 def stamp(paths: Iterable[Path | str]) -> object:

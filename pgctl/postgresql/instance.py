@@ -66,7 +66,7 @@ class Instance:
 
     @property
     def passwords(self) -> tuple[str, ...]:
-        """Returns the passwords of the agent's roles. One that is also the name of a role is no secret to hide in a text."""
+        """Returns the passwords of the agent's roles, to be hidden in messages. Any that equals a role name is left out."""
         section = self.section
         roles = (section.superuser, section.replication, section.rewind, section.pooler)
         role_names = {role.username for role in roles}
@@ -158,6 +158,12 @@ class Instance:
         `own_locale` is set.
         """
         environment = child_environment(self.environment) | dict(variables)
-        return run.run([self.program(command[0]), *command[1:]], clock=self.clock, deadline=until, on_line=on_line,
-                       environment=environment if own_locale else run.with_c_locale(environment),
-                       cancelled=cancelled, cwd=cwd)  # fmt: skip
+        return run.run(
+            [self.program(command[0]), *command[1:]],
+            clock=self.clock,
+            deadline=until,
+            on_line=on_line,
+            environment=environment if own_locale else run.with_c_locale(environment),
+            cancelled=cancelled,
+            cwd=cwd,
+        )

@@ -9,8 +9,8 @@ from pgctl.primitives.errors import ServerError
 OLDEST = 13
 NEWEST_KNOWN = 19
 
-SSLCRLDIR = 14
-RESTORE_COMMAND_RELOADS = 14
+SSLCRLDIR = 14  # libpq's option sslcrldir
+RESTORE_COMMAND_RELOADS = 14  # a change of restore_command needs no restart
 REWIND_WITHOUT_CHECKPOINT = 16
 """pg_rewind sees the timeline of a promoted server before its first checkpoint."""
 REWIND_CONFIG_FILE = 15  # pg_rewind --config-file
@@ -18,8 +18,8 @@ SERVER_COMPRESSION = 15  # pg_basebackup --compress=server-...
 CHECKPOINT_ROLE = 15  # members of pg_checkpoint may run CHECKPOINT
 NO_TRIGGER_FILE = 16  # promote_trigger_file is gone
 RESERVED_CONNECTIONS = 16  # role pg_use_reserved_connections
-LOG_STANDBY_SNAPSHOT = 16
-SSLNEGOTIATION = 17
+LOG_STANDBY_SNAPSHOT = 16  # pg_log_standby_snapshot()
+SSLNEGOTIATION = 17  # libpq's option sslnegotiation
 LIBDIR_IS_SEARCHED = 18  # a function's "$libdir/name" is looked up in dynamic_library_path
 DECODING_ON_DEMAND = 19  # a logical slot raises effective_wal_level by itself
 

@@ -30,7 +30,7 @@ from pgctl.primitives.errors import ServerError
 log = logging.getLogger(__name__)
 
 _PASSWORD_CHECK_TIMEOUT_S = 0.5
-"""Seconds for the upstream to say which of two passwords it takes."""
+"""Seconds for finding out whether the upstream accepts the replication role's new password, or still the previous one."""
 _LAST_ACCEPTED_HBA = "pg_hba.last.conf"
 _UPSTREAM_PARAMETERS = ("primary_conninfo", "primary_slot_name")
 
@@ -46,8 +46,8 @@ def write(
     `own_text` is a text to write in place of the line that includes the operator's own file.
     """
     move_own_file_to_base(instance)
+    _write_password_file(instance, conf)
     changed = [
-        _write_password_file(instance, conf),
         _write_auth_file(instance, conf, "hba"),
         _write_auth_file(instance, conf, "ident"),
         _write_main_file(instance, settings(instance, conf, recovery), own_text),
@@ -110,7 +110,7 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
     if conf.read_only:
         values["synchronous_commit"] = "on"
     if conf.discard_log or not conf.archive:
-        # `true` makes the server drop each segment as archived. With an empty command it keeps them all.
+        # The command `true` makes the server discard its WAL unarchived. An empty command makes it keep all WAL for later.
         values["archive_command"] = "true" if conf.discard_log else ""
         if major >= 15:
             values["archive_library"] = ""
@@ -162,10 +162,11 @@ def _write_auth_file(instance: Instance, conf: ServerConfig, kind: str) -> bool:
     if paths.is_operators_auth_file(instance, kind):
         edits.forget(path)
         return False
-    if lines and kind == "hba" and conf.closed:
+    if lines and kind == "hba" and conf.closed:  # a closed server admits only the agent's own roles
         section = instance.section
         roles = (section.superuser.username, section.replication.username, section.rewind.username)
-        lines = config_text.hba_for_roles(lines, tuple(dict.fromkeys(filter(None, roles))))
+        distinct_roles = tuple(dict.fromkeys(role for role in roles if role))
+        lines = config_text.hba_for_roles(lines, distinct_roles)
     if lines:
         return edits.write(path, config_text.auth_file(lines))
     edits.forget(path)
@@ -205,10 +206,10 @@ def _clean_auto_conf(instance: Instance, conf: ServerConfig) -> bool:
     return files.write_if_changed(path, remaining_text)
 
 
-def _write_password_file(instance: Instance, conf: ServerConfig) -> bool:
-    """Writes the walreceiver's password file. Returns False, as a change needs no reload: each connection reads the file."""
+def _write_password_file(instance: Instance, conf: ServerConfig) -> None:
+    """Writes the walreceiver's password file. A change needs no reload, because each connection reads the file."""
     if conf.upstream is None or not conf.standby:
-        return False
+        return
     role = instance.section.replication
     with suppress(ServerError):
         until = instance.after(_PASSWORD_CHECK_TIMEOUT_S)
@@ -218,4 +219,3 @@ def _write_password_file(instance: Instance, conf: ServerConfig) -> bool:
         with files.writing(instance.pgpass):
             instance.pgpass.parent.mkdir(parents=True, exist_ok=True)
         files.write_if_changed(instance.pgpass, text, 0o600)
-    return False

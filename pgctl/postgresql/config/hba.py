@@ -16,17 +16,19 @@ _LINE_TYPES_BY_TLS = {
     False: ("host", "hostnossl", "hostnogssenc"),
     True: ("host", "hostssl", "hostnogssenc"),
 }
+"""The types of lines that apply to a connection, by its `ConnectionAttempt.tls`."""
 
 
 class ConnectionAttempt(NamedTuple):
-    """A client logs in like this. `database` is None for physical replication. `address` may be a host name."""
+    """One attempt of a client to log in. `database` is None for physical replication. `address` may be a host name."""
 
     role: str
     database: str | None
     address: str = ""
     tls: bool | None = None
-    """None over a Unix socket."""
+    """Whether the client uses TLS. It is None for a Unix socket."""
     certificate: bool = False
+    """Whether the client has a certificate to offer."""
 
 
 _GROUP_FILE_OR_PATTERN = re.compile(r'[+@]|"?/')

@@ -1,8 +1,8 @@
 """Records the values with which the server last ran, for the parameters that need a restart, and a change that has failed.
 
 If a server does not start after a change of such a parameter, it gets its former values on the command line
-(`process.fallback`). The command line overrides every file, also ALTER SYSTEM's, and changes none. So the change stays
-pending, and can be reverted where it was made.
+(`process.fallback`). The command line overrides all configuration files, including postgresql.auto.conf, without changing
+them. So the change stays pending, and the operator can revert it where it was made.
 
 Clones and rewinds copy the record. Its values are then those of the source, which are still the best known.
 """
@@ -35,14 +35,17 @@ Texts = Mapping[str, str | None]
 
 
 class LastRun(NamedTuple):
-    """This is the record, as it is stored. The methods compare it with `current`, the present result of `configured`."""
+    """The stored record of the server's last run.
+
+    The methods compare it with `current`, which holds the parameters that the files set now (see `configured`).
+    """
 
     values: Mapping[str, str]
     """The server last ran with these values, each in its parameter's base unit."""
     written: Texts
     """This is how those values were spelled in the configuration files."""
     failed: Texts
-    """The server did not start with these changed parameters, and was started with their `values` instead."""
+    """The changed parameters with which the server did not start. It was started with their former `values` instead."""
     reason: str = ""
     """This says why that start failed."""
 
@@ -108,9 +111,9 @@ def read(instance: Instance) -> LastRun:
         is_usable = bool(document) and document.get("major") == files.major_version(instance.data_dir)
     except ServerError as error:
         log.debug("%s", error)
-        return LastRun({}, {}, {})
+        return LastRun(values={}, written={}, failed={})
     if not is_usable:
-        return LastRun({}, {}, {})
+        return LastRun(values={}, written={}, failed={})
     values = {
         name: text
         for name, text in _parse_texts(document.get("values")).items()
@@ -118,7 +121,12 @@ def read(instance: Instance) -> LastRun:
     }
     failed = _parse_texts(document.get("failed")) if document.get("member") == instance.name else {}
     revertible = {name: text for name, text in failed.items() if name in values}
-    return LastRun(values, _parse_texts(document.get("written")), revertible, json_values.text(document.get("reason")) or "")
+    return LastRun(
+        values=values,
+        written=_parse_texts(document.get("written")),
+        failed=revertible,
+        reason=json_values.text(document.get("reason")) or "",
+    )
 
 
 def write(instance: Instance, record: LastRun) -> None:

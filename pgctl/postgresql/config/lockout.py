@@ -51,9 +51,8 @@ def _logins(section: PostgresSection, options: Options) -> Iterator[tuple[str, l
     offers_tls = parse_bool(options.parameters.get("ssl")) is not False
     for client, role, database, host in logins:
         login = hba.ConnectionAttempt(role.username, database, certificate="sslcert" in role.options)
-        tls_choices = [
-            tls for tls in _TLS_BY_SSLMODE.get(role.options.get("sslmode", ""), (True, False)) if offers_tls or not tls
-        ]
+        client_tls_choices = _TLS_BY_SSLMODE.get(role.options.get("sslmode", ""), (True, False))
+        tls_choices = [tls for tls in client_tls_choices if offers_tls or not tls]
         if host is None:
             attempts = [login]
         else:

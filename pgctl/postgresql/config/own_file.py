@@ -24,7 +24,10 @@ _ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
 
 class Line(NamedTuple):
-    """This is a line of a configuration, with its file and number if it has them. `fault` says why an include failed."""
+    """A line of a configuration, with its file and line number if it has them.
+
+    `name` and `value` are empty if the line sets no parameter. `fault` says why an include directive could not be followed.
+    """
 
     text: str
     path: Path = Path()
@@ -125,7 +128,11 @@ def rejected_lines(
     """
     rejected = {}
     for message in output:
-        if (location := _ERROR_LOCATION.search(message)) and (index := int(location[1]) - 1) in remaining_indexes:
+        location = _ERROR_LOCATION.search(message)
+        if location is None:
+            continue
+        index = int(location[1]) - 1
+        if index in remaining_indexes:
             is_unknown = rejections.UNRECOGNIZED in message
             reason = rejections.UNKNOWN if is_unknown else "syntax error"
             rejected[index] = file_lines[index].rejected(reason, unknown=is_unknown)

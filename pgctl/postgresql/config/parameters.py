@@ -1,7 +1,7 @@
 """Computes the server parameters that postgresql.conf and the command line hold for a `ServerConfig`. Pure.
 
-Managed parameters (`model.managed_parameters`) go on the postmaster's command line too, so that ALTER SYSTEM cannot change
-them on one member alone.
+The *managed* parameters, such as max_connections, must be the same on all members (`model.settings.managed_parameters`).
+They go on the postmaster's command line too, so that ALTER SYSTEM cannot change them on one member alone.
 """
 
 from collections.abc import Mapping
@@ -89,7 +89,8 @@ def readable_log_destination(configured: Mapping[str, str]) -> dict[str, str]:
     """
     destinations = [word.strip(' "').lower() for word in configured.get("log_destination", "stderr").split(",")]
     has_collector = parse_bool(configured.get("logging_collector"))
-    files_pile_up = "%" in configured.get("log_filename", "%") and not parse_bool(configured.get("log_truncate_on_rotation"))
+    name_has_timestamp = "%" in configured.get("log_filename", "%")  # the default name has one too
+    files_pile_up = name_has_timestamp and not parse_bool(configured.get("log_truncate_on_rotation"))
     logs_to_file = any(destination in ("stderr", "csvlog", "jsonlog") for destination in destinations)
     if logs_to_file or (has_collector and files_pile_up):
         return {}

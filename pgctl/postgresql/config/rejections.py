@@ -86,11 +86,11 @@ def texts(section: Mapping[str, object], without: Collection[str]) -> dict[str, 
     }
 
 
-def parse_messages(output: Iterable[str], asked: Mapping[str, str]) -> tuple[RejectedParameter, ...]:
-    """Returns the parameters among `asked` that the server's `output` rejects, each once, with its DETAIL and HINT."""
-    name_by_lowercase = {name.lower(): name for name in asked}
+def parse_messages(output: Iterable[str], values: Mapping[str, str]) -> tuple[RejectedParameter, ...]:
+    """Returns the parameters among `values` that the server's `output` rejects, each once, with its DETAIL and HINT."""
+    name_by_lowercase = {name.lower(): name for name in values}
     rejected: dict[str, RejectedParameter] = {}
-    current_name = ""
+    current_name = ""  # the parameter that a following DETAIL or HINT belongs to
     for match in filter(None, map(_LOG_MESSAGE.search, output)):
         severity, text = match.groups()
         if severity in ("DETAIL", "HINT"):
@@ -106,7 +106,7 @@ def parse_messages(output: Iterable[str], asked: Mapping[str, str]) -> tuple[Rej
             is_unknown = text.startswith(UNRECOGNIZED)
             reason = UNKNOWN if is_unknown else _reason(text, current_name)
             rejected[current_name] = RejectedParameter(
-                current_name, asked[current_name], reason, _nearest_limit(text), is_unknown
+                current_name, values[current_name], reason, used=_nearest_limit(text), unknown=is_unknown
             )
     return tuple(rejected.values())
 

@@ -2,9 +2,11 @@
 
 A complaint is an entry that says what is wrong with the server itself, and so may be quoted to whoever reads the API.
 
-Invariant: nothing that a client's session has logged is taken, except the message of a PANIC. With the default
-log_line_prefix the log does not say which process wrote a line. An entry is then taken only if it has no statement, and if
-it is about WAL and replication or is the FATAL of a process whose exit the postmaster reports.
+Invariant: nothing that a client's session has logged becomes a complaint, except the message of a PANIC.
+
+With the default log_line_prefix, the log does not say what kind of process wrote a line. An entry then counts as the
+server's only if it has no statement. It must also be about WAL or replication, or be the FATAL of a process whose exit the
+postmaster reports.
 """
 
 import re
@@ -23,7 +25,8 @@ KEYWORDS = (
 )  # fmt: skip
 """`tail` finds the records with these words however fast the log grows. Each word costs a search through the log."""
 _SERVER_PROCESSES = ("postmaster", "startup", "walreceiver", "archiver", "checkpointer", "background writer", "walwriter")
-_LEVELS = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
+_SEVERITIES = ("LOG", "WARNING", "ERROR", "FATAL", "PANIC")
+"""The severities that a complaint can have, the mildest first."""
 
 # These patterns are for the English text, or for the format string of a translated one.
 _CHILD = r'(?:%s|[\w -]+(?: "[^"]*")?) \(PID \S+\)'
@@ -40,6 +43,8 @@ _ROUTINE = (
     r"|recovery has already ended"
 )
 """Matches what a healthy server logs at the end of its WAL, and while it starts, stops or is promoted."""
+_ROUTINE_MESSAGE = rf"(?:terminating .*|cannot continue .*)?(?:{_ROUTINE})"
+"""Also matches a longer message, such as `terminating walreceiver process due to administrator command`."""
 _EXPLAINS_FAILED_START = r"[^:]*(?:could not|cannot|error|must be|requires|invalid|unrecognized|outside the valid range)"
 """Matches a LOG message that explains the FATAL of a start. It reads only up to a colon, as a statement may follow that."""
 _WITHOUT_ROW_VALUES = (
@@ -60,8 +65,10 @@ _FIX_FOR_UNREADABLE_WAL = "A file in pg_wal is damaged. Run `pgctl restart` for 
 _PID = r"PID:? ?(\d{1,9})"
 _NUMBER = r"\b[0-9A-F]*\d[0-9A-F]*\b"
 """Matches a decimal or hexadecimal number."""
-_MOST_KEPT = 50
-_MOST_QUOTED = 2
+_MAX_PROGRAM_LINES = 50
+"""So many of archive_command's last lines are searched for the reason of its failure."""
+_MAX_COUNTED_MESSAGES = 50
+_MAX_QUOTED_MESSAGES = 2
 _SAME_ATTEMPT_WITHIN = 4.0
 """Seconds. Messages that were last repeated so close to each other belong to one attempt."""
 
@@ -77,7 +84,7 @@ def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[Erro
             # The detail of a crash is the statement that ran, and that of the archiver is its command.
             detail = entry.detail if subject is Subject.SERVER else ""
             if subject is Subject.ARCHIVE:
-                detail = quoting.failure_summary(program_output[-_MOST_KEPT:], secrets)
+                detail = quoting.failure_summary(program_output[-_MAX_PROGRAM_LINES:], secrets)
                 program_output = []
             hint = "" if entry.of_session else entry.hint
             if entry.severity == "LOG" and re.match(_UNREADABLE_WAL, entry.english):
@@ -147,7 +154,7 @@ def _may_be_from_server(entry: Entry) -> bool:
     if entry.severity == "PANIC":
         return True
     if entry.process:
-        return entry.process in _SERVER_PROCESSES and entry.severity in _LEVELS and not entry.of_session
+        return entry.process in _SERVER_PROCESSES and entry.severity in _SEVERITIES and not entry.of_session
     return entry.severity in ("LOG", "FATAL", OUTPUT) and not entry.of_session
 
 
@@ -172,7 +179,7 @@ def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
         return Subject.ARCHIVE
     if entry.severity == "PANIC" or (entry.severity == "LOG" and re.match(_KILLED, original)):
         return Subject.CRASH
-    if re.match(rf"(?:terminating .*|cannot continue .*)?(?:{_ROUTINE})", original):
+    if re.match(_ROUTINE_MESSAGE, original):
         return None
     without_quoted_text = re.sub(r'(?s)".*"', "", entry.english)
     is_about_replication = re.search(_ABOUT_REPLICATION, without_quoted_text) is not None
@@ -197,8 +204,9 @@ class Tally:
         self._errors[key] = error._replace(
             detail=error.detail or earlier.detail, first=earlier.first, last=now, times=earlier.times + 1
         )
-        if len(self._errors) > _MOST_KEPT:
-            del self._errors[next(iter(self._errors))]
+        if len(self._errors) > _MAX_COUNTED_MESSAGES:
+            least_recent = next(iter(self._errors))
+            del self._errors[least_recent]
 
     def forget(self, subject: Subject, *, before: float) -> None:
         """Forgets the messages about a subject that have not been repeated since then."""
@@ -207,9 +215,9 @@ class Tally:
         }
 
     def latest(self, subject: Subject) -> tuple[ErrorMessage, ...]:
-        """Returns the most severe messages of the last attempt, in the order of the log."""
+        """Returns the most severe messages of the server's last attempt, as to start or to archive, in the log's order."""
         errors = [error for error in self._errors.values() if error.subject == subject]
         recent = [error for error in errors if errors[-1].last - error.last <= _SAME_ATTEMPT_WITHIN]
-        by_severity = sorted(recent, key=lambda error: _LEVELS.index(error.message.partition(":")[0]))
-        severest = by_severity[-_MOST_QUOTED:]
+        by_severity = sorted(recent, key=lambda error: _SEVERITIES.index(error.message.partition(":")[0]))
+        severest = by_severity[-_MAX_QUOTED_MESSAGES:]
         return tuple(error for error in recent if error in severest)

@@ -24,10 +24,13 @@ _ANY_LABEL = r":  |[A-Z] : |\uff1a"
 """Matches the end of a label in any language, also in one whose catalog was not found."""
 _TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d+)? \S+?"
 _NAME = r"\S.{0,62}?"
+"""These match a timestamp, and the name of a user, a database or an application."""
 _SESSION_ESCAPES = {"u": _NAME, "d": _NAME, "a": _NAME, "r": r"\S+", "h": r"\S+"}
 """What these escapes of log_line_prefix print for a session. For other processes they print nothing."""
 _OTHER_ESCAPES = {"m": _TIME, "t": _TIME, "s": _TIME, "p": r"\d{1,9}", "b": ".*?", "i": ".*?", "%": "%", "q": ""}
+"""What these escapes of log_line_prefix print for any process."""
 LONGEST_PREFIX = 400
+"""A label is searched for only in so many bytes at the start of a line."""
 _CSV_FIELD = r'("(?:[^"]++|"")*+"|[^,"\n]*),'
 _CSV_RECORD = rf'{_CSV_FIELD * 23}("[^"]+")'
 """Matches the first 24 columns of csvlog.
@@ -50,7 +53,7 @@ class Entry(NamedTuple):
     """Whether a client's session has logged it. It is None if the log does not say."""
     language: Language = ENGLISH
     is_of_function: bool = False
-    """Whether a user's function has raised it, which can choose any text."""
+    """Whether a user's function has raised the message. Such a function can choose any text."""
 
     @property
     def english(self) -> str:
@@ -111,6 +114,7 @@ class Parser:
         session_match, *later_matches = (self._session_prefix.fullmatch(line, 0, label.start()) for label in labels)
         prefix_shows_sessions = self._server_prefix != self._session_prefix
         prefix = session_match or server_match  # there is none before the server has read its configuration
+        # The first label may be a part of a client's name if the prefix could also end at a later one, or ends at none.
         is_ambiguous = len(labels) > 1 and (any(later_matches) or not prefix)
         if prefix_shows_sessions and is_ambiguous:
             return None

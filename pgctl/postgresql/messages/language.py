@@ -33,6 +33,10 @@ class Language:
     def __init__(self, translations: Mapping[str, str] | None = None) -> None:
         self.translations = translations or {}
         self._by_beginning: dict[str, list[tuple[str, list[str]]]] = defaultdict(list)
+        """Each original with the fragments of its translation, by the translation's first characters.
+
+        The key is empty for a translation that has a placeholder among those characters.
+        """
         for original, translation in self.translations.items():
             fragments = _fragments(translation)
             if sum(map(len, fragments)) >= _FEWEST_LETTERS:
@@ -83,7 +87,8 @@ ENGLISH = Language()
 def spellings(language: Language, keywords: tuple[str, ...]) -> frozenset[bytes]:
     """Returns the words to search a log in this language for.
 
-    These are the English keywords, and the longest fragment of each translation that has lost the keyword of its original.
+    These are the English keywords. If a message has a keyword and its translation does not, the longest fragment of that
+    translation is added.
     """
     words = set(keywords)
     for original, translation in language.translations.items():

@@ -26,8 +26,10 @@ LARGEST = 16 * 1024**2
 _ALWAYS_PARSED_BYTES = 64 * 1024
 """The records in this many bytes at the end of a file are parsed even without a keyword."""
 _BLOCK = 1024**2
-_MOST_SEARCHED = 512 * 1024**2
-_MOST_PER_KEYWORD = 1024**2
+"""A file is read in blocks of this many bytes."""
+_MAX_SEARCHED_BYTES = 512 * 1024**2
+"""If a file has grown by more than this since the last reading, the older part is skipped."""
+_MAX_BYTES_PER_KEYWORD = 1024**2
 """Bytes that are parsed for one keyword in a reading, so that a flood of one message hides no other."""
 _WITHOUT_LABEL = rb"\n(?![\t\n]|(?:[^:\n]*+:)+?  )."
 """Matches the start of a line that is not indented and has no label such as `LOG:  `, which is a program's output."""
@@ -41,6 +43,7 @@ class Tail:
     def __init__(self, first_searched: int = LARGEST) -> None:
         self._first_searched = first_searched
         self._files: dict[Path, str] = {}
+        """The format of each file that was current at the last reading."""
         self._positions: dict[Path, tuple[int, int]] = {}
         """The inode of each file, and the offset after its last complete line."""
 
@@ -79,8 +82,8 @@ class Tail:
         status = os.stat(path)
         inode, offset = self._positions.get(path, (0, 0))
         is_known = inode == status.st_ino and offset <= status.st_size  # otherwise it has been replaced, or truncated
-        most_searched = _MOST_SEARCHED if self._files else self._first_searched
-        begin = max(offset if is_known else 0, status.st_size - most_searched)
+        max_searched_bytes = _MAX_SEARCHED_BYTES if self._files else self._first_searched
+        begin = max(offset if is_known else 0, status.st_size - max_searched_bytes)
         self._positions[path] = status.st_ino, begin
         if begin == status.st_size:
             return []
@@ -90,7 +93,7 @@ class Tail:
         if is_known:
             return entries
         starts = [index for index, entry in enumerate(entries) if re.search(_SERVER_START, entry.message[:500])]
-        return entries[max(starts, default=0) :]  # what earlier servers have logged is no news
+        return entries[max(starts, default=0) :]  # in a new file, what precedes the server's last start is outdated
 
 
 def files(instance: Instance) -> dict[Path, str]:
@@ -166,7 +169,7 @@ def _records_with_keywords(block: bytes, parser: Parser, parsed_bytes: Counter[b
 
     for keyword in (*language.spellings(parser.language, complaints.KEYWORDS), _WITHOUT_LABEL):
         stop = 0
-        while parsed_bytes[keyword] < _MOST_PER_KEYWORD and (position := find(keyword, stop)) >= 0:
+        while parsed_bytes[keyword] < _MAX_BYTES_PER_KEYWORD and (position := find(keyword, stop)) >= 0:
             start = _record_start(block, position, parser)
             next_boundary = parser.boundary.search(block, position)
             stop = next_boundary.start() if next_boundary else len(block)

@@ -115,12 +115,15 @@ class Analysis:
 
 def _most_serious(problems: Mapping[str, ServerError]) -> ServerError:
     """Returns the first real failure, or Postponed if the work has only given way. The keys are tables or databases."""
-    location = min(problems, key=lambda location: _has_given_way(problems[location]))
-    error_type = Postponed if _has_given_way(problems[location]) else ServerError
-    return error_type(f"{location}: {problems[location]}")
+    for location, error in problems.items():
+        if not _has_given_way(error):
+            return ServerError(f"{location}: {error}")
+    location, error = next(iter(problems.items()))
+    return Postponed(f"{location}: {error}")
 
 
 def _has_given_way(error: ServerError) -> bool:
+    """Returns whether the work has ended only so that another session need not wait for it."""
     return isinstance(error, Postponed) or (
         isinstance(error, QueryFailed) and error.sqlstate.startswith(_GAVE_WAY_SQLSTATES)
     )

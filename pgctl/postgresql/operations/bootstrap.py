@@ -24,6 +24,7 @@ log = logging.getLogger(__name__)
 
 _RESERVED_INITDB_OPTIONS = frozenset({"pgdata", "nosync", "no-sync", "pwfile", "sync-only", "version"})
 _KEYS_NOT_PASSED = frozenset({"command", "no_params", "keep_existing_recovery_conf", "recovery_conf", "scope", "datadir"})
+"""All other keys of a bootstrap method's section are passed to its command, as `--key=value`."""
 _DEFAULT_HBA = ("local all all md5", "host all all samehost md5")
 """The default pg_hba.conf for a restored cluster, as a server does not start with an empty one."""
 _ROLES_WITHIN = 60.0
@@ -60,7 +61,7 @@ def _run_custom_method(instance: Instance, name: str, method: Mapping[str, objec
     settings_copy.remove(instance.data_dir)
     dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
     if _recovery_settings(method):
-        files.write(instance.data_dir / "recovery.signal", "")  # not at each start: it must go when recovery ends
+        files.write(instance.data_dir / "recovery.signal", "")  # only once: the server removes it after recovery
 
 
 def _recovery_settings(method: Mapping[str, object]) -> dict[str, str] | None:
@@ -81,8 +82,10 @@ def _run_initdb(instance: Instance, section: BootstrapSection, data_dir: Path) -
     role = instance.section.superuser
     with files.memory_file(f"{role.password}\n") as pwfile:
         command = [instance.program("initdb"), f"--pgdata={data_dir}"]
-        command += [f"--username={role.username}"] if role.username else []
-        command += [f"--pwfile={pwfile}"] if role.password else []
+        if role.username:
+            command.append(f"--username={role.username}")
+        if role.password:
+            command.append(f"--pwfile={pwfile}")
         result = instance.run(
             command + accepted,
             None,
@@ -112,6 +115,7 @@ def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConf
     method = custom_method(section)
     if method is not None:
         needs_tcp = bool(section.post_bootstrap)
+        # A copy of a cluster that still runs must start no subscriptions or scheduled jobs (`copy_isolation`).
         is_copy = (instance.data_dir / outside_links.COPY_MARK).exists()
         server_arguments = outside_links.NO_WORKERS if is_copy else ()
         recovery = _recovery_settings(method)

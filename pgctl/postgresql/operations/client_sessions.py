@@ -16,12 +16,12 @@ from pgctl.primitives.units import Seconds
 _ANSWER_WITHIN = 5.0
 _POLL_FOR = 1.0
 _POLL_INTERVAL = Seconds(0.025)
-_IS_KEPT_OPEN = "backend_start < now() - interval '2 s'"
-"""The client of a session that has only just begun is likely to close it by itself."""
+_IS_OLD_ENOUGH = "backend_start < now() - interval '2 s'"
+"""A younger session is spared, because its client is likely to close it by itself."""
 _IS_DUE = {
     Closing.NONE: "false",
-    Closing.IDLE: f"{_IS_KEPT_OPEN} AND state = 'idle'",
-    Closing.JUST_BEGUN: f"{_IS_KEPT_OPEN} AND (state = 'idle' OR xact_start > now() - interval '0.1 s')",
+    Closing.IDLE: f"{_IS_OLD_ENOUGH} AND state = 'idle'",
+    Closing.JUST_BEGUN: f"{_IS_OLD_ENOUGH} AND (state = 'idle' OR xact_start > now() - interval '0.1 s')",
     Closing.ALL: "true",
 }
 """For each way of closing, this is the SQL condition under which a session is ended."""
@@ -76,7 +76,12 @@ def end(instance: Instance, closing: Closing) -> Sessions:
         disconnected &= _disconnected_pids([session for session in remaining if session.pid in disconnected])
     transaction_ages = [session.transaction_age for session in ended.values() if session.transaction_age is not None]
     interrupted = tuple(transaction_ages) if closing is Closing.ALL else ()
-    return Sessions(len(remaining), interrupted, tuple(sorted(disconnected)), max(newest_start_times, default=None))
+    return Sessions(
+        left=len(remaining),
+        interrupted=interrupted,
+        cut=tuple(sorted(disconnected)),
+        newest_at=max(newest_start_times, default=None),
+    )
 
 
 def _disconnected_pids(sessions: Sequence[_Session]) -> set[int]:

@@ -44,6 +44,7 @@ _FEWEST_WAL_SEGMENTS = 2
 _FIRST_WITH_TARGET = 15
 """The first major version whose pg_basebackup has --target."""
 _KEYS_NOT_PASSED = frozenset({"command", "no_params", "keep_data", "no_leader"})
+"""All other keys of a replica method's section are passed to its command, as `--key=value`."""
 
 
 def check_source(instance: Instance, source: Upstream | None, system_identifier: str) -> None:
@@ -225,6 +226,7 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, in_has
     except ServerError:
         if not overwrites_in_place(instance, method) and not leaves_files():
             remove_data.remove_new_files(instance.data_dir, entries_before)
+            # The next clone is to use the same WAL directory. A volume that is mounted on pg_wal needs no link for that.
             if external_wal is not None and instance.data_dir.is_dir() and not os.path.ismount(instance.data_dir / "pg_wal"):
                 remove_data.remember_wal(instance.data_dir, external_wal)
         raise
@@ -236,7 +238,7 @@ def _run_base_backup(instance: Instance, section: object, source: Upstream, leav
     The staging directory is removed at the end, unless `leaves_files` returns True.
     """
     program_version = programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup")
-    major = version.parse_major(str(version.major_of(program_version)))
+    major = version.parse_major(str(version.major_of(program_version)))  # it raises for an unsupported version
     arguments, left_out = basebackup_arguments(section, major)
     if left_out:
         log.error("left out options of pg_basebackup that the agent sets itself: %s", ", ".join(left_out))

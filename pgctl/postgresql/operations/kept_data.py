@@ -23,8 +23,11 @@ _PER_CYCLE = 0.05
 
 def find(data_dir: Path) -> Iterator[tuple[Path, ...]]:
     """Yields the paths of each kept copy, its data directory first. Raises OSError and ServerError."""
-    failed = files.sibling_path(data_dir, "failed")
-    for directory in (*set_aside.kept_directories(data_dir), *filter(os.path.isdir, [failed])):
+    failed_dir = files.sibling_path(data_dir, "failed")
+    directories = set_aside.kept_directories(data_dir)
+    if os.path.isdir(failed_dir):
+        directories.append(failed_dir)
+    for directory in directories:
         # Only a tablespace with the same suffix has moved along. Any other link may lead to files that are in use.
         tablespaces = [target for target in _link_targets(directory) if target.suffix == directory.suffix]
         yield directory, *tablespaces

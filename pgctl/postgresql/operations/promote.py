@@ -5,10 +5,10 @@ has just reset its latch, and then sleeps for wal_retrieve_retry_interval (5 s).
 read its configuration. So SIGHUP is repeated until pg_control shows that recovery has ended. Source: PostgreSQL 15, pg_ctl.c
 (do_promote), xlogrecovery.c (WaitForWALToBecomeAvailable, StartupRereadConfig).
 
-With archiving, PostgreSQL renames the last segment of the previous timeline. If that timeline began in the same segment, a
-standby that lacks earlier WAL can no longer stream it. It gets that WAL from the archive once the segment is complete, so
-the segment is switched at once. Source: PostgreSQL 15, xlog.c (CleanupAfterArchiveRecovery), walsender.c
-(WalSndSegmentOpen).
+With archiving, PostgreSQL renames the last segment of the previous timeline to `.partial`. If the previous timeline also
+began in that segment, a standby that still needs the WAL before its beginning can no longer stream that WAL. The standby can
+restore it from the archive once the new timeline's first segment is complete, so the promotion switches to the next segment
+at once. Source: PostgreSQL 15, xlog.c (CleanupAfterArchiveRecovery), walsender.c (WalSndSegmentOpen).
 """
 
 import os
@@ -30,7 +30,7 @@ from pgctl.primitives.units import Instant, Seconds, parse_bool
 
 _WAKE_EVERY = Seconds(0.02)
 _HELD_UP_AFTER = Seconds(0.2)
-"""Seconds after which, and between which, `held_up` is called. Most promotions are over by then."""
+"""A slow promotion calls `held_up` at this interval. Most promotions are over before the first call."""
 _CONNECT_WITHIN = 3.0
 _SIGNAL_FILE = "promote"
 

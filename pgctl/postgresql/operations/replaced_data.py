@@ -217,7 +217,10 @@ def _remove_clone(data_dir: Path, record: Record) -> None:
 
 
 def recover(data_dir: Path) -> None:
-    """Puts the data back if an agent has ended while it replaced them. Raises ServerError."""
+    """Puts the data back if an agent has ended while it replaced them. Raises ServerError.
+
+    If the agent has ended while it renamed them to keep them permanently, that renaming is finished instead.
+    """
     if (record := _read_record(data_dir)) is not None and record.stage in (Stage.MOVING, Stage.SHELTERED):
         put_back(data_dir)
     elif record is not None and record.stage is Stage.KEEPING:

@@ -78,7 +78,8 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
                 if control is not None and (not control.cleanly_stopped or _has_wal_to_replay(instance, control)):
                     _finish_recovery(instance)
                 rewind_undo.prepare(instance, source)
-            # The leader of a synchronous cluster decides when to run that checkpoint (`ha.sync.first_checkpoint`).
+            # The leader of a synchronous cluster decides itself when to run its first checkpoint after a promotion
+            # (`ha.sync.first_checkpoint`), so none is requested from it.
             rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
             _run_pg_rewind(disk_space.guarded_in_place(instance), source, timeline, conf)
     finally:
@@ -90,9 +91,10 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
 def _write_wal_on_source(instance: Instance, source: Upstream) -> None:
     """Makes the source write a WAL record, so that the rewound server can become consistent.
 
-    That needs all WAL up to the source's insert position. At the start of a page or segment this lies behind the header, and
-    only the next record reaches it; an idle primary writes none. Any role may commit a bare transaction id, which waits for
-    no synchronous standby. Source: PostgreSQL 15, perform_rewind, RecordTransactionCommit.
+    To become consistent, the server must replay WAL up to the source's insert position. At the start of a page or segment,
+    that position lies after the page header, so only the next record reaches it, and an idle primary writes none.
+    A transaction that only takes an id writes a commit record. Any role may run one, and it waits for no synchronous
+    standby. Source: PostgreSQL 15, perform_rewind, RecordTransactionCommit.
     """
     try:
         connection.query_remote(instance, source, "SELECT pg_current_xact_id()", None, instance.after(_ANSWER_WITHIN))
@@ -105,8 +107,10 @@ def _has_wal_to_replay(instance: Instance, control: ControlData) -> bool:
 
     They do if they are on a later timeline than their last checkpoint, or if a standby has WAL that it did not replay.
     """
-    if control.behind_timeline or control.state != "shut down in recovery":
-        return control.behind_timeline
+    if control.behind_timeline:
+        return True
+    if control.state != "shut down in recovery":
+        return False
     end = waldump.read_end(instance, instance.after(_ANSWER_WITHIN))
     return end is not None and end.lsn > (control.minimum_recovery_lsn or 0)
 

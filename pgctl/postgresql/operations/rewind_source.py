@@ -43,7 +43,7 @@ def check(instance: Instance, source: Upstream) -> int:
 
 
 def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool) -> None:
-    """Waits until the source has a checkpoint on its new timeline, without which an older pg_rewind does not see that.
+    """Waits until the source has a checkpoint on its new timeline. Up to version 15, pg_rewind sees the timeline only then.
 
     PostgreSQL begins that checkpoint by itself after a promotion. With `may_request` a CHECKPOINT hurries it, if the rewind
     role is allowed to. The wait lasts for as long as the source answers. Raises NotBegun.

@@ -1,9 +1,11 @@
 """Keeps what is needed to repeat an interrupted pg_rewind, also from a later primary.
 
-pg_rewind changes the data in five ways, and none of them outlasts this module and a second run:
+`prepare` saves some files before the first run of pg_rewind, and `undo` puts them back before the second. The *fork* is the
+LSN at which the data diverged from the source. pg_rewind changes the data in five ways. Each change is either reverted here,
+or overwritten by the second run:
 
-* It empties or removes the WAL here, by which it finds the changed blocks, and it replaces pg_control. `undo` puts that
-  file and the WAL since the fork back. The next source has the WAL before the fork.
+* It empties or removes the local WAL, from which it learns the changed blocks, and it replaces pg_control. `undo` puts back
+  pg_control and the WAL since the fork. The next source has the WAL before the fork.
 * It overwrites the blocks that were changed here since the last checkpoint before the fork. The second run overwrites them
   again, unless its source shares more WAL with these data. Such a source is refused.
 * It adds relation files and extends them. The second run would keep those blocks, although they may have changes that its

@@ -55,7 +55,7 @@ class _Callback:
     def take_output(self) -> tuple[str, ...]:
         """Returns the last lines of output, and ends the copying.
 
-        A child that stays would otherwise fill the memory file.
+        A child process that outlives the callback would otherwise make the memory file grow without limit.
         """
         if self._tee is not None:
             run.ends_within(self._tee, _TEE_TIMEOUT_S)
@@ -65,7 +65,7 @@ class _Callback:
             return ()
         with open(descriptor, "rb") as copy:
             with suppress(OSError):
-                fcntl.fcntl(copy, linux.F_ADD_SEALS, linux.F_SEAL_GROW)
+                fcntl.fcntl(copy, linux.F_ADD_SEALS, linux.F_SEAL_GROW)  # `tee` can append no more
             copy.seek(max(0, os.fstat(descriptor).st_size - _QUOTED_BYTES))
             return tuple(copy.read().decode("utf-8", "replace").splitlines())
 

@@ -38,11 +38,12 @@ _WITHOUT_SOCKET = {"listen_addresses": "", "unix_socket_directories": "", "share
 _HAS_NO_SOCKET = "no socket created for listening"
 """A postmaster with those parameters exits with this message, after it has loaded its certificate."""
 _UNREADABLE_FILE = ("58P01", "42501")
+"""SQLSTATEs: the file is missing, or the server may not read it."""
 _FAILURE = "the server could not start again"
 
 
 class Inputs(NamedTuple):
-    """The running server reports this about what its next start would read. All is empty if it does not answer."""
+    """What the next start would read, as the running server reports it. All fields are empty if it does not answer."""
 
     files: tuple[Path, ...]
     """These are the configuration files, and the files and directories for TLS."""
@@ -73,9 +74,8 @@ def read_inputs(instance: Instance, deadline: Instant) -> Inputs:
     tls_paths = {
         name: str(instance.data_dir / value) for name, value in tls.items() if value and name.endswith(("_file", "_dir"))
     }
-    return Inputs(
-        tuple(instance.data_dir / name for name in (*config_files, *tls_paths.values())), hba_errors, tls | tls_paths
-    )
+    files = tuple(instance.data_dir / name for name in (*config_files, *tls_paths.values()))
+    return Inputs(files=files, hba_errors=hba_errors, tls=tls | tls_paths)
 
 
 def _hba_errors(conn: Connection, deadline: Instant) -> tuple[str, ...]:

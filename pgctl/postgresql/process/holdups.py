@@ -1,8 +1,8 @@
 """Finds and disconnects the clients that hold up a standby's replay, or a shutdown.
 
-A promotion first replays all WAL. Replay waits for a session that it conflicts with, for max_standby_streaming_delay or
-without end, and does not read its configuration meanwhile. PostgreSQL names the sessions only for a lock. In the other
-conflicts every session that may be the cause counts.
+A promotion first replays all WAL. In a recovery conflict, replay waits for a session, for max_standby_streaming_delay or
+without end, and does not reload its configuration meanwhile. PostgreSQL shows which session that is only for a conflict on a
+lock. In the other conflicts, every session that may be the cause counts as a blocker.
 
 The shutdown checkpoint begins when every walsender is ready for it. A logical one is ready once its consumer has confirmed
 everything, a physical one once its socket accepts more. A consumer that is disconnected loses nothing: its slot stays at the
@@ -142,9 +142,9 @@ def _wait_for_transactions(instance: Instance, conn: Connection, watched: _Trans
 
 
 class Receiver(NamedTuple):
-    """This describes the client of a walsender (`who`), which may hold up a shutdown for `patience` seconds."""
+    """The client of a walsender. It is allowed to hold up a shutdown for `patience` seconds."""
 
-    who: str
+    description: str
     patience: float
 
 
@@ -179,7 +179,9 @@ class ShutdownWatch:
         now = self._instance.clock.now()
         self._first_call_at = self._first_call_at or now
         overdue = {
-            pid: receiver.who for pid, receiver in self._receivers.items() if now >= self._first_call_at + receiver.patience
+            pid: receiver.description
+            for pid, receiver in self._receivers.items()
+            if now >= self._first_call_at + receiver.patience
         }
         if not overdue or now < self._next_check_at:
             return ()
@@ -188,6 +190,7 @@ class ShutdownWatch:
         control = controldata.read_if_possible(instance)
         checkpoint_waits = control is not None and control.state in _STATES_BEFORE_CHECKPOINT
         living_pids = os_processes.children(postmaster.pid) if postmaster is not None and checkpoint_waits else []
+        # A walsender is forgotten once it has ended, or once the checkpoint no longer waits.
         self._receivers = {pid: receiver for pid, receiver in self._receivers.items() if pid in living_pids}
         for pid in self._receivers.keys() & overdue:
             with suppress(ProcessLookupError):

@@ -1,8 +1,11 @@
 """Finds the parameters marked pending_restart that a restart would really change.
 
-PostgreSQL compares the running value only with the files, but a managed parameter comes from the command line. If ALTER
-SYSTEM sets one, it would stay pending forever, and cause a restart every night. So would a list that differs only in its
-blanks. A limit that was lowered on a standby is pending, but is marked as `waits` while pg_control has a higher one.
+PostgreSQL compares the running value only with the files, but the agent sets its managed parameters on the command line. If
+ALTER SYSTEM sets such a parameter, PostgreSQL reports it as pending forever, which would cause a restart every night. So
+would a list that differs only in its blanks.
+
+A standby cannot lower a limit such as max_connections while pg_control still has the primary's higher value. Such a change
+is pending, but is marked as `waits`.
 """
 
 from collections.abc import Mapping, Sequence

@@ -334,7 +334,8 @@ class Probe:
     def postmaster_fd(self) -> int | None:
         """Returns a descriptor that becomes readable when the server or its WAL receiver exits or crashes; or None.
 
-        After the WAL receiver's exit, the descriptor stays readable until a reading has noticed that the stream has ended.
+        After the WAL receiver's exit, the descriptor stays readable until a call of `state` has found that the stream has
+        ended. While no WAL receiver is watched, a descriptor that has become readable is replaced at the next call.
         """
         watch = self._exit_watch
         watched = self._last_postmaster, self._wal_receiver_pid or self._backend_pid

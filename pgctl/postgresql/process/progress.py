@@ -18,8 +18,9 @@ _MEASURE_EVERY = 1.0
 
 
 class ProgressDeadline:
-    """This deadline starts over whenever that `process` of the server has done some work, and then reports `step` as
-    progress.
+    """A deadline that starts over whenever one process of the server has done some work.
+
+    `process` is a word in that process's title, such as `CHECKPOINTER`. Each time, `step` is reported as the job's progress.
     """
 
     def __init__(self, instance: Instance, process: str, deadline: Instant, step: str) -> None:

@@ -1,6 +1,7 @@
 """`Configuration` holds the options in effect, writes the server's files, and remembers what the server rejects.
 
-Before the agent stops a running server, it checks that the server could start again with the new files.
+Before the agent stops a running server, it checks that the server could start again with the new files. That check is the
+*dry run* (`process.dry_run`). It is also made after a reload, and whenever one of the files has changed.
 """
 
 import logging
@@ -32,7 +33,7 @@ class Configuration:
 
     def __init__(self, instance: Instance) -> None:
         self.bare = instance
-        """The instance without options."""
+        """The instance without options. The method `instance` returns it with the options in effect."""
         self.dynamic: Mapping[str, object] = empty_mapping()
         """The cluster's `postgresql` section that is now in effect."""
         self.last_written: ServerConfig | None = None
@@ -55,7 +56,7 @@ class Configuration:
         self._watched_stamp: object = None
         """This is the `files.stamp` of those files before the last dry run."""
         self._retry_at = 0.0
-        """When the dry run is repeated if the server has not named those files."""
+        """The time of the next dry run, if the server did not answer in the last one, so that no files are watched."""
         self._last_tried_text = ""
         """The content of the files at the last dry run, without the upstream."""
 
@@ -257,7 +258,7 @@ class Configuration:
         self._require_startable(conf)
 
     def check_files(self, conf: ServerConfig) -> None:
-        """Raises ServerError if the running server could not start again. Rejected lines of the operator are left out."""
+        """Writes the files, without the operator's rejected lines. Raises ServerError if the server could not restart."""
         self._write_files(conf)
         self._require_startable(conf)
 

@@ -426,7 +426,9 @@ class Server:
         self._state.problem = ""
         instance = self._instance
         postmaster = postmasters.find(self._instance)
-        if postmaster is None or not start.wait_until_ready(instance, postmaster.pid, None, deadline, None):
+        if postmaster is None or not start.wait_until_ready(
+            instance, postmaster.pid, stale=None, deadline=deadline, recovering=None
+        ):
             raise start.explain_failure(instance, Tail(), postmaster.pid if postmaster else 0)
 
     def _start_with_usable_hba(self, conf: ServerConfig, deadline: Instant) -> None:
@@ -472,7 +474,8 @@ class Server:
         `before_signal` is called after the operator's before_stop script, and may raise to leave the server running.
         `on_closed` is called when the server begins to disconnect its clients. `on_safe` is called once the shutdown
         checkpoint is written, even if the archiver and walsenders still run. `meanwhile` is called again and again.
-        Clients that are just trying a standby get a second to finish; `drain` gives that to those of any server.
+        Before a standby stops, clients that are just logging in get a second to leave (`postmasters.drain`). With `drain`,
+        those of a primary get that too.
         """
         if mode is not StopMode.IMMEDIATE and self.is_running():
             self._callbacks.run_and_wait(self._configuration.options(), "before_stop", deadline)
@@ -524,12 +527,15 @@ class Server:
             self._configuration.check_restart(conf)
 
     def check_files(self, conf: ServerConfig) -> None:
-        """Raises ServerError if the running server could not start again. Rejected lines of the operator are left out."""
+        """Writes the files, without the operator's rejected lines. Raises ServerError if the server could not restart.
+
+        It does nothing while the server is down.
+        """
         if self.is_running():
             self._configuration.check_files(conf)
 
     def watch_files(self, conf: ServerConfig, *, force: bool = False) -> bool:
-        """Repeats the dry run if a file has changed, or with `force`. Returns whether the result is new."""
+        """Checks whether the server could restart, if a file has changed or with `force`. Returns True for a new result."""
         return self._configuration.watch_files(conf, force=force)
 
     def promote(
@@ -699,7 +705,8 @@ class Server:
     def set_data_aside(self, reason: str, *, required: bool, former: bool = False) -> str:
         """Renames the data directory, which may hold data that no other member has. Returns its new path.
 
-        `former` names it as a former major version's, which `pgctl upgrade --finish` will remove.
+        With `former` the data are those of a former major version. The name then has that version, and
+        `pgctl upgrade --finish` will remove the directory.
 
         If renaming is impossible it raises ServerError with `required`, and otherwise returns an empty text.
         """

@@ -40,7 +40,7 @@ class Notes(NamedTuple):
     last_run: LastRun
     is_marked_to_set_aside: bool
     kept_data: tuple[KeptData, ...]
-    """These are the data directories that were set aside."""
+    """These are the former data directories that are kept aside (`operations.kept_data`)."""
     replaced_data: ReplacedData | None
     """These are the data that a clone has replaced, while they are still kept."""
 

@@ -1,7 +1,8 @@
 """Frees a full disk, by removing the WAL that only expendable slots retain.
 
 PostgreSQL removes WAL at the end of a checkpoint. On a full disk it gets no further checkpoint: a primary cannot write one,
-so it does not even start, and a standby cannot receive one. Dropping the slot alone changes nothing then.
+so it does not even start, and a standby cannot receive one. Dropping the slot alone changes nothing then. The caller names
+the *expendable* slots, whose WAL may be given up.
 
 Invariant. Only what that checkpoint would remove is removed: WAL before the last checkpoint's redo position, that no other
 slot needs and that is not waiting for the archiver. Source: PostgreSQL 15, xlog.c (RemoveOldXlogFiles), slot.c.
@@ -31,8 +32,9 @@ _RESTART_LSN = struct.Struct("=96xQ")
 
 
 def free_wal(instance: Instance, expendable: Collection[str]) -> None:
-    """Removes the WAL that only these slots retain, oldest first, until the disk is no longer full. A failure is only
-    logged.
+    """Removes the WAL that only these slots retain, oldest first, until the disk is no longer full.
+
+    A failure is only logged.
     """
     if not expendable or not _is_full(instance):
         return
@@ -43,7 +45,7 @@ def free_wal(instance: Instance, expendable: Collection[str]) -> None:
     redo = segments.start_of(control.redo_wal_file, segment_size)
     try:
         slots_before_redo = sorted((lsn, name) for name, lsn in _restart_lsns(instance).items() if 0 < lsn < redo)
-        # Only this slot needs the WAL from its own position up to that of the next slot.
+        # Only this slot needs the WAL from its own position up to that of the next slot, or for the last slot up to `redo`.
         for (lsn, name), (next_lsn, _) in pairwise((*slots_before_redo, (redo, ""))):
             if name not in expendable or redo - lsn < LITTLE_WAL or not _is_full(instance):
                 return

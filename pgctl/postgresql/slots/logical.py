@@ -1,7 +1,7 @@
 """Creates and advances the local server's logical slots, makes them failover slots, and reads the leader's.
 
-A slot that was copied from the leader counts as ready for a promotion by the catalog_xmin of the leader's slot. So that
-catalog_xmin is not reported while the copy lacks its snapshot (see `slots.copy`).
+The agent uses the catalog_xmin of the leader's slot to decide whether this standby's copy of the slot is ready for a
+promotion. A copy that lacks its snapshot (see `slots.copy`) is not ready, so no catalog_xmin is reported for it.
 
 Each step can take long: creating a slot waits for all running transactions, and advancing one decodes WAL. So this runs in
 a thread of its own, and every statement has a time limit. Each step may be repeated.

@@ -1,4 +1,4 @@
-"""Carries out a plan of replication slots: drops any, creates and advances physical ones. Each step may be repeated.
+"""Carries out a `SlotPlan`: drops slots of both kinds, and creates and advances physical ones. Each step may be repeated.
 
 Logical ones are created and advanced by `slots.logical`, which can take long.
 """
@@ -30,6 +30,7 @@ _CREATE = (
 )
 ADVANCE = "SELECT pg_replication_slot_advance(%s, %s::pg_lsn)"
 _ALL_IN_USE = "53400"
+"""The SQLSTATE with which the server says that max_replication_slots is reached."""
 _CREATE_ON_UPSTREAM_WITHIN = 1.0
 _NO_XMIN = b"h" + bytes(24)
 """Hot standby feedback without a time, an xmin or a catalog_xmin. Source: PostgreSQL 15, 55.4 (START_REPLICATION)."""

@@ -1,9 +1,12 @@
 """Replaces a standby's own logical slots by synchronized ones, without a gap. PostgreSQL 17 and later.
 
-The server synchronizes no slot while one of the standby's own has the name of one of the leader's. But a new synchronized
-slot begins at the oldest WAL and catalog_xmin that the standby's slots retain, and stays temporary until the leader's slot
-has passed those. After a plain drop that is the present, which a stopped consumer never passes, and a promotion loses the
-slot. So a temporary copy retains both while the slot is replaced, and the slot is restored from it if that fails.
+The server synchronizes no slot while one of the standby's own slots has the same name as one of the leader's. So the
+standby's own slot must be dropped.
+
+But a new synchronized slot begins at the oldest WAL and catalog_xmin that the standby's slots retain, and stays temporary
+until the leader's slot has passed both. If the old slot were simply dropped, the new one would begin at the current
+position. The slot of a stopped consumer never gets there, and a promotion would lose the temporary slot. So a temporary copy
+of the old slot retains its WAL and catalog_xmin during the replacement. If that fails, the slot is restored from the copy.
 Source: PostgreSQL 17, slotsync.c (synchronize_one_slot).
 """
 

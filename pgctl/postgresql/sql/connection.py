@@ -208,13 +208,13 @@ def with_accepted_password(instance: Instance, upstream: Upstream, role: Credent
     return with_current_password
 
 
-def pooler(instance: Instance, where: Pooler, deadline: Instant) -> "Connection":
+def pooler(instance: Instance, pgbouncer: Pooler, deadline: Instant) -> "Connection":
     """Connects to PgBouncer's admin console, as the pooler's role or else as the superuser. Raises ServerError."""
     role = instance.section.pooler if instance.section.pooler.username else instance.section.superuser
     keywords = {
         **role.options,
-        "host": where.host,
-        "port": str(where.port),
+        "host": pgbouncer.host,
+        "port": str(pgbouncer.port),
         "dbname": "pgbouncer",
         "application_name": "pgctl",
     }
@@ -230,7 +230,7 @@ def _open(
     timeout: Seconds | None = None,
     options: str = "",
 ) -> "Connection":
-    """Logs in with pgctl's settings. It does without the further `options` if the server refuses them."""
+    """Logs in with pgctl's session settings and the additional `options`. If those are refused, it retries without them."""
     settings = f"{_SESSION_SETTINGS} {options} -c statement_timeout={int((timeout or 0) * 1000)}"
     keywords_with_role = {
         **role.options,

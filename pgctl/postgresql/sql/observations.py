@@ -64,6 +64,10 @@ LEFT JOIN pg_stat_subscription w ON subid = s.oid AND relid IS NULL AND to_jsonb
 LEFT JOIN pg_stat_activity a ON a.pid = w.pid
 WHERE (subenabled OR (to_jsonb(s) ->> 'subdisableonerr')::bool AND errors > 0) AND NOT starts_with(s.subname, 'pgctl_')
   AND NOT pg_is_in_recovery() AND current_setting('max_logical_replication_workers') <> '0'"""
+"""This lists a primary's subscriptions that are enabled, or that an error has disabled, each with the fields of `Worker`.
+
+`to_jsonb` reads the columns that older versions lack.
+"""
 _WORKER_ERRORS = """(
 SELECT sum(value::bigint)::bigint FROM pg_stat_subscription_stats t, jsonb_each_text(to_jsonb(t))
 WHERE t.subid = s.oid AND key ~ '_error_count$')"""
@@ -71,15 +75,15 @@ WHERE t.subid = s.oid AND key ~ '_error_count$')"""
 
 
 class Worker(NamedTuple):
-    """This is the state of a subscription.
-
-    `pid` is None if it has no apply worker, or if that does not reach the publisher.
-    """
+    """The state of a subscription and of its apply worker."""
 
     is_enabled: bool
     pid: int | None
+    """The apply worker. It is None if there is none, or if the worker does not reach the publisher."""
     errors: int
+    """How often the subscription's workers have failed. It is 0 before PostgreSQL 15."""
     transaction: str | None
+    """The id of the local transaction that the worker is applying, if any."""
 
 
 def subscription_workers(conn: Connection, deadline: Instant) -> dict[str, Worker]:

@@ -191,10 +191,13 @@ def parse_lsn(text: str | None) -> Lsn | None:
 def local_commits(state: Mapping[str, Any]) -> str:
     """Names the first role, database or server whose synchronous_commit waits for no standby. It is empty if all wait.
 
-    The agent's session shows the server's level, unless a database or role has given it another.
+    The server's own level is read in the agent's session. A database or a role may have set another level for that session.
     """
     levels = [*(state["commit_levels"] or ()), ("the server", state["settings"].get("synchronous_commit") or "on")]
-    return next((scope or "every role" for scope, level in levels if not sync.waits_for_standby(level)), "")
+    for scope, level in levels:
+        if not sync.waits_for_standby(level):
+            return str(scope or "every role")  # ALTER ROLE ALL names neither a role nor a database
+    return ""
 
 
 def senders(rows: list[list[Any]] | None) -> tuple[WalSender, ...]:

@@ -1,9 +1,9 @@
 """This module writes placeholder history files, so that a promotion skips timeline numbers that others have claimed.
 
 PostgreSQL chooses the first timeline for which it finds no history file. A placeholder holds only a comment, so no standby
-can follow its timeline. It must stay while a standby may come from an older timeline, as that asks for the history of every
-number in between. But it must be gone if its timeline turns out to be real. So it is removed while no later history file
-exists, which means that the promotion did not happen.
+can follow its timeline. After the promotion the placeholder must stay, because a standby on an older timeline asks for the
+history file of every number in between. If the promotion did not happen, the placeholder must go, because its timeline may
+turn out to be real. So a placeholder is removed if no later history file exists.
 
 A standby that follows only through the archive needs the placeholder too. But if the archive holds the real file, archiving
 the placeholder would block the archiver. So it is archived only if restore_command finds no such file. Without a

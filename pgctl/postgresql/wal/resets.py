@@ -10,7 +10,7 @@ checkpoint, and no standby can replay up to it. So data are from before the rese
 A standby's slot retains that segment. Without one the segment is recycled, so the agent notes the position in the data
 directory. Every clone, rewind and backup takes that file along, and so every later leader has it.
 
-The same evidence shows that the data here were reset, and that the other server's do not continue them.
+`was_reset_only_here` uses the same evidence for the opposite case, in which the local data were reset.
 
 Source: PostgreSQL 15, pg_resetwal.c (FindEndOfXLOG, WriteEmptyXLOG).
 """
@@ -39,7 +39,8 @@ HELD_BACK = "pgctl.held-back"
 UPGRADED = "upgraded to PostgreSQL"
 """How the reason in a timeline history begins where a major upgrade has reset the WAL, after a clean shutdown."""
 
-_SEGMENT_HEADER = 40
+_FIRST_RECORD_OFFSET = 40
+"""The first record of a segment begins after a page header of this many bytes."""
 _SEGMENT_HEAD = struct.Struct("=8xQI12xI4xI4xQ")
 """Reads a segment's address, the length of a record that continues into it, and its size. Then it reads the length of the
 first record, and the position of the record before that.
@@ -85,7 +86,7 @@ def was_reset_only_here(instance: Instance, upstream: Upstream, control: Control
     No standby can start from that checkpoint. After a later one, the records are compared as usual (`same_log`).
     """
     position = _local_reset_position(instance)
-    if position is None or control is None or control.checkpoint_lsn != position + _SEGMENT_HEADER:
+    if position is None or control is None or control.checkpoint_lsn != position + _FIRST_RECORD_OFFSET:
         return False
     return _remote_reset_position(instance, upstream, deadline) != position
 

@@ -28,11 +28,11 @@ from pgctl.primitives.units import Instant
 
 _COMPARED_BYTES = 64
 """Enough bytes for a record's header and checksum, even if a page or segment header interrupts it."""
-_PAGE = 1024
+_SMALLEST_PAGE = 1024
 """The smallest size that a page of WAL can have."""
 _PAGE_HEADER = 40
 """The longest header that can precede a page's first record."""
-_READ = """SELECT encode(coalesce(pg_read_binary_file(%s, %s::bigint, %s::bigint, true),
+_READ_SEGMENT_RANGE = """SELECT encode(coalesce(pg_read_binary_file(%s, %s::bigint, %s::bigint, true),
                                   pg_read_binary_file(%s || '.partial', %s::bigint, %s::bigint, true)), 'hex')"""
 """Reads a range of a segment, or of its `.partial`: a server that archives renames the segment in which it is promoted."""
 _FLUSHED = """SELECT pg_walfile_name(pg_current_wal_flush_lsn()), pg_current_wal_flush_lsn()::text
@@ -85,12 +85,12 @@ def find_divergence(
 def _passed_switch_point(instance: Instance, own_history: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
     """Returns whether a standby has replayed an earlier timeline beyond its switch point, and so cannot continue.
 
-    Its position is then inside a record of this timeline. If a record happens to end there, only the end of the earlier
-    timeline's local WAL shows it.
+    Usually `replayed` then lies inside a record of the latest timeline, so that the next record begins later. If a record
+    happens to end exactly there, the sign is that the local WAL of an earlier timeline ends at `replayed` too.
     """
     with suppress(ServerError):
         next_record = _first_record(instance, own_history.timeline, replayed, deadline)
-        header_bytes = _PAGE_HEADER if replayed % _PAGE == 0 else 0
+        header_bytes = _PAGE_HEADER if replayed % _SMALLEST_PAGE == 0 else 0
         if next_record is not None and next_record > replayed + header_bytes:
             return True
     size = segments.size(instance)
@@ -120,7 +120,7 @@ def _record_differs(instance: Instance, upstream: Upstream, timeline: int, recor
     if not local_bytes:
         return False
     file_range = [f"pg_wal/{name}", offset, len(local_bytes)]
-    ((remote_hex,),) = connection.query_remote(instance, upstream, _READ, file_range * 2, deadline)
+    ((remote_hex,),) = connection.query_remote(instance, upstream, _READ_SEGMENT_RANGE, file_range * 2, deadline)
     return bool(remote_hex) and remote_hex != local_bytes.hex()
 
 

@@ -118,4 +118,5 @@ def short_timelines(instance: Instance, timeline: int, ending: str = "") -> list
         return []
     end_segments = [(switch.timeline, suffix(switch.lsn, segment_size)) for switch in history.switches]
     ending = ending or end_segments[-1][1]
+    # A timeline begins in the segment in which its parent has ended.
     return [timeline for (_, begin), (timeline, end) in pairwise(end_segments) if begin == end == ending]

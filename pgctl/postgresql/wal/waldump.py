@@ -187,7 +187,7 @@ def read_end(instance: Instance, deadline: Instant, timeline: int | None = None)
                 address = os.pread(file.fileno(), 8, page_number * page_size + _PAGE_ADDRESS_OFFSET)
                 return int.from_bytes(address, sys.byteorder) != begin + page_number * page_size
 
-            pages_in_use = bisect_left(range(segment_size // page_size), True, key=is_old)
+            pages_in_use = bisect_left(range(segment_size // page_size), True, key=is_old)  # finds the first old page
             last_page = os.pread(file.fileno(), page_size, (pages_in_use - 1) * page_size)
     except OSError:
         return None
