@@ -1,7 +1,8 @@
 """This module adds a pair's checks, status lines and metrics to the verdict on a cluster. It does no I/O.
 
 The *partner* is the other cluster of the pair. The `Link` holds the last reports of both clusters' leaders, and how long
-the partner has not answered. `CHECKS`, at the end, lists the checks.
+the partner has not answered. `CHECKS`, at the end, lists the checks. A finding's `follows` names the checks that would
+explain it.
 """
 
 from collections.abc import Callable, Iterable, Iterator

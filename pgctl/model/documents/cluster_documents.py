@@ -118,7 +118,10 @@ def write_history(history: History) -> str:
 
 
 def read_promotion(document: Mapping[str, object]) -> History:
-    """Returns the last line of `/history` in a member's status or file; not `known` unless it names who was promoted."""
+    """Reads the copy of the last line of `/history` that a member keeps in its data directory, and reports in its status.
+
+    The result is not `known` unless the line names the member that was promoted.
+    """
     line = _read_history_line(document.get("last_promotion"))
     return History((line,), known=True) if line is not None and line.leader else History()
 
@@ -222,7 +225,7 @@ def write_upgrade(plan: UpgradePlan) -> str:
 
 
 def read_failsafe(text: str) -> Mapping[str, str] | None:
-    """Returns the API URL of each member. One of a wrong type becomes empty: its member counts, but cannot be asked."""
+    """Reads `/failsafe`, which has the API URL of each member. A member with an unusable URL is kept, with an empty one."""
     document = json_values.mapping(json_values.load(text))
     return None if document is None else {name: json_values.text(url) or "" for name, url in document.items()}
 

@@ -41,6 +41,9 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
     """Builds a member from its parsed document."""
     pgctl_fields = json_values.fields(document.get(OURS))
     problems = json_values.texts(pgctl_fields.get("problems"))
+    # Earlier releases have no flag `unanswered`, and report this only among their problems.
+    has_session_problem = any(problem.startswith(UNANSWERED) for problem in problems)
+    upgrade_fields = json_values.fields(pgctl_fields.get("upgrade"))
     return json_codec.read_stored(
         Member,
         document,
@@ -63,18 +66,14 @@ def from_mapping(name: str, document: Mapping[str, object]) -> Member:
         overrides=json_values.texts(pgctl_fields.get("overrides")),
         problems=problems,
         problem_kinds=json_values.texts(pgctl_fields.get("problem_kinds")),
-        # Earlier releases say so only among their problems.
-        agent_has_no_session=json_values.flag(pgctl_fields.get("unanswered"))
-        or any(problem.startswith(UNANSWERED) for problem in problems),
+        agent_has_no_session=json_values.flag(pgctl_fields.get("unanswered")) or has_session_problem,
         warnings=json_values.texts(pgctl_fields.get("warnings")),
         unready_slots=json_values.texts(pgctl_fields.get("unready_slots")),
         drained=json_values.flag(pgctl_fields.get("drained")),
         hazard=json_values.text(pgctl_fields.get("hazard")) or "",
         backend_crashes=json_codec.read_stored(BackendCrashes, json_values.fields(pgctl_fields.get("crashes"))),
         archive_problems=json_values.texts(pgctl_fields.get("archive")),
-        upgrade=json_codec.read_stored(UpgradeProgress, pgctl_fields["upgrade"])
-        if json_values.fields(pgctl_fields.get("upgrade"))
-        else None,
+        upgrade=json_codec.read_stored(UpgradeProgress, upgrade_fields) if upgrade_fields else None,
         settings_copy=_read_settings_copy(pgctl_fields.get("settings")),
         substitute_settings=json_values.fields(pgctl_fields.get("kept")),
         fast_failover_on=json_values.text(pgctl_fields.get("fast_failover_on")) or "",
@@ -195,7 +194,10 @@ def read_reasons(value: object) -> tuple[PendingParameter, ...]:
     """Reads `pending_restart_reason`, which has the old and new value of each parameter, and hides secrets."""
     reasons = (
         PendingParameter(
-            name, _as_text(change.get("old_value")), _as_text(change.get("new_value")), change.get("waits") is True
+            name,
+            old=_as_text(change.get("old_value")),
+            new=_as_text(change.get("new_value")),
+            waits=change.get("waits") is True,
         )
         for name, change in json_values.fields(value).items()
         if isinstance(change, Mapping)
@@ -204,10 +206,13 @@ def read_reasons(value: object) -> tuple[PendingParameter, ...]:
 
 
 def write_reasons(reasons: tuple[PendingParameter, ...]) -> dict[str, object]:
-    return {
-        reason.name: {"old_value": reason.old, "new_value": reason.new} | ({"waits": True} if reason.waits else {})
-        for reason in reasons
-    }
+    document: dict[str, object] = {}
+    for reason in reasons:
+        change: dict[str, object] = {"old_value": reason.old, "new_value": reason.new}
+        if reason.waits:
+            change["waits"] = True
+        document[reason.name] = change
+    return document
 
 
 def _as_text(value: object) -> str:

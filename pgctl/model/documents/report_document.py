@@ -21,6 +21,7 @@ from pgctl.model.values.json_codec import REPORTED_FORMS, Codec, Form, read_flag
 from pgctl.model.wal.history import History
 from pgctl.model.wal.lsns import Lsn
 
+# A field is in one of three sections of the body: at its top level, in the object `patroni`, or in the object `pgctl`.
 _TOP = ""
 _PATRONI = "patroni"
 _PGCTL = "pgctl"
@@ -32,7 +33,7 @@ _SECTION_AND_KEY = {
     "pgctl_version": (_PGCTL, "version"),
     "errors": (_PGCTL, "quotes"),
 }
-"""The object and the key of each field that is not published under its name."""
+"""The section and the key of each field that is not published under its name."""
 _FIRST_PGCTL_FIELD = MemberReport._fields.index("pgctl_version")
 _FIRST_DETAIL_FIELD = MemberReport._fields.index("lag")
 _NULL_IF_OTHER_IS_KNOWN = {"timeline": "wal", "rule": "looked_age_s"}
@@ -41,10 +42,14 @@ _SPARSE = (DiskSpace, ProbeTrouble, Wraparound)
 """These values leave out their unknown fields and empty texts."""
 
 _Values = Mapping[str, Any]
+"""The known fields of a report, by their names in `MemberReport`."""
 
 
 def _reports_replication_state(values: _Values) -> bool:
-    return "wal" in values and ("pgctl_version" in values or membership.reports_stream(values.get("patroni_version", "")))
+    """Returns whether the member would have sent `replication_state` if its server received any WAL."""
+    if "wal" not in values:  # its server has not answered
+        return False
+    return "pgctl_version" in values or membership.reports_stream(values.get("patroni_version", ""))
 
 
 _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (
@@ -68,7 +73,10 @@ _LEFT_OUT_IF_EMPTY: tuple[tuple[Callable[[_Values], bool], _Values], ...] = (
 )  # fmt: skip
 """Patroni and earlier releases leave these fields out if they are empty, and so does this one.
 
-Each row has a condition on the fields that a body has, and the fields that are known to be empty if they are missing then.
+So a missing field may be empty or unknown, and the rest of the body shows which. Each row has a condition on the fields that
+were sent, and the empty values that missing fields get if it holds. For example, a member that sends `wal` has queried its
+server, so a missing `replication` means that no client streams from it.
+
 Add no field here: an earlier release would seem to report it.
 """
 
@@ -96,17 +104,12 @@ def read(body: Mapping[str, object]) -> MemberReport:
     """Returns the report in a body of Patroni, or of any release of pgctl."""
     if not body:
         return NO_REPORT
-    sent_values: dict[str, Any] = {}
-    for section, fields in _fields_by_section_and_key().items():
-        raw_section = json_values.fields(body.get(section)) if section else body
-        for key, raw in raw_section.items():
-            if field := fields.get(key):
-                sent_values[field.name] = field.form.read(raw)
+    sent_values = _read_sent_fields(body)
     values = {name: value for name, value in sent_values.items() if value is not None}
-    if wal := json_values.mapping(body.get("wal")):
+    if wal := json_values.mapping(body.get("wal")):  # this key is accepted in place of `xlog`
         values["wal"] = _read_positions(wal)
     if _PGCTL in body:
-        values.setdefault("pgctl_version", "")
+        values.setdefault("pgctl_version", "")  # the section alone shows that the member runs pgctl
     implied_values: dict[str, Any] = {}
     for applies, empty_values in _LEFT_OUT_IF_EMPTY:
         if applies(values):
@@ -114,6 +117,17 @@ def read(body: Mapping[str, object]) -> MemberReport:
     # A field that was sent with an unusable value is unknown, and not empty.
     all_values = implied_values | sent_values | values
     return MemberReport._make(all_values.get(name) for name in MemberReport._fields)
+
+
+def _read_sent_fields(body: Mapping[str, object]) -> dict[str, Any]:
+    """Returns the value of each field that the body has, by the field's name. An unusable value becomes None."""
+    sent_values = {}
+    for section, fields in _fields_by_section_and_key().items():
+        raw_section = json_values.fields(body.get(section)) if section else body
+        for key, raw in raw_section.items():
+            if field := fields.get(key):
+                sent_values[field.name] = field.form.read(raw)
+    return sent_values
 
 
 def read_identity(body: Mapping[str, object]) -> AgentId:
@@ -143,6 +157,8 @@ def write_fields(report: MemberReport, *names: str) -> dict[str, object]:
 
 
 class _Field(NamedTuple):
+    """Where the field `name` of `MemberReport` is in the body, and the `form` that converts its value to JSON and back."""
+
     name: str
     section: str
     key: str
@@ -155,9 +171,10 @@ def _fields() -> tuple[_Field, ...]:
     left_out = {name for _, empty_values in _LEFT_OUT_IF_EMPTY for name in empty_values}
     fields = []
     for index, (name, kind) in enumerate(MemberReport.__annotations__.items()):
-        section, key = _SECTION_AND_KEY.get(name, (_TOP if index < _FIRST_PGCTL_FIELD else _PGCTL, name))
+        default_section = _TOP if index < _FIRST_PGCTL_FIELD else _PGCTL
+        section, key = _SECTION_AND_KEY.get(name, (default_section, name))
         form = _FORMS_BY_NAME.get(name) or Codec(_FORMS, _SPARSE).form(kind)
-        fields.append(_Field(name, section, key, form, name in left_out))
+        fields.append(_Field(name, section, key, form, is_left_out_if_empty=name in left_out))
     return tuple(fields)
 
 

@@ -351,5 +351,7 @@ def read(text: str) -> EventHistory:
 
 
 def write(event_history: EventHistory) -> str:
-    reported = {name: value for name, value in event_history.reported._asdict().items() if value or name != "unit"}
+    reported = event_history.reported._asdict()
+    if not reported["unit"]:
+        del reported["unit"]
     return json_values.dump({"seen": reported, "events": [to_mapping(event) for event in event_history.events]})

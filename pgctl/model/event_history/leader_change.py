@@ -18,6 +18,7 @@ from pgctl.model.values.json_values import timestamp
 from pgctl.primitives.units import show_bytes, show_duration
 
 INTERRUPTS_WRITES = LEADER_CHANGES - {EventKind.RECORDED, EventKind.BOOTSTRAP, EventKind.LEAD}
+"""The changes of leader that come with write downtime."""
 UNKNOWN = "unknown"
 MAX_CLOCK_DRIFT_S = 2.0
 """Seconds by which two hosts' clocks may differ before their times are not compared any more."""
@@ -125,8 +126,9 @@ def cause(event_history: EventHistory, event: Event) -> str:
         return "on request"
     if event.what != EventKind.FAILOVER or event.noticed:
         return event.why if event.what == EventKind.UPGRADE else ""
-    stated_as_fact = event.cause == f"{event.source}'s host was lost"  # by an earlier release
-    seen_by_new_leader = lost_host_cause(event.source) if stated_as_fact else event.cause
+    # An earlier release stored as a fact what is only probable, so its text is replaced.
+    has_former_wording = event.cause == f"{event.source}'s host was lost"
+    seen_by_new_leader = lost_host_cause(event.source) if has_former_wording else event.cause
     default_cause = f"{event.source or 'the former leader'} lost the leader lock"
     return _cause_reported_by_former_leader(event_history, event) or seen_by_new_leader or default_cause
 

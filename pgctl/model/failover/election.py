@@ -37,7 +37,7 @@ class Election(NamedTuple):
     follows_switchover: bool = False
     """The former leader has just stopped for a switchover, which must lose nothing."""
     failsafe_void: bool = False
-    """No member can still be the leader in failsafe mode, so `/failsafe` keeps none out."""
+    """No member can still be the leader in failsafe mode, so a candidate need not be listed in `/failsafe`."""
     promises_over: bool = False
     """The election is held after the promises of failsafe mode have ended."""
     made_synchronous: bool = False
@@ -56,24 +56,24 @@ class Reason(Enum):
     """These are the reasons why a member cannot become the primary."""
 
     UNREACHABLE = auto()
-    WRONG_DATA = auto()
-    WITHDRAWN = auto()
+    WRONG_DATA = auto()  # its data is another cluster's, or is not at the recovery target that is wanted
+    WITHDRAWN = auto()  # its agent keeps it out of elections
     NOFAILOVER = auto()
     WATCHDOG = auto()
     REPLAY_HANGS = auto()
-    PARTITIONED = auto()
-    PROMISED = auto()
+    PARTITIONED = auto()  # it cannot reach the DCS
+    PROMISED = auto()  # it has promised a leader in failsafe mode not to take over
     NOT_SYNCHRONOUS = auto()
-    NO_LOGIN = auto()
+    NO_LOGIN = auto()  # its agent cannot log in to its server
     IS_PRIMARY = auto()
-    NOT_IN_FAILSAFE = auto()
-    STALE = auto()
+    NOT_IN_FAILSAFE = auto()  # `/failsafe` does not list it
+    STALE = auto()  # it has lost WAL that it had confirmed
     LAG = auto()
     TIMELINE = auto()
     NOT_STREAMING = auto()
     SLOT_NOT_READY = auto()
     HAZARD = auto()
-    NO_STANDBY = auto()
+    NO_STANDBY = auto()  # as the primary it would have no synchronous standby, which strict mode needs
 
 
 # These groups of reasons make up the values of `Assume`.
@@ -148,14 +148,17 @@ def is_wal_donor(election: Election, member: PeerStatus) -> bool:
 def rank(election: Election, member: PeerStatus) -> tuple[int, ...]:
     """Returns the member's rank. The member with the highest one goes first.
 
-    Its WAL counts first, then that it has no hazard, then its logical slots, then how soon it would accept writes, and last
-    its site and its failover_priority.
+    Three groups of criteria are compared: its WAL, its readiness, and the operator's preference by site and
+    failover_priority. Readiness means no hazard, few logical slots that are not ready, and little WAL left to replay. It
+    counts before WAL only if the leader hands over on request.
     """
     cluster = election.cluster
     # A commit that was acknowledged on a later timeline is missing on an earlier one, whatever the positions.
     timeline = (member.timeline or cluster.history.timeline) if cluster.settings.synchronous else 0
     wal = (timeline, _replaces_standby_with_hazard(cluster, member), data_assessment.received_lsn(member, election.leader))
-    readiness = (not member.hazard, -len(member.unready_slots or ()), -replay.backlog_steps(member.lsn, member.replayed))
+    unready_slot_count = len(member.unready_slots or ())
+    replay_backlog = replay.backlog_steps(member.lsn, member.replayed)
+    readiness = (not member.hazard, -unready_slot_count, -replay_backlog)
     # The former leader lets the others go first after a switchover, so they must not wait for its site or its priority.
     preference = (0, 0) if member.name == election.former_leader else _preference(cluster, member)
     # A leader that stops on request sends the rest of its WAL to every candidate.
@@ -231,7 +234,7 @@ def from_answers(cluster: Cluster, statuses: Mapping[str, PeerStatus], request: 
         # The request outlasts the leader's lease, so the election will be held without a leader.
         cluster = cluster._replace(leader=None)
         leader = None
-    # Whether `/failsafe` still binds depends on how long there has been no leader, which only the members know.
+    # Without a leader, `/failsafe` stops restricting the candidates after a while. Only the members know when.
     return Election(cluster, request, leader, failsafe_void=cluster.leader is None, seen_leader=cluster.leader_name)
 
 
@@ -285,10 +288,11 @@ def stored_status(member: Member) -> PeerStatus:
 
 
 def _member_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
-    """Yields what keeps a member out, however much WAL it has."""
+    """Yields the blockers that do not depend on how much WAL the member has."""
     cluster = election.cluster
     recovery_target = election.request.restored_to if election.request else ""
-    if not member.reachable and _switching_primary(election) and member.state in (State.STARTING, State.RESTARTING):
+    is_coming_up = not member.reachable and member.state in (State.STARTING, State.RESTARTING)
+    if is_coming_up and _switching_primary(election):  # the primary can wait for it
         yield Blocker(Reason.NOT_STREAMING, state_phrase(member.state))
     elif not member.reachable:
         yield Blocker(Reason.UNREACHABLE, member.why_unreachable)
@@ -347,7 +351,7 @@ def _failsafe_handover_blockers(election: Election, leader: PeerStatus, member: 
 def _replication_blockers(election: Election, member: PeerStatus, data: Assessment) -> Iterator[Blocker]:
     """Yields what could lose commits, or keep the new primary from accepting them."""
     if election.request is not None and election.request.restored_to:
-        return
+        return  # point-in-time recovery gives up later commits on purpose
     if not _accepts_losses(election):
         yield from _commit_loss_blockers(election, member, data)
     allowed_lag = _allowed_lag(election, member)
@@ -445,7 +449,7 @@ def _streaming_blockers(cluster: Cluster, leader: PeerStatus, member: PeerStatus
     if member.state in (State.STOPPING, State.RESTARTING):
         yield Blocker(Reason.NOT_STREAMING, state_phrase(member.state))
     if member_key is not None and member_key.tags.replicatefrom not in (None, leader.name):
-        return
+        return  # a cascading standby is not meant to stream from the leader
     if leader.senders is None:
         # The primary cannot be asked, so the standby's own key must do until the final positions are compared.
         is_connected = membership.is_streaming(member_key)

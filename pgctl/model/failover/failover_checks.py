@@ -27,7 +27,7 @@ class Rejection:
     text: str
     hint: str = ""
     own_text: str = ""
-    """What pgctl's own command and page say instead of `text`, which is Patroni's."""
+    """What pgctl's command line and status page show instead of `text`, which has Patroni's wording."""
     rests_on_answers: bool = False
     """The rejection follows from the state of the candidates, and not from the request alone."""
 
@@ -118,7 +118,10 @@ def hazard_warnings(cluster: Cluster, request: FailoverRequest, statuses: Mappin
 
 
 def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, *, final: bool) -> Iterator[Rejection]:
-    """Yields a rejection if no member could win the election that the request would cause."""
+    """Yields a rejection if no member could win the election that the request would cause.
+
+    It holds that election as a trial. Unless the answer is to be `final`, blockers that the agents wait out are ignored.
+    """
     assume = Assume.NOTHING
     if statuses is None:
         statuses = {member.name: election.stored_status(member) for member in case.others}
@@ -130,9 +133,11 @@ def _against_candidates(case: _Case, statuses: Mapping[str, PeerStatus] | None, 
     if not case.patroni_leads:
         trial_election = election.after_waiting(trial_election)
     if not final and trial_election.cluster.leader is None:
-        trial_election = trial_election._replace(promises_over=True)  # the request stays open until then
+        # The request stays open until the members' promises to a leader in failsafe mode have ended.
+        trial_election = trial_election._replace(promises_over=True)
     elif not final and assume is Assume.NOTHING and not all(status.live for status in statuses.values()):
-        assume = Assume.CATCHES_UP  # only pgctl waits for that, and Patroni's statuses are all `live`
+        # Only pgctl waits for a candidate to catch up. A status that is not `live` cannot be from Patroni.
+        assume = Assume.CATCHES_UP
     if not election.eligible(trial_election, members, assume):
         reasons = election.explain(trial_election, members, assume) or (f"{case.request.candidate} is the leader already",)
         text = f"{case.action} is not possible: no good candidates have been found"

@@ -13,8 +13,8 @@ holds while its server recovers. Two equal members may both try, and one of them
 member holds no other back: with asynchronous replication maximum_lag_on_failover limits the loss.
 
 With synchronous replication the invariant of `ha.sync.planner` holds instead. The winner and its voters are `quorum` + 1
-members of `/sync`, and the winner is behind none of them; in priority mode the quorum is 0. The leader that `/sync` names
-needs no votes. A member that it does not name may win by the WAL of one that it names and that may not be promoted.
+members of `/sync`, and the winner is behind none of them; without quorum commit `quorum` is 0. The leader that `/sync`
+names needs no votes. A member that `/sync` does not name may win once it has the WAL of a source that `/sync` names.
 
 A position proves this only if it is final. A former primary may be frozen rather than dead, and commit again later. So a
 standby's position counts once it has stopped receiving from the former primary, or once that member reports that it is no
@@ -95,13 +95,13 @@ def outcome(election: Election, members: Collection[PeerStatus]) -> Outcome:
     leader_without_position = replace(leader, lsn=None) if leader else None
     leaderless = election._replace(cluster=cluster._replace(leader=None), leader=leader_without_position)
     before_fetching = [standing(leaderless, member, standbys) for member in elections.ranked(leaderless, standbys)]
-    after_fetching = [_after_fetching(leaderless, standing, standbys) for standing in before_fetching]
-    winner = next((standing for standing in after_fetching if standing.blocker is None and standing.elected), None)
+    after_fetching = [_after_fetching(leaderless, before, standbys) for before in before_fetching]
+    winner = next((contender for contender in after_fetching if contender.blocker is None and contender.elected), None)
     if winner is None:
         return Outcome({loser.member.name: _blocker_of_loser(leaderless, loser) for loser in after_fetching})
 
     name = winner.member.name
-    blockers = {standing.member.name: standing.blocker for standing in after_fetching}
+    blockers = {contender.member.name: contender.blocker for contender in after_fetching}
     sources = _sources(leaderless, [standby for standby in standbys if standby is not winner.member])
     winner_lacked_wal = before_fetching[after_fetching.index(winner)].source is not None
     is_unlisted = cluster.synchronous and not cluster.sync.lists(name)
@@ -203,10 +203,8 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
     an earlier one, and an unknown timeline counts as equal.
     """
     has_answered = voter.reachable and voter.up_to_date and not voter.primary and bool(voter.lsn)
-    is_sound = not data_assessment.is_foreign(cluster, voter.identifier) and not data_assessment.lost_wal_bytes(
-        cluster, voter
-    )
-    if not has_answered or not is_sound:
+    is_foreign = data_assessment.is_foreign(cluster, voter.identifier)
+    if not has_answered or is_foreign or data_assessment.lost_wal_bytes(cluster, voter):
         return False
     if voter.timeline is None or member.timeline is None:
         return voter.position <= member.position
@@ -219,7 +217,8 @@ def _gives_vote(cluster: Cluster, voter: PeerStatus, member: PeerStatus) -> bool
 def _sources(election: Election, others: Collection[PeerStatus]) -> tuple[PeerStatus, ...]:
     """Returns the standbys that may not be promoted, although their WAL is the cluster's.
 
-    In synchronous mode only those that `/sync` names count, and only while none that it names could take over by itself.
+    In synchronous mode a source must be listed in `/sync`. If each listed standby has every commit, no source is needed
+    as long as one of them can be promoted.
     """
     cluster = election.cluster
     if not cluster.settings.failover_catchup_timeout or cluster.settings.standby_cluster is not None:
@@ -254,7 +253,9 @@ def _after_fetching(election: Election, before: Standing, members: Collection[Pe
 
 
 def _may_be_ahead(election: Election, other: PeerStatus, member: PeerStatus) -> bool:
-    """Returns whether `other` is coming up with more WAL. If its WAL is not known, only the last leader may have more.
+    """Returns whether the server of `other` is not up yet, and may have more WAL than `member`.
+
+    While the end of its WAL is unknown, that is assumed only of the last leader, or of all if that is unknown too.
 
     The last leader is also expected while its host is up and its agent is not, if no leader was seen yet. Then all members
     have just started, as after a power cut.

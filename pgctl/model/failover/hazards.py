@@ -2,6 +2,9 @@
 
 Each standby compares itself with the leader and publishes its hazard, so that an election knows it when the leader is gone.
 The leader of a standby cluster is compared with its remote primary by the same functions (`pair.readiness`).
+
+Most hazards are found by a *trial*: a member tests in advance what must work after a promotion, such as a login to each
+database (`observations.Trial`).
 """
 
 from enum import StrEnum
@@ -52,7 +55,10 @@ def find(cluster: Cluster, member: PeerStatus, leader: PeerStatus | None) -> Haz
 
 
 def of_standby_cluster(cluster: Cluster) -> Hazard | None:
-    """Returns the hazard that only the leader of a standby cluster can have: the former primary will not confirm commits."""
+    """Returns the hazard of a standby cluster whose commits would wait after its promotion, for lack of a standby.
+
+    After a switchover inside a cluster the former primary can be the synchronous standby. A remote primary cannot.
+    """
     settings = cluster.settings
     is_strict = settings.synchronous_mode_strict and settings.synchronous_mode is not SyncMode.OFF
     standbys = (
@@ -119,6 +125,7 @@ def _failed_unlike_primary(member: PeerStatus, leader: PeerStatus | None) -> tup
 def _refused_replication(member: PeerStatus, leader: PeerStatus | None) -> FailedTrial | None:
     """Returns why the leader could not stream from this member after a switchover, or None if it could."""
     failures = leader.report.failed_trials if leader else None
-    return next(
-        (failure for failure in failures or () if (failure.trial, failure.target) == (Trial.REPLICATION, member.name)), None
-    )
+    for failure in failures or ():
+        if failure.trial == Trial.REPLICATION and failure.target == member.name:
+            return failure
+    return None

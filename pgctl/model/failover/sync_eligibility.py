@@ -48,11 +48,9 @@ def why_sites_leave_no_standby(cluster: Cluster, primary: str) -> str | None:
     running = (member for member in cluster.members if member.name != primary and member.state == State.RUNNING)
     possible_standbys = [member for member in running if may_be_synchronous(member)]
     is_strict = settings.synchronous and settings.synchronous_mode_strict
-    if (
-        not is_strict
-        or not possible_standbys
-        or any(site_allows(cluster, member.name, primary) for member in possible_standbys)
-    ):
+    if not is_strict or not possible_standbys:
+        return None
+    if any(site_allows(cluster, member.name, primary) for member in possible_standbys):
         return None
     return (
         f"would have no synchronous standby in strict mode, because synchronous_cross_site is "
@@ -69,6 +67,7 @@ def obstacle(cluster: Cluster, member: Member) -> str | None:
         return cluster.why_tagged(member.name, "nosync")
     if member_obstacle := _obstacle_in_tags_or_name(member):
         return member_obstacle
+    # A cascading standby cannot be synchronous. It streams from the leader instead if its upstream is drained or down.
     upstream = member.tags.replicatefrom or member.name
     prefers_other_standby = upstream not in (member.name, cluster.leader_name, *cluster.drains)
     cascades = prefers_other_standby and membership.is_streaming(cluster.member(upstream))

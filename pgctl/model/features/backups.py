@@ -1,6 +1,8 @@
 """The state of the cluster's backups, as it is stored in the DCS. Everybody reads it; `pgctl.backup` writes it.
 
-Times are seconds since 1970, and 0 means never. Nothing in it is secret.
+A *run* is one backup or one restore test. A *hole* is a range of WAL that is missing in a repository's archive.
+
+Times are seconds since 1970, and 0 means never. Nothing in the state is secret.
 """
 
 from collections.abc import Callable, Mapping
@@ -31,7 +33,7 @@ class Ordinal(StrEnum):
     SECOND = "second"
 
     def about(self, text: str) -> str:
-        """Returns a sentence about this repository, for a reader who sees those about both."""
+        """Returns the text with a prefix if it is about the second repository, so that a reader can tell the two apart."""
         return text if self is Ordinal.FIRST else f"second repository: {text}"
 
 
@@ -73,7 +75,7 @@ class RepositoryState(NamedTuple):
     checked_at: float = 0
     """When the leader last read the repository. The fields down to `gaps` are as of then."""
     identifier: str = ""
-    """The system identifier of the data that the repository takes."""
+    """The system identifier of the cluster whose backups and WAL the repository accepts."""
     restorable_from: float = 0
     restorable_to: float = 0
     """The latest period for which there are a backup and continuous WAL."""
@@ -83,7 +85,7 @@ class RepositoryState(NamedTuple):
     hole: str = ""
     """What is missing between the last backup and the newest WAL."""
     gaps: tuple[str, ...] = ()
-    """Earlier holes, which a later backup has passed."""
+    """The holes before the last backup. They do not affect a restore from that backup."""
     repository_error: str = ""
     archiving_error: str = ""
     member_errors: Mapping[str, str] = MappingProxyType({})
@@ -124,7 +126,7 @@ class RepositoryState(NamedTuple):
     displaced_by: str = ""
     """Which other cluster is the owner. This one then writes nothing to the repository."""
     partner_term: int = 0
-    """The highest term that the partner has recorded there, if that is above this cluster's: the partner was promoted."""
+    """If the repository shows that the other cluster of a pair was promoted: the number of its `pair_setting.Term`."""
     restore_set: str = ""
     """The backup that `pgbackrest restore` must be given, if its default would be one from another timeline history."""
     restore_timeline: int = 0
@@ -178,6 +180,7 @@ class BackupState(NamedTuple):
         return self.first if ordinal is Ordinal.FIRST else self.second
 
     def changed(self, ordinal: Ordinal, change: Callable[[RepositoryState], RepositoryState]) -> "BackupState":
+        """Returns the state with `change` applied to that repository."""
         return self._replace(**{ordinal.value: change(self.of(ordinal))})
 
     @property

@@ -55,11 +55,14 @@ def describe_units(cluster: Cluster | None, name: str = "", answers: Collection[
 
 
 def unit(cluster: Cluster | None, name: str = "", program: str = AGENT) -> str:
-    """Returns the unit that runs this program on a member's host. Without the member's key, that of the other hosts."""
+    """Returns the unit that runs this program on a member's host.
+
+    If the member's key does not show it, the host is assumed to have the same unit as the others.
+    """
     if cluster is None:
         return program
     member = cluster.member(name)
-    # An agent publishes no unit if that is pgctl-agent, so only then does an empty one mean anything.
+    # An agent leaves `unit` empty if it is pgctl-agent. So an empty one answers for the agent, but not for Patroni.
     if member is not None and member.version == _SHARED_VERSION and (member.unit or program == AGENT):
         published_units: tuple[str, ...] = (member.unit,)
     else:

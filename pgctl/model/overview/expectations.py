@@ -88,7 +88,8 @@ def upstream(cluster: Cluster, member: Member) -> str | None:
     preferred_upstream = cluster.member(member.tags.replicatefrom or "")
     if preferred_upstream is None or preferred_upstream.name == member.name:
         return cluster.leader_name
-    avoids_drained_upstream = preferred_upstream.drained and agent_advice.programs(cluster, member.name) != (
-        agent_advice.PATRONI,
-    )
-    return cluster.leader_name if avoids_drained_upstream else preferred_upstream.name
+    if not preferred_upstream.drained:
+        return preferred_upstream.name
+    # Patroni knows no drains, so it keeps following a drained member.
+    runs_patroni = agent_advice.programs(cluster, member.name) == (agent_advice.PATRONI,)
+    return preferred_upstream.name if runs_patroni else cluster.leader_name

@@ -24,6 +24,7 @@ from pgctl.primitives.units import show_bytes, show_duration, show_list
 NO_WAIT = "Writes will not pause."
 NO_LOSS = "No data will be lost."
 _NOTABLE_WAL = 1024**2
+"""A candidate's replay is listed as a step of its own from this many bytes on."""
 _MAX_UNCERTAINTY_S = 5.0
 """A measured downtime predicts the next one only if its bounds are at most so many seconds apart."""
 
@@ -46,7 +47,7 @@ class Forecast(NamedTuple):
 
 
 def document(scope: str, forecast: Forecast) -> dict[str, object]:
-    """Returns the forecast for programs."""
+    """Returns the forecast as a document for JSON or YAML output."""
     return {
         "cluster": scope,
         "action": forecast.action,
@@ -138,12 +139,11 @@ def _losses_besides_commits(
     """Returns what is lost besides commits. A switchover waits for slots to be ready, unless their loss is allowed."""
     best_candidate = next(iter(_candidates(cluster, request, statuses)), None)
     leader = statuses.get(cluster.leader_name or "")
-    losses = promotion_losses.find(
-        leader.report if leader else None, best_candidate, Wal.ALL if request.switchover else Wal.SOME
-    )
+    received_wal = Wal.ALL if request.switchover else Wal.SOME
+    losses = promotion_losses.find(leader.report if leader else None, best_candidate, received_wal)
     waits_for_slots = request.switchover and not request.allow_slot_loss
-    ignored_kind = Kind.UNREADY_SLOTS if waits_for_slots else Kind.COMMITS
-    return tuple(loss.what for loss in losses if loss.kind is not ignored_kind)
+    ignored_kinds = (Kind.COMMITS, Kind.UNREADY_SLOTS) if waits_for_slots else (Kind.COMMITS,)
+    return tuple(loss.what for loss in losses if loss.kind not in ignored_kinds)
 
 
 def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuses: Mapping[str, PeerStatus]) -> WritesWait:
@@ -151,7 +151,8 @@ def _downtime_until_promoted(cluster: Cluster, request: FailoverRequest, statuse
     best_candidate = next(iter(_candidates(cluster, request, statuses)), PeerStatus("", reachable=False))
     backlog_bytes = replay.backlog(best_candidate.lsn, best_candidate.replayed)
     name = best_candidate.name
-    if backlog_bytes < replay.BACKLOG_STEP or (request.switchover and not best_candidate.replay_held):
+    replays_beforehand = request.switchover and not best_candidate.replay_held
+    if backlog_bytes < replay.BACKLOG_STEP or replays_beforehand:
         return measured_downtime(cluster.event_history, EventKind.SWITCHOVER)
     duration = replay.forecast(backlog_bytes)
     text = f"Writes will pause for {duration}, because {name} must replay {show_bytes(backlog_bytes)} of WAL first."

@@ -46,7 +46,7 @@ class WalLag(NamedTuple):
     receive: int | None = None
     replay: int | None = None
     at_least: int = 0
-    """It is certain to lack so many bytes, however far apart the answers came. Only this figure may raise an alarm."""
+    """A lower bound of `receive` that holds however much time lay between the answers. Alerts may use only this figure."""
 
 
 class MemberPicture(NamedTuple):
@@ -73,7 +73,7 @@ class MemberPicture(NamedTuple):
 
 
 class Picture(NamedTuple):
-    """`cluster` has the members that have a key, and `members` also those that the cluster only remembers."""
+    """What is known of a cluster. `cluster` has the members that have a key, and `members` also those without one."""
 
     cluster: Cluster
     members: Mapping[str, MemberPicture]
@@ -111,8 +111,8 @@ def draw(
 ) -> Picture:
     """Returns the picture from a reading of the DCS, and from the members that were `asked` after it.
 
-    The servers in `listening` accept connections, although their agents gave no answer. Unless the `dcs_answers`, `cluster`
-    is an earlier reading of unknown age, which only says who the members are and who was the leader.
+    The servers in `listening` accept connections, although their agents gave no answer. If `dcs_answers` is false,
+    `cluster` is an earlier reading of unknown age, which only says who the members are and who was the leader.
     """
     statuses = {status.name: status for status in asked}
     answers = {name: status for name, status in statuses.items() if status.answered}
@@ -136,6 +136,7 @@ def draw(
             picture = _picture_from_key(cluster, member, answers)
         else:
             picture = MemberPicture(member, Source.NONE)
+        # Only the positions in the key show whether a standby of Patroni has asked its upstream for WAL yet.
         with_stored_positions = picture.member._replace(receive_lsn=member.receive_lsn, replay_lsn=member.replay_lsn)
         expected = expectations.of_member(cluster, with_stored_positions, answers.get(member.name))
         members[member.name] = picture._replace(expected=expected, upstream=expectations.upstream(cluster, member))
@@ -207,7 +208,7 @@ def _picture_from_answer(cluster: Cluster, member_key: Member, answers: Answers)
 
 
 def _picture_from_key(cluster: Cluster, member: Member, answers: Answers) -> MemberPicture:
-    # The key of a server that hangs says "running", and has nothing that needs a query.
+    # The key of a server that hangs still says "running", but lacks the fields that come from a query.
     was_queried = bool(member.replication_state or member.xlog_location)
     streams = _streams(cluster, member, answers, reports_stream=was_queried and not membership.omits_stream(member))
     return MemberPicture(
@@ -258,7 +259,10 @@ def _has_old_positions(answer: PeerStatus) -> bool:
 
 
 def _lag_from_dcs(cluster: Cluster, member: Member) -> WalLag:
-    """Returns the lag when the leader last wrote `/status`. A key proves which WAL a standby has, not which it lacks."""
+    """Returns the lag as of the leader's last write of `/status`.
+
+    A standby's key may be older than that. So it proves which WAL the standby has, and only its slot shows which it lacks.
+    """
     leader_lsn = cluster.status.optime
     received = max(member.receive_lsn or 0, member.replay_lsn or 0) or member.xlog_location
     if member.name == cluster.leader_name or not leader_lsn or not received:

@@ -2,6 +2,8 @@
 
 A *limit* is a parameter such as max_connections, which must not be lower on a standby than on its primary. So a limit is
 raised on the standbys first, and lowered on the leader first. A standby's change is *blocked* until it has replayed that.
+Any other change is *testable*: a standby restarts with it first, which shows whether a server starts with it.
+
 Members that are scheduled to restart at the same time take *turns*, one after the other.
 """
 
@@ -28,11 +30,14 @@ LOWER_THERE_FIRST = "set the remote primary's value here with `pgctl edit-config
 UNNAMED_CHANGE = ("", "")
 """This stands for a change that a member does not name, as Patroni 3.0 never does."""
 IN_THE_PAST = "Cannot schedule restart in the past"
+_VERSION = r"\d{1,9}\.\d+(\.\d+)?"
+"""A version such as `16.4` or `9.6.24`."""
+_SHELL_SAFE_WORD = r"[\w=,./-]+"
 
 
 def version_error(text: str) -> str | None:
     """Returns why a restart's condition is no version: `X.Y` from 10 on, `X.Y.Z` before."""
-    if not re.fullmatch(r"\d{1,9}\.\d+(\.\d+)?", text):
+    if not re.fullmatch(_VERSION, text):
         return f"Invalid PostgreSQL version format: X.Y or X.Y.Z is accepted: {text}"
     parts = text.split(".")
     expected_parts = 2 if int(parts[0]) >= 10 else 3
@@ -89,7 +94,9 @@ def _former_value(parameter: PendingParameter) -> str:
 
 def shell_word(word: str) -> str:
     """Returns the word quoted for a shell, if it needs quotes."""
-    return word if re.fullmatch(r"[\w=,./-]+", word) else "'" + word.replace("'", "'\\''") + "'"
+    if re.fullmatch(_SHELL_SAFE_WORD, word):
+        return word
+    return "'" + word.replace("'", "'\\''") + "'"
 
 
 # --- limits that must not be lower on a standby than on its primary -------------------------------------------------
@@ -106,7 +113,7 @@ def may_lower_limits(member: Member) -> bool:
 
 
 def limits_lowered_by_leader(leader: Member | None) -> tuple[str, ...]:
-    """Returns the limits that the leader's restart lowers for the cluster. A standby leader may wait for its own primary."""
+    """Returns the limits that the leader's restart lowers. There are none while a standby leader's limits are blocked."""
     return () if leader is None or blocked_limits(leader) else limits_to_lower(leader)
 
 
@@ -147,8 +154,9 @@ def _lowers_limit(change: PendingParameter) -> bool:
 
 
 def are_all_blocked(changes: Iterable[PendingParameter]) -> bool:
-    """Returns whether there are changes, and a restart would bring none of them now."""
-    return {change.waits for change in changes} == {True}
+    """Returns whether there are changes, and a restart would apply none of them now."""
+    is_blocked = [change.waits for change in changes]
+    return bool(is_blocked) and all(is_blocked)
 
 
 def has_to_replay(cluster: Cluster, name: str) -> bool:
@@ -199,11 +207,15 @@ def testable_changes(member: Member) -> frozenset[tuple[str, str]]:
 
 def awaits_shared_change(cluster: Cluster, member: Member) -> bool:
     """Returns whether a testable change of the member may come from the cluster's settings, and so concern all."""
-    return share_a_parameter(testable_changes(member), [(name, "") for name in _stored_parameters(cluster)])
+    stored_without_values = [(name, "") for name in _stored_parameters(cluster)]
+    return share_a_parameter(testable_changes(member), stored_without_values)
 
 
 def share_a_parameter(some: Collection[tuple[str, str]], others: Collection[tuple[str, str]]) -> bool:
-    """Returns whether two sets of changes may concern the same parameter. Members may give a value in different units."""
+    """Returns whether two sets of changes, each a name and a value, may concern the same parameter.
+
+    The values are not compared, because members may give them in different units.
+    """
     if not some or not others:
         return False
     has_unnamed_change = UNNAMED_CHANGE in (*some, *others)
@@ -249,8 +261,9 @@ def unfinished_restarts(cluster: Cluster, restarted: Collection[str]) -> list[st
 
 def member_left_down(cluster: Cluster, restarted: Collection[str]) -> str | None:
     """Returns a member that was seen restarting, and is now down or gone. Then no further server is restarted."""
-    running = (member.name for member in cluster.members if member.state == State.RUNNING)
-    return min(set(restarted).difference(running, unfinished_restarts(cluster, restarted)), default=None)
+    running = {member.name for member in cluster.members if member.state == State.RUNNING}
+    still_restarting = unfinished_restarts(cluster, restarted)
+    return min((name for name in restarted if name not in running and name not in still_restarting), default=None)
 
 
 def stage(member: Member) -> Stage | None:

@@ -10,7 +10,7 @@ from pgctl.primitives.units import show_bytes
 def lag(cluster: Cluster) -> int | None:
     """Returns the bytes of WAL that the server of the other version has yet to apply; None if that is unknown.
 
-    Only a primary that runs writes its own position and those of its slots as of one moment.
+    The lag needs a running primary: only then are its position and those of its slots in `/status` from the same moment.
     """
     if not membership.is_leading(cluster.leader_member):
         return None
@@ -38,7 +38,7 @@ def progress(cluster: Cluster) -> str | None:
 
 
 def lost_primary_advice(cluster: Cluster) -> str | None:
-    """Says how the cluster gets a leader again if the member that it was handed over to is gone; None if that is not so."""
+    """Says how the cluster gets a leader again if a live upgrade has lost its new primary. Returns None otherwise."""
     plan = cluster.upgrade
     if not plan.can_fall_back or cluster.leader is not None or cluster.member(plan.new_primary) is not None:
         return None

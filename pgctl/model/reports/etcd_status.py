@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from pgctl.primitives.units import show_bytes
 
-_CANNOT_FOLLOW = "{} runs on {}, and etcd {} cannot follow it: install {} first"
+_CANNOT_FOLLOW = "{member.version} runs on {member.name}, and etcd {installed} cannot follow it: install {needed} first"
 _MIN_RELEASE_FOR_UPGRADE = {(3, 6): (3, 5, 32), (3, 7): (3, 6, 11)}
 """The earliest release that may be upgraded to a minor version. Source: etcd's upgrade guides for 3.6 and 3.7."""
 _NEEDS_SNAPSHOT = (3, 6)
@@ -87,12 +87,11 @@ def host_report(members: Sequence[EtcdStatus], name: str, installed: str, *, sna
     elif target < _major_and_minor(this_member.version):
         problem = f"etcd {installed} is installed on {name}, and cannot replace the newer {this_member.version}"
     elif too_old := [member for member in older if _major_and_minor(member.version) < previous_minor]:
-        version = too_old[0].version
-        major, minor = _major_and_minor(version)
-        problem = _CANNOT_FOLLOW.format(version, too_old[0].name, installed, f"{major}.{minor + 1}")
+        major, minor = _major_and_minor(too_old[0].version)
+        problem = _CANNOT_FOLLOW.format(member=too_old[0], installed=installed, needed=f"{major}.{minor + 1}")
     elif unpatched := [member for member in older if _version_numbers(member.version) < min_release]:
         needed = f"{'.'.join(map(str, min_release))} or a later patch release"
-        problem = _CANNOT_FOLLOW.format(unpatched[0].version, unpatched[0].name, installed, needed)
+        problem = _CANNOT_FOLLOW.format(member=unpatched[0], installed=installed, needed=needed)
     elif this_member in older and target >= _NEEDS_SNAPSHOT and not snapshot:
         problem = (
             f"etcd on {name} has no snapshot yet, which {installed} needs: it writes one after `snapshot-count` changes"

@@ -17,7 +17,10 @@ from pgctl.primitives.units import Instant
 
 
 class Lag(NamedTuple):
-    """How far the standby cluster is behind, as the primary measures it: in replay, and in WAL that has not arrived."""
+    """How far the standby cluster is behind, as the primary measures it.
+
+    `seconds` and `size` (in bytes) are of the WAL that it has not replayed, and the others of that which has not arrived.
+    """
 
     seconds: float = 0.0
     size: int = 0
@@ -42,7 +45,7 @@ class Report(NamedTuple):
     accepts_writes: bool = False
     streams: bool = False
     is_fenced: bool = False
-    """It knows that the term names the other cluster, and neither its server nor the leader's is a primary any more."""
+    """The member knows that the partner has taken over, and neither its server nor its leader's is a primary any more."""
     cleared_ago: float | None = None
     """Seconds since it last had evidence that its cluster is the primary one; None if it has none."""
     obstacle: str = ""
@@ -73,7 +76,7 @@ class Report(NamedTuple):
     logical_slots: tuple[str, ...] = ()
     """The logical slots of its server. They do not move to the other site."""
     from_repository: str = ""
-    """How far its emergency promotion is with the WAL in the backup repositories, and afterwards what was left there."""
+    """In an emergency promotion: the progress of the replay from the backup repositories, or its outcome, in words."""
 
     @property
     def leads(self) -> bool:

@@ -1,4 +1,7 @@
-"""Decides, before anything is moved, whether a clone fits, and whether the present data can be kept meanwhile. Pure."""
+"""Decides, before anything is moved, whether a clone fits, and whether the present data can be kept meanwhile. Pure.
+
+The *present data* are the member's data directory that the clone is to replace. If possible they stay until the clone works.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -52,7 +55,7 @@ class ClonePlan(NamedTuple):
     lack_of_space: str | None = None
     """Why it does not fit beside the present data."""
     method_obstacle: str | None = None
-    """Why the replica method needs the place of the present data."""
+    """Why the method in create_replica_methods can only write where the present data are."""
 
     @property
     def data_go_first(self) -> str | None:
@@ -60,7 +63,7 @@ class ClonePlan(NamedTuple):
         return self.method_obstacle or self.lack_of_space
 
     def why_not_kept(self, *, can_set_aside: bool) -> str | None:
-        """Returns why the present data must go first. A directory that is set aside is out of every method's way."""
+        """Returns why the present data must be deleted first. If they can be renamed, only disk space can be a reason."""
         return self.lack_of_space if can_set_aside else self.data_go_first
 
 

@@ -1,4 +1,7 @@
-"""The settings of pgctl's own sessions and its programs'. They override those of a database or role. Pure."""
+"""The parameters for the sessions that pgctl opens, or that a program opens for it. Pure.
+
+They override the values of a database or role, such as a statement_timeout that is meant for an application.
+"""
 
 _SETTINGS = {
     "statement_timeout": "0",
@@ -26,10 +29,9 @@ UNLOGGED = (
 
 
 def statements_after_login(major: int) -> str:
-    """Returns the statements that a session begun with `options()` still needs on a server of this version."""
-    return "; ".join(
-        f"SET {name} = {value}" for name, value in _SETTINGS.items() if 0 < _FIRST_VERSION.get(name, 0) <= major
-    )
+    """Returns the SET statements for the parameters that `options` leaves out while the server's version is unknown."""
+    names = (name for name in _SETTINGS if name in _FIRST_VERSION and major >= _FIRST_VERSION[name])
+    return "; ".join(f"SET {name} = {_SETTINGS[name]}" for name in names)
 
 
 def options(major: int = 0, *, superuser: bool = False) -> str:

@@ -46,7 +46,7 @@ class Replacement(NamedTuple):
     loss_accepted: bool = False
     """An operator allows the data to be removed even if the source cannot be read to its end."""
     permission: Permission | None = None
-    """Allows the data to be deleted before the clone, if they cannot be kept meanwhile."""
+    """Allows the data to be deleted before the clone, if they cannot be kept meanwhile. Without it they never are."""
 
 
 class KnownTimelines(NamedTuple):
@@ -68,7 +68,7 @@ class ServerConfig:
     standby: bool = True
     upstream: Upstream | None = None
     withheld: Upstream | None = None
-    """The standby gets this upstream once its agent has compared the two servers. Until then it is in no file."""
+    """The upstream that the standby gets once its agent has compared the two servers. It is not configured until then."""
     held_back: bool = False
     """The standby must receive no WAL, because pg_resetwal was run on its upstream. Its data directory is marked so."""
     sync_names: str | None = None
@@ -78,7 +78,7 @@ class ServerConfig:
     confirm_slots: tuple[str, ...] = ()
     """Physical slots whose standbys must have a change before a logical consumer gets it (PostgreSQL 17)."""
     copy_slots: tuple[str, ...] = ()
-    """Logical slots that a standby is given before it starts, copied from `leader`, where it cannot make them itself."""
+    """The logical slots that are copied from `leader` before this standby starts, because it cannot create them itself."""
     leader: Upstream | None = None
     member_slots: tuple[str, ...] = field(default=(), compare=False)
     """Slots whose WAL is given up if the server could not start otherwise, as its disk is full."""

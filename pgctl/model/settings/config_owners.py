@@ -45,14 +45,15 @@ def permitted_document(stored: Document | None, requested: Document, change: Cha
 
     Raises RequestRefused if it changes another owner's key, or would store the placeholder of a secret.
     """
-    if change not in (Change.PROTOCOL, Change.RECONCILIATION):  # pgctl itself never starts from hidden settings
+    if change not in (Change.PROTOCOL, Change.RECONCILIATION):  # only an operator's settings can have placeholders
         requested = secret_settings.restore(requested, stored or {})
     if stored is None or change is Change.PROTOCOL:
         return requested
     protocol_settings = {key: stored[key] for key in _PROTOCOL_KEYS if key in stored}
     if change is Change.RECONCILIATION:
         return {key: value for key, value in requested.items() if key not in _PROTOCOL_KEYS} | protocol_settings
-    pair = settings_document.read(protocol_settings)[0].pair
+    settings, _notes = settings_document.read(protocol_settings)
+    pair = settings.pair
     if pair is None:
         if requested.get("pair") is not None and "pair" not in stored:  # an unreadable record may be repaired
             raise _refusal("this cluster has no partner", "Leave out the setting pair, which the agents keep.")
@@ -63,7 +64,7 @@ def permitted_document(stored: Document | None, requested: Document, change: Cha
         return _without_slot_of_pair(requested)
     document = {**protocol_settings, **requested} if change is Change.REPLACEMENT else requested
     _check_owners(pair, stored, document)
-    return {**document, "pair": stored["pair"]}  # keep its types: the check takes "1" for 1
+    return {**document, "pair": stored["pair"]}  # the check would not notice a 1 that has become "1"
 
 
 def _without_slot_of_pair(document: Document) -> Document:

@@ -13,7 +13,15 @@ _MAX_BACKENDS = 262143
 """MAX_BACKENDS. It is PostgreSQL's limit for these parameters, except max_locks_per_transaction."""
 
 
+_MB = 1024**2
+_SEGMENT_MB = 16
+_KEEP_SIZE_LIMIT_MB = 2**31
+"""PostgreSQL accepts only a wal_keep_size below this."""
+
+
 def _integer_between(lowest: int, highest: int = _MAX_BACKENDS) -> Callable[[object], str | None]:
+    """Returns a function for `ManagedParameter.accept`. The four functions below it are of that kind too."""
+
     def accept(value: object) -> str | None:
         try:
             number = parse_int(value)
@@ -43,10 +51,10 @@ def _wal_level(value: object) -> str | None:
 def _keep_size(value: object) -> str | None:
     """Accepts a wal_keep_size of 0, or of at least one segment. A bare number is in MB, as PostgreSQL reads it."""
     try:
-        size = parse_int(value) * 1024**2 if str(value).strip().isdigit() else parse_bytes(str(value))
+        size = parse_int(value) * _MB if str(value).strip().isdigit() else parse_bytes(str(value))
     except ValueError:
         return None
-    return str(value) if size == 0 or 16 * 1024**2 <= size < 2**31 * 1024**2 else None
+    return str(value) if size == 0 or _SEGMENT_MB * _MB <= size < _KEEP_SIZE_LIMIT_MB * _MB else None
 
 
 class ManagedParameter(NamedTuple):
@@ -112,6 +120,7 @@ Source: PostgreSQL 15, 27.4.3 Administrator's Overview.
 def wal_keep_size(size: object, segments: object) -> str:
     """Returns the value of wal_keep_size, from itself or else from wal_keep_segments. A segment counts as 16 MB."""
     if size is None and segments is not None:
-        number = _integer_between(1, 2**31 // 16 - 1)(segments)
-        return f"{int(number) * 16}MB" if number else WAL_KEEP_SIZE.default
+        accept_segments = _integer_between(1, _KEEP_SIZE_LIMIT_MB // _SEGMENT_MB - 1)
+        segment_count = accept_segments(segments)
+        return f"{int(segment_count) * _SEGMENT_MB}MB" if segment_count else WAL_KEEP_SIZE.default
     return WAL_KEEP_SIZE.text(size)

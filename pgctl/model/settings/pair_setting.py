@@ -2,6 +2,9 @@
 
 It is part of `/config`, so that it changes together with `standby_cluster` in one compared write. The agents write it, by
 the protocol in `pgctl.pair.rules.protocol`.
+
+The two clusters change roles by a planned *switch*, or by an *emergency promotion* without the partner's consent. Each
+change begins a new `Term`, which *names* the cluster that may accept writes.
 """
 
 from collections.abc import Mapping
@@ -35,7 +38,7 @@ class Term(NamedTuple):
     timeline: int = 0
     lsn: Lsn = Lsn(0)
     forced: bool = False
-    """An emergency promotion began it, or the withdrawal of one. So the other cluster may have WAL that is not in it."""
+    """The term began with an emergency promotion, or with its withdrawal. So the other cluster may have diverged."""
     declined: str = ""
     """Why the other cluster has declined the previous term. With this term it gives the right to accept writes back."""
     since: float = 0.0
@@ -109,7 +112,10 @@ class Pair(NamedTuple):
 
     @property
     def partner_may_be_promoted(self) -> bool:
-        """Whether the partner is to be asked after an outage. One that has never had a leader has nothing to promote."""
+        """Whether the partner could be promoted during an outage here, so that this cluster must ask it afterwards.
+
+        That is not so if the partner has never had a leader, or if an operator has declared it lost.
+        """
         has_existed = bool(self.leader) or self.term.number > 1 or not self.first
         return has_existed and not self.partner_lost
 

@@ -31,13 +31,17 @@ def in_server_units(parameters: Mapping[str, object]) -> dict[str, object]:
     }
 
 
-def _converted(text: str) -> str:
-    """Returns the duration in the largest unit that divides it. A text that PostgreSQL reads, or that nobody does, stays."""
+def _is_in_server_units(text: str) -> bool:
     try:
         parse_seconds(text)
     except ValueError:
-        pass
-    else:
+        return False
+    return True
+
+
+def _converted(text: str) -> str:
+    """Returns the duration in the largest unit that divides it. A text that is no duration is returned unchanged."""
+    if _is_in_server_units(text):
         return text
     try:
         milliseconds = round(parse_duration(text) * 1000)

@@ -16,6 +16,7 @@ from pgctl.primitives.units import parse_bool
 WRITE_PORT = 5000
 READ_PORT = 5001
 MEMBER_PORT = 5002
+"""The port by which the other hosts' proxies reach this member."""
 HEALTH_PORT = 5003
 POOLER_PORT = poolers.PORT
 READ_CHECK = "/replica?lag=64MB&lag_time=5s"
@@ -36,6 +37,8 @@ _HOST_NAME = r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?"
 
 
 class Proxy(NamedTuple):
+    """The value of the setting. With `pooler` the hosts also run PgBouncer."""
+
     hosts: Mapping[str, str] = MappingProxyType({})
     """Member name → address."""
     virtual_address: str = ""
@@ -43,7 +46,7 @@ class Proxy(NamedTuple):
     names: tuple[str, ...] = ()
     """Further names and addresses for the certificates, such as that of a cloud's load balancer."""
     router_id: int = 0
-    """VRRP's number of the address; 0 takes the address's last byte."""
+    """The VRRP router id of the virtual address. With 0 the last byte of the address is used."""
 
     @property
     def entries(self) -> tuple[str, ...]:
@@ -53,7 +56,8 @@ class Proxy(NamedTuple):
 
 def read(value: object) -> Proxy:
     """Reads the setting. Raises ValueError with the rest of a sentence that begins with its name."""
-    if not isinstance(value, Mapping) or not isinstance(hosts := value.get("hosts") or {}, Mapping):
+    hosts = (value.get("hosts") or {}) if isinstance(value, Mapping) else None
+    if not isinstance(value, Mapping) or not isinstance(hosts, Mapping):
         raise ValueError("must be a mapping whose `hosts` maps the names of members to their addresses")
     if unknown_keys := postgresql_section.unknown_key_errors(value, Proxy._fields):
         raise ValueError(f"has an {unknown_keys[0]}")

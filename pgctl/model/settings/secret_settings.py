@@ -19,7 +19,10 @@ _SECRET_URLS = ("url", "heartbeat")
 
 
 def for_accounts(document: Document) -> Document:
-    """Returns the settings as the REST API shows them: complete, as clients of Patroni expect, but for the alerts' URLs."""
+    """Returns the settings for a client of the REST API that does not use an access file.
+
+    Clients of Patroni expect them complete, so only the URLs of alerts are hidden.
+    """
     notify = json_values.fields(document.get("notify"))
     hidden = {key: HIDDEN for key in _SECRET_URLS if notify.get(key)}
     return {**document, "notify": {**notify, **hidden}} if hidden else document
@@ -78,7 +81,10 @@ def _restore(requested: object, stored: object, path: KeyPath) -> object:
 
 
 def _restore_items(requested: Sequence[object], stored: Sequence[object], path: KeyPath) -> list[object]:
-    """Finds each item by its text, because lines may have been added or moved. A changed line gets no secret."""
+    """Restores the secrets in a list, such as the lines of pg_hba.conf.
+
+    An item is recognized by its text, because lines may have been added or moved. So a changed line gets no secret.
+    """
     originals: dict[str, object] = {}  # the stored items, by how they look with their secrets hidden
     ambiguous = set()
     for item in stored:

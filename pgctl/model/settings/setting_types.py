@@ -34,7 +34,10 @@ class CrossSite(StrEnum):
 
 
 class Consent(StrEnum):
-    """Whether a behaviour of a later release is in effect. While it is pending, it is off, and `upgrade` asks."""
+    """Whether the operator has agreed to a behaviour that a newer release of pgctl has introduced.
+
+    While that is pending, the behaviour is off, and `pgctl upgrade` asks about it.
+    """
 
     OFF = "off"
     ON = "on"
@@ -123,9 +126,11 @@ def plain_number(kind: Kind, value: object) -> object:
     if not isinstance(value, str) or kind not in MAXIMUM:
         return value
     try:
-        if (text := value.strip()).isdecimal() and not text.startswith("0"):
-            return int(text)  # Python refuses more than 4300 digits
-        if parse is None or not text[-1:].isalpha():
+        text = value.strip()
+        if text.isdecimal() and not text.startswith("0"):
+            return int(text)  # this raises ValueError for more than 4300 digits
+        has_unit = text[-1:].isalpha()
+        if parse is None or not has_unit:
             return value
         number = parse(value)
         return int(number) if number == int(number) else number
@@ -223,7 +228,9 @@ def _read_notify(value: object) -> tuple[Notify | None, str]:
     if section is None or not section.keys() <= set(Notify._fields):
         raise ValueError("must be a mapping with the keys url, format, command or heartbeat, such as notify.url=https://...")
     given = {key: text for key, text in section.items() if text not in (None, "")}
-    if given.keys() >= {"url", "command"} or not all(isinstance(text, str) and text.strip() for text in given.values()):
+    has_two_destinations = "url" in given and "command" in given
+    has_only_texts = all(isinstance(text, str) and text.strip() for text in given.values())
+    if has_two_destinations or not has_only_texts:
         raise ValueError("must have one text: either url or command, and perhaps a heartbeat")
     notify = Notify(**{key: str(text).strip() for key, text in given.items()})
     if notify.format and notify.format not in tuple(WebhookFormat):
@@ -257,7 +264,8 @@ def _read_sites(value: object) -> tuple[Mapping[str, str], str]:
 
 def _read_names(value: object) -> tuple[tuple[str, ...], str]:
     """Reads a list, or a text with commas."""
-    if not isinstance(value, str) and not (isinstance(value, list) and all(isinstance(name, str) for name in value)):
+    is_list_of_texts = isinstance(value, list) and all(isinstance(name, str) for name in value)
+    if not isinstance(value, str) and not is_list_of_texts:
         raise ValueError(f"must be a list of names, not {show_value(value)}")
     return json_values.listed(value), ""
 
@@ -293,6 +301,7 @@ def show_value(value: object) -> str:
 
 
 _URL_PATTERN = r"(?i)https?://[][\w.:-]+([/?][!-~]*)?"
+"""An HTTP or HTTPS URL without a login, such as `https://example.com:8443/hook?id=1`."""
 _SLOT_NAME_PATTERN = r"[a-z0-9_]{1,63}\Z"
 READERS: Mapping[Kind, Callable[[object], tuple[Any, str]]] = {
     Kind.TIMING: _read_timing,

@@ -32,7 +32,7 @@ def read(
     if document is None:
         return before, ()
     values, rejected, remarks = _read_values(document)
-    leader_values = _read_values(leader_substitutes)[0]
+    leader_values, _, _ = _read_values(leader_substitutes)
     for name, _ in rejected:  # an absent setting gets its default, not the previous value
         if name not in values:
             maximum = _maximum_if_too_large(BY_NAME[name], document) if previous is None else None
@@ -80,8 +80,8 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
     misplaced = {key: section for key, section in proper_sections.items() if section is not None}
     values, rejected, _ = _read_values(document)
     section = values.get("postgresql", {})
-    standby_cluster = document.get("standby_cluster")
-    standby_cluster = standby_cluster if isinstance(standby_cluster, Mapping) else {}
+    stored_standby_cluster = document.get("standby_cluster")
+    standby_cluster = stored_standby_cluster if isinstance(stored_standby_cluster, Mapping) else {}
     standby_cluster_keys = set(StandbyCluster._fields)
     sentences = [
         *postgresql_section.unknown_key_errors({key: None for key in document if key not in misplaced}, names),
@@ -93,13 +93,15 @@ def errors(document: Mapping[str, object]) -> tuple[str, ...]:
         *(f"postgresql.{key}: {why}" for key, why in postgresql_section.errors(section, local=False, settings=names)),
     ]
     if not any(BY_NAME[name].kind is Kind.TIMING for name, _ in rejected):
-        sentences.extend(_with_valid_timing(Settings(**values))[1])
+        _settings, timing_notes = _with_valid_timing(Settings(**values))
+        sentences.extend(timing_notes)
     return tuple(sentences)
 
 
 def of_new_cluster(document: Mapping[str, object]) -> Mapping[str, object]:
     """Returns the first settings of a cluster with this `bootstrap.dcs`. A synchronous one gets `failover_on_crash`."""
-    defaults = {"failover_on_crash": True} if read(document)[0].synchronous else {}
+    settings, _notes = read(document)
+    defaults = {"failover_on_crash": True} if settings.synchronous else {}
     return {**defaults, **plain_numbers(document)}
 
 
@@ -128,7 +130,8 @@ def _plain_in_section(key: str, value: object) -> object:
 def unusable_value_errors(document: Mapping[str, object]) -> tuple[str, ...]:
     """Returns a sentence for each value that no member can use. Unknown keys are not reported."""
     document = plain_numbers(document)
-    rejected = (f"{name} {why}" for name, why in _read_values(document)[1] if BY_NAME[name].kind in _SCALAR_KINDS)
+    _, rejected_settings, _ = _read_values(document)
+    rejected = (f"{name} {why}" for name, why in rejected_settings if BY_NAME[name].kind in _SCALAR_KINDS)
     malformed = (f"{path} {why}" for path, why in plain_values.errors(document))
     section = json_values.fields(document.get("postgresql"))
     unreadable = (f"postgresql.{key} {why}" for key, why in postgresql_section.unreadable_values(section))

@@ -118,7 +118,8 @@ class Cluster(NamedTuple):
     def is_drained(self, name: str) -> bool:
         """Returns whether a drain keeps that member out of service now.
 
-        A leader whose switchover fails must be able to take its lock back, so an incomplete drain needs another leader.
+        An incomplete drain counts only while another member is the leader. So a leader that is being drained can take its
+        lock back if its switchover fails.
         """
         drain = self.drains.get(name)
         if drain is None or self.leader_name == name:

@@ -35,8 +35,8 @@ class Ping:
 class Promise:
     """This member does not take over before `until`.
 
-    If `ping` is None, the machine was rebooted and the promises made before `until` are unknown. Any such promise expires
-    one TTL later.
+    If `ping` is None, the machine was rebooted, and the member has forgotten what it promised. Then `until` is the latest
+    time at which it can have made a promise, and any such promise expires one TTL later.
     """
 
     until: Instant
@@ -44,7 +44,7 @@ class Promise:
     to_others_until: Instant = Instant(0)
     """Until then the member may also be bound to another leader than the sender of `ping`."""
     released: bool = False
-    """The sender of `ping` has resigned, which has brought `until` forward."""
+    """The sender of `ping` has stopped being the leader, so `until` was moved to an earlier time."""
 
     def end(self, settings: Settings) -> Instant:
         """Returns when the promise ends. One that a reboot has made unknown counts only in failsafe mode."""

@@ -62,8 +62,8 @@ def silent_members(cluster: Cluster) -> dict[str, str]:
     failsafe = (cluster.failsafe or {}) if cluster.settings.failsafe_mode else {}
     synchronous = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.settings.synchronous else ()
     urls = dict.fromkeys((cluster.leader_name or "", *synchronous), "") | dict(failsafe)
-    slots = {slot_name(member.name) for member in cluster.members}
-    if slots_without_member := [slot for slot in cluster.status.retain_slots if slot not in slots]:
+    member_slots = {slot_name(member.name) for member in cluster.members}
+    if slots_without_member := [slot for slot in cluster.status.retain_slots if slot not in member_slots]:
         names_by_slot = {slot_name(name): name for name in (*_names_in_histories(cluster), *urls) if name}
         for slot in slots_without_member:
             urls.setdefault(names_by_slot.get(slot, slot), "")
@@ -71,7 +71,10 @@ def silent_members(cluster: Cluster) -> dict[str, str]:
 
 
 def _names_in_histories(cluster: Cluster) -> list[str]:
-    """Returns the members that the event history and `/history` mention. A slot's name alone does not show its member's."""
+    """Returns the members that the event history and `/history` mention.
+
+    A member's name cannot be derived from that of its slot, so it is looked up among these.
+    """
     names: list[str] = []
     for event in cluster.event_history.events:
         names += (event.member, event.source, event.target)

@@ -57,7 +57,10 @@ def with_settings_change(
 
 
 def _with_event(event_history: EventHistory, event: Event, *, is_before_leader: bool) -> EventHistory:
-    """Adds the event. If the leader has already recorded the change without an author, it replaces that event."""
+    """Adds the event. `is_before_leader` says that the leader has not recorded the change yet.
+
+    If the leader has done so, its event has no author, and this one replaces it.
+    """
     remaining = list(event_history.events)
     last_of_kind = next((other for other in reversed(remaining) if other.what == event.what), None)
     if not is_before_leader and last_of_kind is not None and not last_of_kind.by and last_of_kind.why in ("", event.why):

@@ -75,6 +75,7 @@ class SyncState(NamedTuple):
 
     @property
     def active(self) -> bool:
+        """Whether a leader maintains the key. If none does, the key says nothing about who has which commits."""
         return bool(self.leader)
 
     def lists(self, name: str) -> bool:
@@ -116,7 +117,10 @@ def parse_sync_names(text: str) -> SyncNames:
 def standbys_needed(text: str) -> int:
     """Returns how many standbys must confirm a commit by this synchronous_standby_names, even if it names fewer."""
     match = re.match(_SYNC_NAMES_PATTERN, text)
-    return int(match[2] or 1) if match and text.strip() else 0
+    if match is None or not text.strip():
+        return 0
+    _method, count, _in_brackets, _bare = match.groups()
+    return int(count or 1)
 
 
 def show_sync_names(value: SyncNames) -> str:

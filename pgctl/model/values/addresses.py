@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 _ADDRESS = re.compile(r"(?:\[([^\[\]\s]+)\]|([^:,\s/?#@\[\]]+))(?::([0-9]{1,5}))?\Z")
 """`[::1]:5432` or `db1:5432`, with or without the port. The groups are the host in brackets, the plain host and the port."""
 _PORT = r"[1-9][0-9]{3,4}\Z"
+"""A number of four or five digits."""
 _LOOPBACK = ("*", "localhost", "0.0.0.0", "127.0.0.1", "::", "::1")
 """Listen addresses that include the loopback interface."""
 _IPV6 = re.compile(r"[0-9A-Fa-f.]*:[0-9A-Fa-f.:]*:[0-9A-Fa-f.:]*(%\w+)?\Z")
@@ -37,9 +38,11 @@ def split_connect_string(hosts: object) -> tuple[list[str], str]:
         hosts = ",".join(map(str, hosts))
     text = hosts if isinstance(hosts, str) else ""
     listed, _, path = text.partition("/")
+    if "," in path:  # only the last server may be followed by a path
+        return [], ""
     servers = [server.strip() for server in listed.rstrip(", ").split(",")] if listed.strip() else []
     names = [name for name in path.strip().split("/") if name]
-    return (servers, "".join(f"/{name}" for name in names)) if "," not in path else ([], "")
+    return servers, "".join(f"/{name}" for name in names)
 
 
 def join(host: str, port: int | str) -> str:

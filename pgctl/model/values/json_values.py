@@ -174,7 +174,7 @@ def lacks_zone(value: object) -> bool:
 
 
 def timestamp(value: object) -> tuple[datetime | None, str]:
-    """Parses a scheduled time in ISO 8601, which must name its zone. Returns the time or None, and the error or ""."""
+    """Parses a time in ISO 8601, which must name its zone. Returns the time or None, and the error or ""."""
     if value is None:
         return None, ""
     if not isinstance(value, str):

@@ -21,7 +21,9 @@ def error(value: object) -> str | None:
         if invalid := re.search(_INVALID_CHARACTER, value):
             return f"has the character {invalid[0]!a}, which is not valid text"
         number = re.match(_NUMBER, value) if len(value) < 5000 else None
-        return None if number is None or math.isfinite(float(number[1])) else f"is {value.strip():.20}, which is no number"
+        if number is not None and not math.isfinite(float(number[1])):
+            return f"is {value.strip()[:20]}, which is no number"
+        return None
     if isinstance(value, float) and not math.isfinite(value):
         return f"is {value}, which is no number"
     return f"is larger than {_LARGEST}" if isinstance(value, int) and abs(value) > _LARGEST else None

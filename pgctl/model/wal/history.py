@@ -53,7 +53,7 @@ class History(NamedTuple):
         """Each timeline that really ended, with the number of the one that followed. Skipped numbers are left out."""
         promotions: list[tuple[HistoryLine, int]] = []
         for line in self.lines:
-            if line.reason == SKIPPED_REASON and promotions:
+            if line.reason == SKIPPED_REASON and promotions:  # the previous promotion jumped over this number
                 ended, _ = promotions.pop()
                 promotions.append((ended._replace(timestamp=line.timestamp, leader=line.leader), line.timeline + 1))
             else:

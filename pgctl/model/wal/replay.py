@@ -58,11 +58,16 @@ class CatchUp(NamedTuple):
     latest: Sample
 
     def after(self, sample: Sample) -> "CatchUp":
-        return CatchUp(sample if sample.backlog < self.best.backlog else self.best, self.latest, sample)
+        """Returns the progress with this new sample."""
+        best = sample if sample.backlog < self.best.backlog else self.best
+        return CatchUp(best=best, previous=self.latest, latest=sample)
 
     @property
     def is_done(self) -> bool:
-        """The standby has replayed all that it had a moment ago. Bytes say little, as a few may need many reads."""
+        """Whether the standby has replayed all that it had received at the previous sample, but for a partial record.
+
+        A small backlog alone would prove little, because a few bytes of WAL may need many reads from the disk.
+        """
         best, previous, latest = self
         stands_still = latest.replayed == best.replayed and latest.at - best.at > _NEGLIGIBLE_REPLAY_S
         return latest.replayed >= previous.received or (stands_still and latest.backlog < _PART_OF_A_RECORD)

@@ -129,7 +129,7 @@ def _timeline_ends(history: TimelineHistory) -> list[tuple[int, Lsn | None]]:
 
 
 def _end_of_shared_wal(local_ends: list[tuple[int, Lsn | None]], other_ends: list[tuple[int, Lsn | None]]) -> Lsn | None:
-    """Returns the position up to which two histories have the same WAL, or None if they do not diverge."""
+    """Returns the position up to which two histories have the same WAL, or None if the histories are the same."""
     shared_until: Lsn | None = None
     for (timeline, end), (other_timeline, other_end) in zip(local_ends, other_ends, strict=False):
         if timeline != other_timeline:

@@ -29,7 +29,10 @@ from pgctl.setup import renewal
 _CONNECT_WITHIN = 2.0
 _WORK_WITHIN = 10.0
 _CHECKPOINT_LENGTHS = (160, 168, 176)
-"""Bytes from the beginning of a checkpoint record, or of its segment, to its end. It depends on the version."""
+"""The possible distances in bytes from the end of a shutdown checkpoint back to where reading can start.
+
+That is the beginning of the record or of its segment. The distance depends on PostgreSQL's version.
+"""
 _STATE_PRECEDENCE = (RemoteState.WRITABLE, RemoteState.STANDBY, RemoteState.UNKNOWN, RemoteState.STOPPED)
 """If the remote primary has several hosts, the first of these states that any host has counts for all."""
 _RECORDED_COLLATIONS = """
@@ -97,7 +100,8 @@ def _probe_server(instance: Instance, server: Upstream) -> tuple[RemoteState, Ls
         socket.create_connection((server.host, server.port), _CONNECT_WITHIN).close()
         deadline = instance.after(_CONNECT_WITHIN)
         with connection.remote_replication(instance, server, deadline) as conn:
-            position = lsns.parse(str(conn.row("IDENTIFY_SYSTEM", None, deadline)[2]))
+            xlogpos = conn.row("IDENTIFY_SYSTEM", None, deadline)[2]
+            position = lsns.parse(str(xlogpos))
             # A primary whose sessions begin read-only is still a primary.
             is_read_only = conn.row("SHOW transaction_read_only", None, deadline)[0] == "on"
             is_read_only_by_default = conn.row("SHOW default_transaction_read_only", None, deadline)[0] == "on"

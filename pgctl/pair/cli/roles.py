@@ -2,6 +2,9 @@
 
 Each command sends a request to a leader's agent, and then only watches, so the change of roles continues after Ctrl-C. It
 watches the `Link`, which holds the last reports of both clusters' leaders.
+
+Each change of roles begins a new *term* (`pair_setting.Term`). A *hazard* is a reason why a leader would be a bad primary.
+The leaders find hazards by *trials*, which test in advance what a promotion needs.
 """
 
 from collections.abc import Callable
@@ -28,6 +31,7 @@ _POLL_INTERVAL = Seconds(0.25)
 _SWITCH_WITHIN = 360.0
 """Seconds for a switch, most of them for the checkpoint during which clients still write."""
 _FOLLOWS_WITHIN = 30.0
+"""Seconds for a former primary cluster to stop or to follow, and for an unreachable partner to answer again."""
 
 
 def switch(
@@ -41,9 +45,8 @@ def switch(
     link = read_link(context, cluster, pair)
     primary_scope = cluster.scope if pair.is_primary else pair.partner
     if target == primary_scope and link is not None and _cluster_report(link, target).accepts_writes:
-        return _print_result(
-            context, "switchover", target, "already so", f"{_cluster_report(link, target).member} is the primary"
-        )
+        primary_name = _cluster_report(link, target).member
+        return _print_result(context, "switchover", target, "already so", f"{primary_name} is the primary")
     link = _check_switch(context, pair, link, target, allow_hazard=allow_hazard)
     old_primary = _cluster_report(link, source)
     new_primary = _cluster_report(link, target)

@@ -131,6 +131,10 @@ class _StandbyOrigin(Origin):
         self._earlier_config: str | None = None
 
     def choose(self, wanted: dict[str, Any], text: str | None) -> None:
+        """Adds the source's major version to the options in `wanted`, if this is the first run on this host.
+
+        `text` is the agent's configuration from an earlier run. Raises ConfigError if that is not a standby cluster's.
+        """
         self._earlier_config = text
         if text and not self._is_standby_cluster(text):
             raise ConfigError("this host has a cluster already", hint="`pgctl leave` takes it out of that.")
@@ -178,7 +182,7 @@ class ClusterOrigin(_StandbyOrigin):
         self._token = token
 
     def _source_major(self) -> int:
-        contact.own_address(self._source)  # which says why the host cannot be reached
+        contact.own_address(self._source)  # only to raise an error that says why the host cannot be reached
         needs = contact.ask_needs(self._source, self._token, hosts.LAYOUT, self._context.clock)
         return needs.major if needs else 0
 
@@ -231,7 +235,10 @@ class ClusterOrigin(_StandbyOrigin):
         return answer.configuration
 
     def _ask_for_pair(self, member: Member, login: passwords.Account) -> Report:
-        """Has the primary cluster store its record of the pair, and returns its report. A second run may repeat this."""
+        """Has the primary cluster store its record of the pair, and returns its report.
+
+        The pair's id comes from the token, so a second run finds the same pair again.
+        """
         api_url = f"https://{addresses.join(member.address, configuration.REST_PORT)}{schema.STATUS}"
         address = Address(api_url, addresses.postgres_url(member.address, member.port, "postgres"))
         pair = Pair(pair_again.pair_id(self._token), member.scope, members={member.name: address})

@@ -62,7 +62,9 @@ def _patch_for_standby(cluster: Cluster) -> dict[str, object]:
     notify = cluster.settings.notify
     if notify is None or not notify.heartbeat:
         return {"pair": None}
-    return {"pair": None, "notify": {"heartbeat": None} if notify.url or notify.command else None}
+    if notify.url or notify.command:
+        return {"pair": None, "notify": {"heartbeat": None}}
+    return {"pair": None, "notify": None}
 
 
 def _unpair_standby_cluster(context: CommandContext, cluster: Cluster, link: Link | None) -> bool:

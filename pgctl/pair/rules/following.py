@@ -34,7 +34,8 @@ def config_to_write(view: ReadView) -> Document | None:
         return None
     document = dict(stored_config)
     report = protocol.fresh_report(view)
-    if report is not None and report.settings is not None and report.term == next_pair.term and not next_pair.is_primary:
+    follows_partner = report is not None and report.term == next_pair.term and not next_pair.is_primary
+    if follows_partner and report is not None and report.settings is not None:
         document = with_shared_settings(stored_config, report.settings)
     document.pop("standby_cluster", None)
     stored_section = json_values.fields(stored_config.get("standby_cluster"))
@@ -59,6 +60,7 @@ def with_shared_settings(own_config: Document, primary_config: Document) -> dict
 def _standby_cluster_section(view: ReadView, pair: Pair, stored_section: Document) -> Document:
     """Returns the section `standby_cluster`, which is empty for a cluster that follows nobody."""
     if not pair.is_primary:
+        # The operator's own keys stay. Those that the agents have set are removed, and added again if still needed.
         section = {key: value for key, value in stored_section.items() if value not in (RESTORE_COMMAND, pair_setting.SLOT)}
         section |= leader_section(pair, slot=wanted_slots.uses_slots(view))
         if _needs_repository(view):

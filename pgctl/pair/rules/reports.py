@@ -34,10 +34,10 @@ def own_report(view: View, pair: Pair, scope: str) -> Report:
     is_cleared = superseded.is_cleared(view) and not superseded.is_superseded(view)
     kept_from = next((slot.restart_lsn for slot in server.slots if slot.name == pair_setting.SLOT), None)
     return Report(
-        pair.id,
-        scope,
-        view.me,
-        pair.term,
+        pair_id=pair.id,
+        cluster=scope,
+        member=view.me,
+        term=pair.term,
         reads_dcs=view.cluster is not None and view.cluster.config is not None,
         leader=cluster.leader_name or "",
         members=member_addresses(cluster),

@@ -65,7 +65,8 @@ def pair_outdated(view: ReadView) -> bool:
 
 def store_pair(view: ReadView) -> Plan:
     document = view.recall(ConfigWrite).document or {}
-    pair = settings_document.read(document)[0].pair
+    settings, _notes = settings_document.read(document)
+    pair = settings.pair
     details = () if pair is None else (f"term {pair.term.number}", pair.step, pair.failure)
     reason = ", ".join(detail for detail in details if detail)
     return Plan((WriteConfig(document, view.cluster.revision("config")),), wake_in=0.0, reason=reason)
