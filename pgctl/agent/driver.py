@@ -84,6 +84,7 @@ _WAL_POSITION = re.compile(r"[0-9A-F]+/[0-9A-F]+")
 _SMALLEST_BUDGET = 0.5
 """A request gets this many seconds even when the cycle's time is used up, or a twentieth of the TTL if that is less."""
 _HURRIED_READ = Seconds(0.2)
+"""A read of the DCS that a cycle marks as `hurried` gets only this much time."""
 _LEASE_QUESTION_WITHIN = 1.0
 """The question about the leader's lease gets this many seconds, because it must not delay a failover."""
 _COMPARISON_WITHIN = Seconds(15.0)
@@ -178,7 +179,7 @@ class Driver:
             return self._perform(request)  # type: ignore[no-any-return]
         if isinstance(request, ReleaseLease):
             self._prepare_release()
-        work_key: object = None
+        work_key: object = None  # a call that timed out earlier answers this request if its key is equal
         if isinstance(request, WriteConf):
             self.conf_write_timed_out = False
             work_key = request  # if the same configuration is still being written, that write counts for this request
@@ -420,10 +421,13 @@ class Driver:
         answers = iter(
             client.status(members_to_ask, budget=budget, optional=request.optional, grace=request.grace, path=path)
         )
-        return tuple(
-            PeerStatus(name, False, problem="its host answers no probe") if name in request.silent else next(answers)
-            for name, _ in request.members
-        )
+        statuses = []
+        for name, _ in request.members:
+            if name in request.silent:
+                statuses.append(PeerStatus(name, reachable=False, problem="its host answers no probe"))
+            else:
+                statuses.append(next(answers))  # the answers are in the order of the members that were asked
+        return tuple(statuses)
 
     # --- jobs and warnings --------------------------------------------------------------------------------------------
 

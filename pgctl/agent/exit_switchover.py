@@ -6,8 +6,8 @@ other member could take over or the cluster is paused, and always after `MAX_WIT
 A candidate whose host has just booted may take over only when this agent answers that it is no longer the leader
 (`ha.failover.failsafe`). So the agent keeps answering until the leader lock is taken.
 
-The request serves only the agent that made it. If that one is killed first, the next agent of the member withdraws it, or
-the server that has just started again would stop a second time.
+If the agent is killed before the switchover, the member's next agent withdraws the request. Otherwise the server, which has
+just started again, would be stopped a second time.
 """
 
 import logging
@@ -77,7 +77,7 @@ class ExitSwitchover:
     def __init__(self, services: Services) -> None:
         self._services = services
         self._deadline: Instant | None = None
-        """The agent exits at this time at the latest. It is None until the agent, as the leader, is asked to stop."""
+        """The agent exits at this time, which progress postpones. It is None until a leader's agent is asked to stop."""
         self._is_answered = False
 
     def may_exit(self) -> bool:
@@ -104,7 +104,9 @@ class ExitSwitchover:
         may_lose_slots = cluster is None or any(member.unready_slots for member in cluster.members)
         may_have_hazard = cluster is None or any(member.hazard for member in cluster.members)
         request = FailoverRequest(self._services.name, allow_slot_loss=may_lose_slots, allow_hazard=may_have_hazard)
-        command = Command(operations.SWITCHOVER, request, self._on_reply, Instant(math.inf), REQUESTED_BY)
+        command = Command(
+            operations.SWITCHOVER, request, self._on_reply, deadline=Instant(math.inf), requested_by=REQUESTED_BY
+        )
         self._services.command_queue.put(command)
         return Instant(now + MAX_WITHOUT_PROGRESS)
 

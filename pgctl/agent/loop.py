@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 
 _MOST_CYCLES_A_SECOND = 20
 _BACKOFF = Backoff(0.05, 1.0)
-"""It begins with the second failed cycle in a row."""
+"""This is the pause after failed cycles. It begins with the second failure in a row."""
 
 
 class Loop:

@@ -20,7 +20,7 @@ from pgctl.agent.system import init, late_modules, logs, memory
 from pgctl.agent.wiring import Agent
 from pgctl.config import check, load, local, machine, privileges, sample, table, units
 from pgctl.config.reader import Problem
-from pgctl.config.sections import Configuration
+from pgctl.config.sections import Configuration, StoreSection
 from pgctl.dcs import factory
 from pgctl.ha import decide
 from pgctl.postgresql.server import Server
@@ -180,7 +180,12 @@ def _try_configuration(configuration: Configuration, environment: Mapping[str, s
         logs.check(configuration.log)
     except ConfigError as error:
         yield Problem("log", f"{error.message}: {error.detail}" if error.detail else error.message)
-    section = configuration.store
+    yield from _try_dcs(configuration.store)
+    yield from _try_parameters(configuration, environment)
+
+
+def _try_dcs(section: StoreSection) -> Iterator[Problem]:
+    """Reads the DCS once, and yields the problem if that fails."""
     unreadable_files = [
         path for path in table.named_files(section.options) if not os.access(os.path.expanduser(path), os.R_OK)
     ]
@@ -194,11 +199,15 @@ def _try_configuration(configuration: Configuration, environment: Mapping[str, s
         yield Problem(section.kind, f"cannot be read now: {error}", error=False)
     except ConfigError as error:
         yield Problem(section.kind, f"cannot be used: {error}")
+
+
+def _try_parameters(configuration: Configuration, environment: Mapping[str, str]) -> Iterator[Problem]:
+    """Yields a warning for each parameter that PostgreSQL rejects, in the local section or in that for a new cluster."""
     bootstrap_section = configuration.bootstrap.dcs.get("postgresql") if configuration.bootstrap else None
+    if not isinstance(bootstrap_section, Mapping):
+        bootstrap_section = {}
     server = Server(configuration.postgres, "", SystemClock(), name="", environment=environment)
-    for parameter in server.rejected_parameters(
-        bootstrap_section if isinstance(bootstrap_section, Mapping) else {}, with_own=True
-    ):
+    for parameter in server.rejected_parameters(bootstrap_section, with_own=True):
         yield Problem("postgresql.parameters", f"PostgreSQL cannot take {parameter}", error=False)
 
 

@@ -4,13 +4,15 @@ The agent stops the server, runs the callback on_stop, publishes the end of the 
 publishes the member as stopped.
 
 A synchronous standby first asks the leader to release it, so that no commit waits for a stopped server. The change of the
-member key wakes the leader, which answers at once. The agent waits two loops at most and then stops the server anyway, as it
-must when the DCS is unreachable.
+member key wakes the leader, which answers at once. The agent waits two `loop_wait` at most, and then stops the server
+anyway, as it must when the DCS is unreachable.
 
 Invariant: the leader key is released only after the server is proven stopped; the fence then has nothing left to guard.
-Without that proof key and fence stay, and the fence stops the server. A member that is still the leader here found no
-candidate (`exit_switchover`). Its key is left to expire, which gives a returning member time to save WAL that the others
-lack. In a paused cluster the server and the key are left alone.
+Without that proof key and fence stay, and the fence stops the server.
+
+A member that is still the leader at this point has found no candidate for a switchover (`exit_switchover`). If the cluster
+has other members, its key is left to expire. That gives a returning member time to save WAL that the others lack. In a
+paused cluster the server and the key are left alone.
 """
 
 import logging
@@ -146,7 +148,7 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
             timeout=stop_timeout,
         )
         services.jobs.start(replace(stop, firm=bool(driver.settings.primary_stop_timeout)))
-        wait_for_job(1.5 * stop_timeout + 20.0)
+        wait_for_job(1.5 * stop_timeout + 20.0)  # the limits of the checkpoint and of the stop, and some slack
     server = services.server.probe(_CALL_BUDGET)
     return None if server.running else server
 
@@ -154,8 +156,9 @@ def _stop_server(services: Services, driver: Driver, wait_for_job: Callable[[flo
 def _run_on_stop(services: Services, driver: Driver) -> None:
     """Runs the callback before the leader key is given up, and before a service manager ends remaining processes."""
     decision = services.published_state.read().decision
-    for callback in callbacks.at_exit(decision.memory) if decision is not None else ():
-        driver.perform(callback)
+    if decision is not None:
+        for callback in callbacks.at_exit(decision.memory):
+            driver.perform(callback)
     services.server.wait_for_callback(Seconds(CALLBACK_WITHIN))
 
 

@@ -129,7 +129,7 @@ class Agent:
         cluster = self.services.published_state.last_view.last_read
         member = cluster.member_of_pair(name) if cluster is not None else None
         if member is None or not member.api_url:
-            return PeerStatus(name, False, problem="it has no key in the DCS")
+            return PeerStatus(name, reachable=False, problem="it has no key in the DCS")
         return self.services.client.status([member], budget=Seconds(2.0), path=schema.DETAILED)[0]
 
     def _extend_stop_timeout(self) -> None:
@@ -188,9 +188,9 @@ class Agent:
             prober=Prober(server.configured, clock, wakeup.set, tasks),
             hosts=HostWatch(
                 clock,
-                wakeup.set,
-                lambda budget: platform.store.snapshot(budget=budget),
-                lambda: leadership.end_isolated(self.services, self.driver.settings),
+                wake=wakeup.set,
+                read_dcs=lambda budget: platform.store.snapshot(budget=budget),
+                isolated=lambda: leadership.end_isolated(self.services, self.driver.settings),
             ),
         )
 
@@ -360,6 +360,7 @@ class Agent:
             return None
 
     def _stop_parts(self, *, orderly: bool) -> None:
+        """Stops all parts. With `orderly` the server is shut down too, while the lease is still renewed."""
         self._rest.stop()
         if orderly:
             shutdown.shut_down(self.services, self.driver, self._lease_renewer)

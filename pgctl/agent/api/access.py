@@ -117,15 +117,10 @@ class Access:
             Level.READ: section.reader,
         }
         self._credentials_by_level = {
-            level: tuple(
-                base64.b64encode(f"{account.username}:{password}".encode())
-                for password in (account.password, account.previous_password)
-                if password
-            )
+            level: _basic_credentials(account.username, (account.password, account.previous_password))
             for level, account in accounts.items()
             if account.username
         }
-        """For each account, this has `user:password` in base64, with its present and its previous password."""
 
     def refusal(
         self,
@@ -222,6 +217,11 @@ class Access:
         return max(matching, default=Level.NOTHING) if scheme == "Basic" else Level.NOTHING
 
 
+def _basic_credentials(username: str, passwords: Iterable[str | None]) -> tuple[bytes, ...]:
+    """Returns `user:password` in base64, as the header Authorization has it, for each password that is set."""
+    return tuple(base64.b64encode(f"{username}:{password}".encode()) for password in passwords if password)
+
+
 def _refusal_by_grant(grant: Grant, needed: Level, endpoint: str) -> Reply | None:
     if needed > Level.OPERATE or endpoint not in schema.FOR_ACCESS_FILES:
         return Reply(403, "no access file may request this: run the command on a member")
@@ -238,7 +238,11 @@ def foreign_page(origin: str, host: str, site: str) -> str:
     """
     if not origin and not site:
         return ""
-    is_same_origin = site in ("same-origin", "none") if site else origin.partition("://")[2].lower() == host.lower()
+    if site:
+        is_same_origin = site in ("same-origin", "none")
+    else:
+        _, _, origin_host = origin.partition("://")
+        is_same_origin = origin_host.lower() == host.lower()
     if is_same_origin:
         return ""
     return origin or "null"

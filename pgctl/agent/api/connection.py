@@ -64,11 +64,12 @@ class Connection:
         self._client_timeout = client_timeout
 
     def close(self) -> None:
-        """Gives up what the request holds or waits for."""
+        """Ends the generator, which releases whatever the present request holds or waits for."""
         self.wait = Wait(Instant(0))
         self.steps.close()
 
     def _run(self) -> Steps[None]:
+        """Answers one request after the other, until the client or a reply ends the connection."""
         self._is_closing = False
         with suppress(OSError):  # the client is gone, stays idle, or does not take its reply
             self.wire.set_timeout(self._client_timeout)
@@ -95,7 +96,8 @@ class Connection:
             head = yield from self._read_head()
             self._request = heads.parse_request(head)
             self._is_closing = not self._request.keeps_connection
-            with ExitStack() as self._held_until_answered:
+            self._held_until_answered = ExitStack()  # `_read_body` adds its turn for a large body to this
+            with self._held_until_answered:
                 request = self._handler.parse(self._request.method, self._request.path)
                 return (yield from self._answer(request, self._requester()))
         except Refused as refused:

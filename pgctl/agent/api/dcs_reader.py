@@ -1,5 +1,7 @@
 """Reads the DCS for requests that come with an access file.
 
+An *access file* holds a token that the cluster has granted to somebody. The grants are stored in the DCS.
+
 Each request is checked against a reading that began after it arrived. So no agent accepts a file once its revocation is
 stored, not even an agent that is partitioned or whose loop hangs.
 """

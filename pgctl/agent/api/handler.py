@@ -2,8 +2,11 @@
 
 A promise to a leader that cannot reach the DCS is made here and not by the loop, which may be waiting for the DCS.
 
-Health checks and `/patroni` are answered in the server's thread. All that may block or take long goes to a lane (`waits`),
-one for each thing that can be slow, so that neither it nor a flood of requests for it delays the others.
+Health checks and `/patroni` are answered in the server's thread. Work that may block or take long goes to a *lane*, a queue
+that a helper thread serves (`waits`). Each kind of slow work has its own lane, so that it cannot delay the other kinds, even
+under a flood of requests. The methods that return `Steps` are generators, which yield while they wait.
+
+*Trials* test in each database what a change of primary needs.
 
 This module knows no socket, and does not parse HTTP.
 """
@@ -61,16 +64,19 @@ _MAX_FORWARDED_AT_ONCE = 3
 _LANE_TIMEOUT = Seconds(60.0)
 """Time for a request to get through a lane."""
 _FORWARD_TURN_WITHIN = Seconds(1.0)
+"""A command waits this long if too many others are being forwarded."""
 _POSITIONS_QUERY_TIMEOUT = Seconds(1.0)
 _ETCD_POLL_WITHIN = 2.5
 """Seconds for a poll of etcd's members, of which one may be lost."""
 _CATALOGS_WITHIN = 0.25
+"""An answer waits this many seconds for new observations. After that it has the previous ones."""
 _TRIALS_WITHIN = Seconds(4.5)
+"""A switchover waits this long for each answer about its candidates' trials, and `_ALL_TRIALS_WITHIN` in all."""
 _ALL_TRIALS_WITHIN = 12.0
 _POSITIONS_WITHIN = Seconds(0.5)
 """This is less than another member waits for the answer, so that a slow server does not make its agent seem gone."""
 BECOMING_PRIMARY = 0.5
-"""Seconds for which a check for the primary waits while this server becomes it: less than a load balancer's timeout."""
+"""A health check for the primary waits this many seconds for a promotion, which is less than a load balancer's timeout."""
 _POSITIONS_AGE_FOR_METRICS = 0.1
 """Seconds for which WAL positions are reused, so that no client can flood the server with sessions. They must be recent:
 rates are computed from metrics, and a leader hands over only to a member with all of its WAL.
@@ -198,6 +204,7 @@ class RequestHandler:
         """
         if requester.grant is not None:
             request = replace(request, has_access_file=True)
+        # The answer to a *held* health check is delayed until it differs from what HAProxy believes.
         is_held = bool(balancer_state) and request.is_health_check and "wait" in request.query
         if balancer_state and request.role_check:
             self._services.role_checks.note_state(requester.address, request.role_check, self.clock.now(), balancer_state)
@@ -310,7 +317,7 @@ class RequestHandler:
         """Waits a moment for the end of a start or promotion. The server accepts writes before a cycle has seen that."""
         state = self._published_state
         until = Instant(self.clock.now() + BECOMING_PRIMARY)
-        edition = state.edition
+        edition = state.edition  # this token changes whenever a new state is published
         with suppress(TimeoutError):
             while _is_becoming_primary(state.last_view):
                 edition = yield from waits.delivery(partial(state.after_edition, edition), until)
@@ -324,6 +331,7 @@ class RequestHandler:
         return str(self._published_state.last_view.me)
 
     def _with_members(self, request: HttpRequest, requester: Requester) -> HttpRequest:
+        """Polls the other members, and returns the request with their answers and with what the client may do."""
         cluster = self._published_state.last_cluster
         poll = NO_ANSWERS if cluster is None else self._members.poll(cluster, self._me)
         return replace(request, poll=poll, permission=self._permission(requester))
@@ -385,10 +393,9 @@ class RequestHandler:
         """Returns how many seconds old the answer's WAL positions may be, or None if the last cycle's will do."""
         if request.detailed or request.asks_members:
             return _POSITIONS_AGE_FOR_METRICS
-        is_handover_near = request.endpoint == schema.STATUS and failover_requests.is_handover_near(
-            self._published_state.last_view
-        )
-        return _POSITIONS_AGE_FOR_HANDOVER if is_handover_near else None
+        if request.endpoint == schema.STATUS and failover_requests.is_handover_near(self._published_state.last_view):
+            return _POSITIONS_AGE_FOR_HANDOVER
+        return None
 
     def _with_positions(self, request: HttpRequest, max_age: float) -> Steps[HttpRequest]:
         """Has the positions renewed, and notes whether that succeeded in time. If not, the answer has the last ones."""

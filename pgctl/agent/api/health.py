@@ -21,7 +21,7 @@ from pgctl.model.values import json_values
 from pgctl.primitives.units import Instant, parse_bytes, parse_seconds
 
 _LEADER_CHECKS = ("leader", "primary", "standby_leader")
-"""Checks that tags do not filter."""
+"""These checks ignore the parameters `tag_NAME` of the query."""
 
 _CHECKS_BY_EXACT_PATH = {
     "/sync": "sync", "/synchronous": "sync",
@@ -140,7 +140,10 @@ def is_alive(snapshot: AgentSnapshot, now: Instant) -> bool:
 
 
 def is_ready(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
-    """Answers `/readiness`: whether this member is the leader, or replicates with a lag within the limit."""
+    """Answers `/readiness`: whether this member is the leader, or replicates with a lag within the limit.
+
+    Replication by streaming and from the archive both count.
+    """
     if snapshot.lease.seconds_left(now) > 0:
         return True
     view = snapshot.view
@@ -176,7 +179,9 @@ def _exceeds_lag(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant
         raise BadQuery(f"lag: {error}") from error
     leader_lsn = leader_position(snapshot, now) or 0
     replayed = snapshot.view.server.replay_lsn
-    return leader_lsn > 0 if replayed is None else leader_lsn > replayed + limit
+    if replayed is None:
+        return leader_lsn > 0
+    return leader_lsn > replayed + limit
 
 
 def _exceeds_lag_time(query: Mapping[str, str], snapshot: AgentSnapshot, now: Instant) -> bool:
@@ -197,7 +202,10 @@ def _exceeds_lag_time(query: Mapping[str, str], snapshot: AgentSnapshot, now: In
 
 
 def _tags_match(query: Mapping[str, str], snapshot: AgentSnapshot) -> bool:
-    """Returns whether this member has each `tag_NAME=VALUE` of the query. A value that is no text is compared as JSON."""
+    """Returns whether this member has each `tag_NAME=VALUE` of the query.
+
+    A tag's value that is no text is compared as JSON in lower case.
+    """
     own_tags = snapshot.view.host.tags.published
     return all(
         _tag_text(own_tags.get(name.removeprefix("tag_"))) == value

@@ -24,7 +24,7 @@ _MAX_HOLD_S = 60.0
 _REFRESH_INTERVAL_S = 1.0
 """The answers are computed at least this often, for changes that no cycle publishes, such as a manual shutdown."""
 _STATUS_BY_HAPROXY_STATE = {"UP": 200, "NOLB": 503}
-"""These answers confirm a settled state. A state such as "UP 4/6" follows a failed check, and needs quick answers."""
+"""HAProxy expects these answers in a stable state. A state such as "UP 4/6" follows a failed check, and is not held."""
 
 
 def believed_status(header: str) -> int | None:
@@ -38,6 +38,9 @@ class _HeldCheck:
     request: HttpRequest
     believed_status: int | None
     resume: Resume | None = None
+
+    def set_resume(self, resume: Resume) -> None:
+        self.resume = resume
 
     def wake(self) -> None:
         if self.resume is not None:
@@ -56,6 +59,7 @@ class HeldChecks:
         self._clock = clock
         self._checks: list[_HeldCheck] = []
         self._edition = published_state.edition
+        """This token identifies the published state from which `_statuses` were computed."""
         self._next_refresh_at = Instant(0)
         self._statuses: dict[object, int] = {}
         """This caches the status for each path and query, until `_edition` is replaced or `_next_refresh_at` comes."""
@@ -81,11 +85,12 @@ class HeldChecks:
                 self._checks[0].wake()
 
     def _wait(self, check: _HeldCheck, until: Instant) -> Steps[None]:
+        """Lets the oldest check wait for a new published state, and any other until the oldest wakes it."""
         if check is self._checks[0]:
             next_edition = partial(self._published_state.after_edition, self._edition)
             yield from waits.delivery(next_edition, min(until, self._next_refresh_at))
         else:
-            yield Wait(until, begin=partial(setattr, check, "resume"))
+            yield Wait(until, begin=check.set_resume)
 
     def _refresh_statuses(self) -> None:
         """Computes the answers again if they may be outdated, and wakes the checks whose HAProxy believes otherwise."""

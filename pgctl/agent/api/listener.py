@@ -44,7 +44,7 @@ def open_sockets(section: RestSection) -> list[socket.socket]:
             close(opened)
             raise _listen_error(listen_text, section.listen_port, error) from error
         if family == socket.AF_INET6 and section.listen_host in ("", "*"):
-            break  # takes IPv4 as well
+            break  # this socket accepts IPv4 as well
     if not opened:
         raise _listen_error(listen_text, section.listen_port, absent_address_error)
     return opened
@@ -53,7 +53,7 @@ def open_sockets(section: RestSection) -> list[socket.socket]:
 def resolve_names(section: RestSection) -> None:
     """Looks up the section's names, so that a reload, which runs in the loop, does not wait for DNS later.
 
-    Raises ConfigError if DNS does not answer for a name that has no last address. Other errors are left to the name's user.
+    Raises ConfigError if DNS does not answer for a name that was never resolved. Other errors show when the name is used.
     """
     for name in map(str.strip, (section.listen_host, *section.allowlist)):
         if name in ("", "*") or "/" in name:
@@ -129,9 +129,8 @@ def context(section: RestSection) -> ssl.SSLContext:
         connection.context = renewed.current()
 
     first_context = renewed.current()
-    first_context.sni_callback = (
-        use_current_files  # which OpenSSL calls in each handshake, whether the client names a server or not
-    )
+    # OpenSSL calls this in each handshake, whether the client names a server or not.
+    first_context.sni_callback = use_current_files
     return first_context
 
 

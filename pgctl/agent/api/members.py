@@ -62,6 +62,7 @@ class MemberPoller:
         return self._last_poll
 
     def _ask(self, cluster: Cluster, me: str) -> MemberPoll:
+        """Asks all other members, also those whose key has expired, and compares their answers with the last poll."""
         began = self._clock.now()
         last_poll = self._last_poll
         others = {str(member.name): member for member in with_silent(cluster) if member.name != me}
@@ -69,8 +70,8 @@ class MemberPoller:
         answers = self._client.status(asked, budget=_TIMEOUT, path=self._path)
         statuses = {status.name: replace(status, live=True) for status in answers}
         unreachable = [name for name in others if name not in statuses or not answered(statuses[name])]
-        comparable_poll = last_poll if began - last_poll.at < _COMPARABLE_WITHIN else NO_ANSWERS
         # An older poll proves nothing, because a member may have come back and gone again while nobody asked.
+        comparable_poll = last_poll if began - last_poll.at < _COMPARABLE_WITHIN else NO_ANSWERS
         answered_last = {name for name in unreachable if answered(comparable_poll.statuses.get(name))}
         silent_since = {}
         for name in unreachable:
@@ -89,9 +90,9 @@ class MemberPoller:
         )
         if has_primary:
             return poll
-        return poll._replace(
-            primary_last_seen_at=comparable_poll.at if comparable_poll.has_primary else last_poll.primary_last_seen_at
-        )
+        if comparable_poll.has_primary:
+            return poll._replace(primary_last_seen_at=comparable_poll.at)
+        return poll._replace(primary_last_seen_at=last_poll.primary_last_seen_at)
 
 
 def answered(status: PeerStatus | None) -> bool:

@@ -151,17 +151,15 @@ def _backup_samples(snapshot: AgentSnapshot) -> list[Sample]:
     """Samples about the backups that the cluster takes itself; 0 if it takes none."""
     state = snapshot.cluster.backup if snapshot.cluster is not None else BackupState()
     first_repository = state.first
-    passed_test = (
-        first_repository.last_test
-        if first_repository.last_test is not None and not first_repository.last_test.error
-        else None
-    )
+    last_test = first_repository.last_test
+    passed_test = last_test if last_test is not None and not last_test.error else None
+    _, latest_recovery_target = first_repository.restorable
     kinds = (problem.kind if problem.ordinal is Ordinal.FIRST else f"second_{problem.kind}" for problem in state.problems)
     return [
         Sample("pgctl_backup_problems", "Problems that endanger a restore", len(state.problems),
                labels={"kinds": ",".join(kinds)}),
         Sample("pgctl_restorable_to_timestamp_seconds", "The latest recovery target at the last check, epoch seconds",
-               float(first_repository.restorable[1])),
+               float(latest_recovery_target)),
         Sample("pgctl_restore_test_timestamp_seconds", "End of the last restore test if it passed, epoch seconds",
                float(passed_test.ended if passed_test else 0)),
         Sample("pgctl_restore_test_duration_seconds", "How long that test took",
@@ -170,6 +168,7 @@ def _backup_samples(snapshot: AgentSnapshot) -> list[Sample]:
 
 
 def _exhaustion_samples(snapshot: AgentSnapshot) -> list[Sample]:
+    """Returns samples of what can stop a running server: a full disk, wraparound, and a failing probe."""
     server = snapshot.view.server
     disk = server.disk
     wraparound = server.wraparound

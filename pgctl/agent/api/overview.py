@@ -89,6 +89,7 @@ def reading(
     )
     if api_status.known_cluster(snapshot, now) is not None and not view.dcs_problem:
         return with_dcs
+    # This member cannot read the DCS. If no other member can either, the DCS itself is unavailable.
     other_statuses = [status for status in poll.statuses.values() if status.answered]
     loop_wait = view.settings.loop_wait
     is_dcs_outage = other_statuses and all(
@@ -218,12 +219,13 @@ def _takeover(cluster: Cluster, poll: MemberPoll, cluster_reading: Reading, now:
 def _member_row(cluster_row: Mapping[str, object], picture: MemberPicture, status: PeerStatus | None) -> Document:
     """Returns the member's row of `/cluster`, with what the picture and its own answer add."""
     lags = {"lag": picture.lag.receive, "receive_lag": picture.lag.receive, "replay_lag": picture.lag.replay}
+    # The picture's lags replace those from the DCS, which become "unknown" where the picture has none.
     row = dict(cluster_row) | {key: "unknown" for key in lags if key in cluster_row}
     row |= {key: lag for key, lag in lags.items() if lag is not None}
     if status is None or not answered(status):
         problem_field = {"problem": status.problem} if status is not None and status.problem else {}
         return row | {"state": membership.SILENT, "answers": False, **problem_field}
-    if not status.answered:
+    if not status.answered:  # its agent is reachable, but has refused the request
         return row | {"answers": True, "problem": status.problem}
     row |= report_document.write_fields(status.report, "disk", "wal_kept", "last_backup")
     row["lag_record"] = report_document.write_fields(status.report, "lag").get("lag", [])
@@ -232,7 +234,7 @@ def _member_row(cluster_row: Mapping[str, object], picture: MemberPicture, statu
         row["state"] = "read-only"
     if status.timeline:
         row["timeline"] = status.timeline
-    if status.primary:
+    if status.primary:  # a primary has no lag
         return {key: value for key, value in row.items() if not key.endswith(("lag", "lsn"))}
     return row
 
@@ -266,9 +268,12 @@ def _problems(
     awaiting_primary = [
         member.name for member in cluster.members if has_no_primary and _only_lacks_upstream(cluster, member)
     ]
-    others = [problem for problem in reported if problem["member"] not in (*unreachable, *awaiting_primary)]
-    subjects = {name: f"the agent of {name}" if name in poll.listening else name for name in unreachable}
-    return [{"member": name, "problem": f"{subject} is unreachable"} for name, subject in subjects.items()] + others
+    other_problems = [problem for problem in reported if problem["member"] not in (*unreachable, *awaiting_primary)]
+    problems: list[Mapping[str, object]] = []
+    for name in unreachable:
+        subject = f"the agent of {name}" if name in poll.listening else name
+        problems.append({"member": name, "problem": f"{subject} is unreachable"})
+    return problems + other_problems
 
 
 def _only_lacks_upstream(cluster: Cluster, member: Member) -> bool:

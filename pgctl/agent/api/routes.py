@@ -78,7 +78,10 @@ class HttpRequest:
 
     @cached_property
     def level(self) -> Level:
-        """The account that a command needs. It is checked before the body is read, so the highest of the path counts."""
+        """The level of account that a command needs.
+
+        It is checked before the body has chosen among the path's operations, so the highest of their levels counts.
+        """
         return max(handler.operation.level for handler in self.handlers)
 
     @cached_property
@@ -202,9 +205,8 @@ def _status(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Repl
 
 
 def _dcs_not_read(snapshot: AgentSnapshot) -> Reply:
-    return Reply(
-        503, "the DCS has not been read yet" + (f": {snapshot.view.dcs_problem}" if snapshot.view.dcs_problem else "")
-    )
+    cause = f": {snapshot.view.dcs_problem}" if snapshot.view.dcs_problem else ""
+    return Reply(503, f"the DCS has not been read yet{cause}")
 
 
 def _stored_document(request: HttpRequest, snapshot: AgentSnapshot, now: Instant) -> Reply:
@@ -253,12 +255,16 @@ def _switchover_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Ins
         cluster, switchover, now=datetime.fromtimestamp(wall, UTC), statuses=statuses, failover=False, final=True
     )
     prediction = forecast.of_switchover(cluster, switchover, statuses)
-    cautions = (f"{line[:1].upper()}{line[1:]}." for line in forecast.cautions(cluster, switchover))
+    cautions = (_as_sentence(line) for line in forecast.cautions(cluster, switchover))
     steps = (*prediction.steps, *cautions)
     problems = tuple(
         f"{rejection.own_text or rejection.text}. {rejection.hint}".strip() for rejection in switchover_rejections
     )
     return _json(200, forecast.document(cluster.scope, prediction._replace(steps=steps, problems=problems)))
+
+
+def _as_sentence(text: str) -> str:
+    return f"{text[:1].upper()}{text[1:]}."
 
 
 def _restart_forecast(request: HttpRequest, snapshot: AgentSnapshot, now: Instant, _: Wall) -> Reply:

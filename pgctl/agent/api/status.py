@@ -67,10 +67,9 @@ def role(snapshot: AgentSnapshot, now: Instant) -> str:
         return Role.DEMOTED if is_upgrade_subscriber(view) else Role.PRIMARY
     if view.server.phase is not Phase.STANDBY:
         return member_key.role(view)
-    leads = snapshot.lease.seconds_left(now) > 0 or (
-        snapshot.cluster is not None and snapshot.cluster.leader_name == view.me
-    )
-    return Role.STANDBY_LEADER if leads and view.settings.standby_cluster is not None else Role.REPLICA
+    is_leader_in_dcs = snapshot.cluster is not None and snapshot.cluster.leader_name == view.me
+    is_leader = snapshot.lease.seconds_left(now) > 0 or is_leader_in_dcs
+    return Role.STANDBY_LEADER if is_leader and view.settings.standby_cluster is not None else Role.REPLICA
 
 
 def state(snapshot: AgentSnapshot, now: Instant) -> str:
@@ -110,7 +109,8 @@ def status(
 ) -> dict[str, object]:
     """Returns the body of `/patroni` and of every health check.
 
-    `detailed`: for people who look at the cluster. `has_current_lsn`: the WAL positions were read for this answer.
+    `detailed` adds the fields that only overviews of the cluster show. `has_current_lsn` says that the WAL positions were
+    read for this answer.
     """
     view = snapshot.view
     server = snapshot.view.server
@@ -177,7 +177,7 @@ def _with_server(report: MemberReport, server: ServerState) -> MemberReport:
         server_version=server.version,
         wal=wal,
         timeline=server.timeline,
-        replication=tuple(
+        replication=tuple(  # `Replication` has those fields of a walsender that are published
             Replication._make(getattr(sender, name) for name in Replication._fields) for sender in server.senders
         ),
         can_rewind=server.can_rewind,
@@ -204,7 +204,7 @@ def _with_details(report: MemberReport, snapshot: AgentSnapshot, now: Instant) -
 
 
 def _wal_retained_by_slots(server: ServerState) -> KeptWal | None:
-    """Returns how much WAL the oldest permanent slot retains, with that slot's name."""
+    """Returns how much WAL the oldest slot retains, with that slot's name. Temporary slots do not count."""
     retaining_slots = [(slot.restart_lsn, slot.name) for slot in server.slots if slot.restart_lsn and not slot.temporary]
     if not retaining_slots or not server.lsn:
         return None

@@ -55,9 +55,13 @@ class Turns:
     def take(self, until: Instant, refusal: str) -> Steps[None]:
         """Waits for a free turn and takes it. Raises Refused, with the text `refusal`, if there is none by `until`."""
         key = object()
+
+        def join_queue(resume: Resume) -> None:
+            self._waiting[key] = resume
+
         try:
             while not self._free:
-                yield Wait(until, begin=partial(self._waiting.__setitem__, key))
+                yield Wait(until, begin=join_queue)
         except TimeoutError:
             raise Refused(503, refusal) from None
         finally:
@@ -71,7 +75,7 @@ class Turns:
 
 
 class Lanes:
-    """Runs blocking work in helper threads. Each lane does one kind of work, in order, and has a thread only meanwhile.
+    """Runs blocking work in helper threads. Each lane does one kind of work, in order, and has no thread when idle.
 
     Work whose client has gone is not begun. A lane runs one piece of work at a time, unless `widths` allows it more.
     """
@@ -80,6 +84,7 @@ class Lanes:
         self.pool = Pool(spare=3)
         self._widths = widths
         self._waiting: dict[object, tuple[str, Callable[[], None]]] = {}
+        """This has the lane and the function of all work that has not begun, oldest first."""
         self._running: Counter[str] = Counter()
         self._thread_count = 0
         self._lock = threading.Lock()

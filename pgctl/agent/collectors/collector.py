@@ -34,8 +34,9 @@ class Trigger(Enum):
 
     SCHEDULE = auto()
     ROUTINE_REQUEST = auto()
-    """Monitoring may repeat it every minute, so its cost must not grow with the number of databases."""
+    """A client has asked. Monitoring may do so every minute, so the cost must not grow with the number of databases."""
     FULL_REQUEST = auto()
+    """A client has asked for the trials of all databases, as before a switchover."""
 
 
 class Collector(ABC):
@@ -57,7 +58,9 @@ class Collector(ABC):
 
     def condition(self, view: View) -> object:
         """Returns a value that is true while the collector is to run. Each change of it causes a run (`Task.condition`)."""
-        return not self.needs_server or incarnation(view)
+        if not self.needs_server:
+            return True
+        return incarnation(view)  # this identifies the running server, and changes with each start and promotion
 
     @abstractmethod
     def collect(self, view: View, trigger: Trigger, /) -> float | None:
@@ -101,4 +104,5 @@ class Collector(ABC):
 def may_query_server(view: View) -> bool:
     """Returns whether a collector may open a session: the server is up, no job is working on it, and no probe is failing."""
     is_owned_by_job = view.running is not None and view.running.owns is not Owns.NOTHING
-    return not is_owned_by_job and view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and not any(view.server.probe)
+    has_probe_trouble = any(view.server.probe)  # its fields are a failed login, a failed write, and overload
+    return not is_owned_by_job and view.server.phase in (Phase.PRIMARY, Phase.STANDBY) and not has_probe_trouble

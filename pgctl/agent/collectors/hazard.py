@@ -2,6 +2,8 @@
 
 A *hazard* is a reason why a standby that has all WAL would still be a bad primary, such as a library that it lacks. It must
 be known in advance, because the leader can no longer be asked when an election needs it.
+
+Most hazards show in *trials*, which test in each database what a change of primary needs (`database_trials`).
 """
 
 from pgctl.agent.collectors.collector import SOON, Collector, Trigger
@@ -33,7 +35,7 @@ class OwnHazard(Collector):
         self._last_compared_fields = _compared_fields(NO_REPORT)
 
     def condition(self, view: View) -> object:
-        return view.last_read and view.last_read.leader_name
+        return view.last_read.leader_name if view.last_read else None
 
     def follow_observations(self) -> None:
         """Plans a run if this member's observations have changed. Requested trials end with a run, so they need none."""
@@ -70,7 +72,7 @@ class OwnHazard(Collector):
         (answer,) = self._services.client.status([leader], budget=_ANSWER_WITHIN, path=path)
         if not answer.reachable:
             return None
-        if hazard := hazards.find(cluster, PeerStatus(self._services.name, True, report=own_report), answer):
+        if hazard := hazards.find(cluster, PeerStatus(self._services.name, reachable=True, report=own_report), answer):
             return hazard
         # A server that has just started has had no trials yet. A leader that runs Patroni never has any.
         leader_lacks_trials = not answer.patroni and answer.report.failed_trials is None

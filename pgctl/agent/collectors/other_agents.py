@@ -15,7 +15,7 @@ _WITHIN = Seconds(2.0)
 
 
 class OtherAgents(Collector):
-    """An agent is reported after two failed calls in a row. Nothing is called without the DCS, which lists the members."""
+    """Reports an agent after two failed calls in a row. Nothing is called without the DCS, which lists the members."""
 
     name = "other agents"
     every = 30.0

@@ -25,8 +25,9 @@ from pgctl.postgresql.server import Server
 CRASHES_COUNT_FOR = 300.0
 """Seconds after which a crash is forgotten, unless there has been another one."""
 _SLACK = 10.0
-"""Seconds beyond `loop_wait` by which a message may come before the view that shows its trouble."""
+"""A message may be logged before a cycle sees its trouble, so it is kept for `loop_wait` plus this many seconds."""
 _CONFIRMED_WITHIN = 60.0
+"""The message of a crash is forgotten if no other evidence of it appears within this many seconds."""
 _MOST_SUSPECTS = 10
 
 

@@ -1,4 +1,7 @@
-"""Constructs the collectors, and defines which of them run when a client of the REST API asks for fresh observations."""
+"""Constructs the collectors, and defines which of them run when a client of the REST API asks for fresh observations.
+
+A client can ask for the cheap observations, or for the *trials*, which test what a change of primary needs.
+"""
 
 from pgctl.agent.collectors.collector import Trigger
 from pgctl.agent.collectors.databases import Databases

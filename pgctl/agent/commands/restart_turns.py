@@ -39,7 +39,10 @@ class TurnHistory(NamedTuple):
 
 
 def observe(restart: ScheduledRestart, view: View, previous: TurnHistory | None) -> TurnHistory:
-    """Returns the history with this view added. For an agent that started after the due time, the time since is a gap."""
+    """Returns the history with this view added.
+
+    An agent that started after the due time has not read the DCS since then, so that time counts towards `longest_gap`.
+    """
     due_at = Instant(view.now - (view.wall - restarts.due_at(restart)))
     history = previous or TurnHistory(due_at, view.now)
     history = history._replace(longest_gap=max(history.longest_gap, view.now - history.read_at))
@@ -104,7 +107,11 @@ def _is_next(view: ReadView, history: TurnHistory) -> bool:
     No member is next while the leader is changing.
     """
     cluster = view.cluster
-    if cluster.leader is None or failover_requests.is_due(view) or restarts.scheduled_turns(cluster)[:1] != (view.me,):
+    is_leader_changing = cluster.leader is None or failover_requests.is_due(view)
+    if is_leader_changing:
+        return False
+    turns = restarts.scheduled_turns(cluster)
+    if not turns or turns[0] != view.me:
         return False
     may_wait_for_replay = view.since(history.progressed_at) < restarts.REPLAY_WITHIN + view.settings.loop_wait
     return not (may_wait_for_replay and restarts.has_to_replay(cluster, view.me))

@@ -58,8 +58,7 @@ def refusal(
     first_problem = problems[0]
     if not first_problem.rests_on_answers:
         return Reply(first_problem.status, first_problem.text)
-    # The client may reach a member that this agent does not. The body stays Patroni's, so the reason is in a header.
-    return replace(
-        Reply.of_error(first_problem.status, PgctlError(first_problem.text, hint=first_problem.hint)),
-        body=first_problem.text,
-    )
+    # The client may reach a member that this agent does not, so it needs the hint to understand the refusal. The body must
+    # stay Patroni's text, so the hint is only in a header.
+    reply = Reply.of_error(first_problem.status, PgctlError(first_problem.text, hint=first_problem.hint))
+    return replace(reply, body=first_problem.text)

@@ -51,7 +51,8 @@ def _keep_server_running(executor: CommandExecutor, view: View) -> bool:
     """Ends the preparation of a handover, if there is one. Returns False if the server is already stopped for it."""
     if _is_latest_job_a_handover(executor):
         return executor.jobs.withdraw()
-    return view.server.queried or not failover_requests.is_handing_over(view)
+    is_stopped_for_handover = not view.server.queried and failover_requests.is_handing_over(view)
+    return not is_stopped_for_handover
 
 
 def _is_latest_job_a_handover(executor: CommandExecutor) -> bool:

@@ -2,6 +2,9 @@
 
 Invariant: at the lease's deadline no process of the server can commit any more, whatever has happened to the agent.
 
+The *deadline* is the end of the lease, and the *margin* is how long before it the fence begins to act. The agent *ticks* by
+writing down the present time for the fence, as its heartbeat.
+
 Other members may become the leader once a lease has ended, so its holder must stop writing before then, by its own clock.
 The agent cannot promise that: it may be stuck in a call, frozen, or dead. So a separate process keeps the promise. It has
 almost nothing to get stuck in: no thread, no network, no growing allocation, no disk write that it waits for. A record in a
@@ -206,7 +209,7 @@ class ServerStopper:
         if postmaster and start_ticks(postmaster):
             send(postmaster, SIGSTOP)
         killed = 0
-        for _ in range(10):
+        for _ in range(10):  # the list is read again until it is empty, but a process that hangs must not hold the fence
             children = child_pids(self.data_dir, postmaster, self.executable)
             if not children:
                 break

@@ -15,8 +15,8 @@ the leader.
   renewal interval and margins (`lead_duration`). Patroni renews once in each loop, so it needs a timeout of at least
   loop_wait. Here the minimum is the shortest ttl, 5 s.
 * The agent holds the device, because it knows of the renewals. If it dies, the device is closed without the magic character
-  and its timer keeps running. The fence stops the server and, once the server is proven gone, closes the device; a mark in
-  the run directory names it. A new agent that finds the mark also closes the device, or opens it again as the leader.
+  and its timer keeps running. The fence stops the server and, once the server is proven gone, closes the device; a marker
+  file in the run directory names it. A new agent that finds the file also closes the device, or opens it again as leader.
 * In mode `required` a member without an open device does not acquire the leader lock, and a leader steps down (fact
   `watchdog_failed`). In mode `automatic` it is the leader without one, and logs that once.
 """
@@ -45,13 +45,13 @@ class Watchdog:
         self._section = section
         self._device = make_device(section)
         self._mark = Path(run_dir, WATCHDOG_FILE)
-        """Names the device that an agent has opened, so that the next agent can close it."""
+        """This marker file names the device that an agent has opened, so that the next agent can close it."""
         self._clock = clock
         self._requested_timeout = 0
         self._timeout = 0
         """The timeout in seconds that the device has accepted, or 0 while the device is not open."""
         self._leadership_ends_at = Instant(0)
-        """When leadership ends, by the last ping."""
+        """Leadership ends at this time unless the device is pinged again."""
         self._last_problem: str | None = None
 
     @property
@@ -143,7 +143,7 @@ class Watchdog:
     def _open(self, ttl: float) -> str | None:
         """Opens the device and sets its timeout. Returns why that failed, or None.
 
-        The mark is written first, so that another process can close a device that this one leaves open.
+        The marker file is written first, so that another process can close a device that this one leaves open.
         """
         try:
             self._mark.write_text(self._section.device)

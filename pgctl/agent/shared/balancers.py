@@ -11,8 +11,9 @@ from pgctl.primitives.units import Instant, Seconds
 
 _MAX_INTERVAL_S = 0.4
 """Only a balancer that checks at least this often, in seconds, is worth waiting for."""
-_ANSWERS_TO_BELIEVE = {True: 1, False: 3}
-"""A balancer believes "primary" after one answer, and "not primary" after three: `rise` and `fall` of `pgctl haproxy`."""
+_RISE = 1
+_FALL = 3
+"""A balancer believes "primary" after `_RISE` answers, and "not primary" after `_FALL`, as `pgctl haproxy` configures."""
 
 
 class _LastCheck(NamedTuple):
@@ -48,5 +49,6 @@ class Balancers:
             return self._changed.wait_for(lambda: self._all_believe(leads), longest)
 
     def _all_believe(self, leads: bool) -> bool:
+        answers_needed = _RISE if leads else _FALL
         frequent_checks = (check for check in self._checks.values() if check.interval <= _MAX_INTERVAL_S)
-        return all(check.leads is leads and check.equal_answers >= _ANSWERS_TO_BELIEVE[leads] for check in frequent_checks)
+        return all(check.leads is leads and check.equal_answers >= answers_needed for check in frequent_checks)

@@ -47,7 +47,7 @@ class SharedLease:
         return self._token
 
     def granted(self, deadline: Instant) -> None:
-        """Notes that a key was written on the lease. If a session exists already, its renewals know the deadline better."""
+        """Notes that a key was written on the lease. This sets `session` only if it is 0: renewals keep it more exact."""
         with self._lock:
             self._session = self._session or deadline
 

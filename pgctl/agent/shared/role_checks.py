@@ -9,11 +9,11 @@ import threading
 from typing import NamedTuple
 
 ENOUGH_REFUSALS = 6
-"""Most balancers drop a server after three failed checks. Two of them at one address cannot be told apart."""
+"""A balancer has dropped this member after so many failed checks. Most need three, and two may share one address."""
 MOST_REFUSALS = 12
-"""No balancer needs more. Sessions that arrive even then come from clients that connect directly."""
+"""While sessions still arrive, so many failed checks are needed. Later sessions are of clients that connect directly."""
 LONGEST_INTERVAL = 35.0
-"""Seconds. A client that asks less often is taken for monitoring."""
+"""A client that lets more seconds pass between two checks is taken for monitoring, and not for a balancer."""
 _INTERVALS_KEPT = 4
 _MOST_TRACKED = 1024
 

@@ -47,7 +47,7 @@ class Task(NamedTuple):
     delay: float = 0.0
     """Seconds from a change of the condition to that run."""
     backoff: Backoff | None = None
-    """It takes the place of `every` after a failure or a postponement."""
+    """This pause takes the place of `every` after a failure or a postponement."""
     covered_by: tuple[str, ...] = ()
     """If one of these checks of the verdict has a finding, that explains a failure of this task, which then gets none."""
 
@@ -230,7 +230,10 @@ class Tasks:
         self._publish_failure(state, error)
 
     def _publish_failure(self, state: TaskState, error: PgctlError) -> None:
-        """Reports the error for the verdict, where it becomes a finding if it lasts. See `start` for the exception."""
+        """Reports the error for the verdict, where it becomes a finding if it lasts.
+
+        While the cluster lacks its DCS, its leader or a member, tasks are expected to fail, and nothing is reported.
+        """
         task = state.task
         if not self._is_cluster_whole():
             self.failures.clear(task.subject, task.name)

@@ -68,7 +68,8 @@ def _lock(data_dir: Path) -> ExitStack:
                 lock_file.parent.mkdir(parents=True, exist_ok=True)
             errors.append(_flock(locks, data_dir, lock_file, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW))
         server_lock.check(data_dir)
-        if all(errors):
+        has_no_lock = all(errors)
+        if has_no_lock:
             log.warning(
                 "the data directory cannot be locked, so an agent in another container is not noticed: %s", errors[-1]
             )

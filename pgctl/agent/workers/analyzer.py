@@ -14,7 +14,7 @@ from pgctl.primitives.units import Backoff, show_count
 log = logging.getLogger(__name__)
 
 _START_DELAY_S = 5.0
-"""Seconds that are left to the reconnecting clients and standbys."""
+"""ANALYZE begins so many seconds after the promotion, so that clients and standbys can reconnect first."""
 _BACKOFF = Backoff(10.0, 3600.0)
 
 
@@ -24,7 +24,8 @@ def _timeline_to_analyze(view: View) -> int | None:
     It returns None in maintenance mode, while a job runs, and while the probe finds the server busy or failing.
     """
     is_enabled = view.settings.analyze_after_promotion and not view.settings.pause
-    is_undisturbed_primary = view.server.phase is Phase.PRIMARY and view.running is None and not any(view.server.probe)
+    has_probe_trouble = any(view.server.probe)  # its fields are a failed login, a failed write, and overload
+    is_undisturbed_primary = view.server.phase is Phase.PRIMARY and view.running is None and not has_probe_trouble
     was_promoted = view.server.timeline != 1
     return view.server.timeline if is_enabled and is_undisturbed_primary and was_promoted else None
 

@@ -30,7 +30,8 @@ def tasks(services: SharedServices) -> list[Task]:
             servers = services.store.servers(budget=_POLL_TIMEOUT)
         except RuntimeError:  # each server is asked in a thread of its own
             servers = DcsServers(unknown="the agent is at its limit of threads")
-        published.dcs = placement.locator(servers)(cluster)
+        locate_on_hosts = placement.locator(servers)
+        published.dcs = locate_on_hosts(cluster)
         published.dcs_polled_at = services.clock.now()
 
     def poll_if_outdated() -> None:

@@ -1,8 +1,8 @@
 """Probes whether other members' hosts still answer. `ha.sync.host_loss` chooses the hosts, and draws the conclusions.
 
-A probe is the first half of a TCP handshake, and a refusal is an answer too. So only a kernel takes part: a host that is
-overloaded answers, and one without an agent. The handshake is reset in place of its last step, so no program there sees a
-connection, or logs one.
+A probe is the first half of a TCP handshake, and a refusal is an answer too. So only the host's kernel takes part, and even
+a host that is overloaded or runs no agent answers. The handshake is reset in place of its last step, so no program there
+sees a connection, or logs one.
 
 A host is *silent* once it has missed too many probes in a row. One that has never answered is not silent, because a firewall
 may drop all probes. This member is *isolated* if neither any host nor the DCS answers.
@@ -107,7 +107,7 @@ class HostWatch:
             if now >= host.next_probe_at:
                 self._refresh_addresses(host, now)
                 is_long_silent = host.unanswered > 2 * watch.silent_after
-                self._send_probe(host, now, calm=not host.answered or is_long_silent)
+                self._send_probe(host, now, retry_soon=host.answered and not is_long_silent)
         self._note_silence(watch)
         self._note_isolation(watch)
         while True:
@@ -128,19 +128,19 @@ class HostWatch:
             with suppress(RuntimeError):  # no more threads can be started
                 host.resolving = Call(partial(_resolve_all, host.places), "dns")
 
-    def _send_probe(self, host: _Host, now: Instant, *, calm: bool) -> None:
-        """Sends one probe, and schedules the next: soon, unless `calm`.
+    def _send_probe(self, host: _Host, now: Instant, *, retry_soon: bool) -> None:
+        """Sends one probe, and schedules the next one in case this gets no answer.
 
-        After two missed probes the addresses take turns.
+        The first two probes after an answer go to the address that answered. Then the addresses take turns.
         """
-        host.next_probe_at = now + (PROBE_INTERVAL if calm else RETRY_INTERVAL)
+        host.next_probe_at = now + (RETRY_INTERVAL if retry_soon else PROBE_INTERVAL)
         if not host.addresses:
             return
         address = host.addresses[max(0, host.unanswered - 1) % len(host.addresses)]
         try:
             probe = _half_open_socket(address)
         except OSError:
-            return  # a lack of files here says nothing about that host
+            return  # a lack of file descriptors on this host says nothing about that host
         host.unanswered += 1
         self._probes[probe.fileno()] = _Probe(probe, host, address, now)
         self._poll.register(probe, select.POLLOUT)
@@ -164,7 +164,7 @@ class HostWatch:
             host.unanswered = 0
             host.silent = False
             host.next_probe_at = sent + PROBE_INTERVAL
-            host.addresses.sort(key=lambda candidate: candidate != address)
+            host.addresses.sort(key=lambda candidate: candidate != address)  # moves this address to the front
 
     def _close(self, descriptor: int) -> _Probe:
         self._poll.unregister(descriptor)
@@ -195,7 +195,8 @@ class HostWatch:
             self._dcs_check = Call(partial(self._is_dcs_reachable, watch), "isolation")
         elif self._have_all_hosts_missed(watch.isolated_after) and not self._isolation_judged:
             self._isolation_judged = True
-            if not (self._dcs_check.ended.is_set() and self._dcs_check.result()):
+            has_dcs_answered = self._dcs_check.ended.is_set() and self._dcs_check.result()
+            if not has_dcs_answered:
                 self._on_isolated()
 
     def _have_all_hosts_missed(self, probes: int) -> bool:

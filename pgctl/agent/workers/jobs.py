@@ -141,8 +141,9 @@ class Jobs:
     # --- the job's thread ---------------------------------------------------------------------------------------------
 
     def _run(self, job: Job, cancelled: threading.Event) -> None:
+        """Carries out the job, and records its end, whatever it raises."""
         began_at = self._clock.now()
-        failure: PgctlError | None = PgctlError("an unexpected error, see the log")
+        failure: PgctlError | None = PgctlError("an unexpected error, see the log")  # unless the outcome is known below
         result = None
         try:
             result = self._functions[type(job)](self._steps_for_new_job(cancelled), job)

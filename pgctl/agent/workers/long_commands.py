@@ -21,7 +21,7 @@ _MAX_COMMANDS_PER_PATH = 5
 
 
 class LongCommands:
-    """Gives each command that the loop passes on a thread. Commands with the same URL path run one after the other."""
+    """Starts a thread for each command that it is given. Commands with the same URL path run one after the other."""
 
     def __init__(self, services: SharedServices) -> None:
         self._services = services

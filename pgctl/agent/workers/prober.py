@@ -7,6 +7,7 @@ state. This module decides nothing; `ha.failover.serving` draws the conclusions.
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from pgctl.agent.shared.tasks import Tasks
 from pgctl.ha.types.jobs import Owns, Stop
@@ -25,6 +26,15 @@ _INTERVAL_WHILE_FAILING_S = 1.0
 """While something is wrong, probes are at least this far apart, in place of `probe_interval`."""
 
 
+class _LastLogin(NamedTuple):
+    """This is the outcome of the last test login. It is one value, so that the loop never reads half of a change."""
+
+    postmaster: tuple[int, float] | None = None
+    """These are the pid and the start time of the postmaster that was probed."""
+    login: LoginProbe = LoginProbe()
+    failure: FailedProbe | None = None
+
+
 class Prober:
     """Starts the probes for the loop, and keeps their results. `wake` is called when logins begin or cease to fail."""
 
@@ -35,8 +45,7 @@ class Prober:
         self._tasks = tasks
         self._last_began_at = Instant(0)
         self._last_lsn: Lsn | None = None
-        self._last_login: tuple[tuple[int, float] | None, LoginProbe, FailedProbe | None] = None, LoginProbe(), None
-        """This has the pid and start time of the postmaster that was probed, the login's outcome, and its failure if any."""
+        self._last_login = _LastLogin()
         self._write_error: FailedProbe | None = None
         self._failure_if_stuck: FailedProbe | None = None
         """This failure is reported for as long as the present step of the running probe has not ended."""
@@ -53,7 +62,7 @@ class Prober:
         self._last_lsn = server.lsn
         is_owned_by_job = job is not None and job.owns is not Owns.NOTHING and not isinstance(job.job, Stop)
         if postmaster is None or is_owned_by_job or not settings.primary_probe_timeout:
-            self._last_login = None, LoginProbe(), None
+            self._last_login = _LastLogin()
             self._write_error = None
             return ProbeResult(write=self._failure_if_stuck)
         if probed_postmaster != (postmaster.pid, postmaster.started):
@@ -106,7 +115,8 @@ class Prober:
         self._failure_if_stuck = FailedProbe(Cause.DISK, instance.after(serving.LOGIN_WITHIN))
         login = serving.log_in(instance, postmaster, since, last_login)
         new_failure = None if login.cause is None else FailedProbe(login.cause, since, login.detail)
-        self._last_login = (postmaster.pid, postmaster.started), login, new_failure
-        if (new_failure is None) != (failure is None):
+        self._last_login = _LastLogin((postmaster.pid, postmaster.started), login, new_failure)
+        has_outcome_changed = (new_failure is None) != (failure is None)
+        if has_outcome_changed:
             self._wake()
         return login

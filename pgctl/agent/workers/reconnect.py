@@ -1,4 +1,4 @@
-"""This module has the synchronous standbys connect as soon as their primary has started again.
+"""Makes the synchronous standbys reconnect as soon as their primary has started again.
 
 After a failed attempt a standby sleeps for wal_retrieve_retry_interval, and commits wait for it meanwhile. A shorter
 interval would fill its log whenever a primary stays down. So the leader tells the standby's agent when to try again.

@@ -44,9 +44,8 @@ def restart(change: ChangeRequest[Restart]) -> TimeLimit | None:
 
 def reinitialize(change: ChangeRequest[Reinitialize]) -> None:
     cluster = cluster_of(change)
-    if (
-        cluster.leader_name == change.snapshot.view.me or change.snapshot.lease.seconds_left(change.now) > 0
-    ):  # the lease is newer
+    has_lease = change.snapshot.lease.seconds_left(change.now) > 0  # this may be newer than the reading of the DCS
+    if has_lease or cluster.leader_name == change.snapshot.view.me:
         raise Refused(503, "I am the leader, can not reinitialize")
     if cluster.leader is None:
         raise Refused(503, "Cluster has no leader, can not reinitialize")
@@ -84,6 +83,8 @@ def stop(change: ChangeRequest[DryRun]) -> Reply | None:
 
 def promise(change: ChangeRequest[Document]) -> Reply | Ping:
     """Checks the request for a promise from a leader that cannot reach the DCS. Returns its ping, or a refusal.
+
+    The request is refused if its sender is known not to be the leader.
 
     A member that was started without the DCS does not know whether failsafe mode is on. A promise is safe either way.
     """

@@ -25,7 +25,7 @@ class AcceptedCommand(NamedTuple):
 def judge(handlers: Handlers, change: ChangeRequest[bytes | None]) -> Reply | AcceptedCommand | Ping:
     """Returns an immediate reply, a command for the queue, or a leader's request for a promise.
 
-    `handlers` are those of the request's method and path. Its body is None if none was sent, nor a length.
+    `handlers` are those of the request's method and path. `change.body` is None if the request announced no body.
     """
     try:
         handler, body = read(handlers, change.body)

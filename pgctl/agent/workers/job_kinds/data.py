@@ -29,6 +29,9 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     """Replaces the data with a clone. Changes nothing until the source has answered and the clone is planned.
 
     If the clone fails or its server does not start, the old data are put back, and the rules start the server again.
+
+    Old data that may have WAL which no other member has (`own_wal`) are *set aside*: they stay on the host under another
+    name. Other old data are kept only until the clone works, or are deleted first if they cannot be kept that long.
     """
     server = steps.server
     server.check_source(job.source, job.conf, job.identifier)
@@ -38,9 +41,9 @@ def rebuild(steps: Steps, job: Rebuild) -> str:
     must_delete_data_first = _must_delete_data_first(steps, job, can_set_aside=can_set_aside)
     sets_data_aside = can_set_aside and not must_delete_data_first
     steps.pass_point_of_no_return()
-    if job.only_copy:  # the timelines do not show what the leader lacks, so the loss is unknown
+    if job.only_copy:  # the leader may lack commits, but the timelines do not show which, so the loss is unknown
         steps.change(lambda state: replace(state, lost=LostWal(0)))
-    elif job.own_wal and not job.former and job.source is not None:
+    elif job.own_wal and not job.former and job.source is not None:  # a former major version's data lose nothing
         steps.note_own_wal(job.source)
     steps.stop_at_once(drain=True)  # it may be the subscriber of an upgrade
     if steps.cancelled():

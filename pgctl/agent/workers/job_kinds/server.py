@@ -1,4 +1,4 @@
-"""Carries out the jobs that start, stop or promote the server, and keep its data. A returned text goes into the log."""
+"""Carries out the jobs that start, stop or promote the server. A text that a job returns goes into the log."""
 
 import logging
 from collections.abc import Callable
@@ -34,7 +34,7 @@ def restart(steps: Steps, job: Restart) -> str:
     server = steps.server
     server.check_restart(job.conf)
     if job.request_id:
-        server.insist()
+        server.insist()  # an operator's restart tries the new parameters even if a start has failed with them
     if not job.at_once:
         if job.primary:
             steps.leave_server_to_rules()
@@ -74,7 +74,7 @@ def stop(steps: Steps, job: Stop) -> str:
     if job.checkpoint:
         if job.handover:
             steps.leave_server_to_rules()
-        if job.optional:
+        if job.optional:  # a switchover, which may take its time and may be given up
             steps.warm_candidates([job.candidate], steps.cancelled, steps.tell_step)
         planned_stop.prepare(
             steps,
@@ -86,7 +86,7 @@ def stop(steps: Steps, job: Stop) -> str:
         if job.optional and job.other_site:
             planned_stop.send_padding_ahead(steps, job.candidate)
     steps.pass_point_of_no_return()
-    if job.keep:
+    if job.keep:  # the next leader does not have these data, so they must later be set aside and not rewound
         server.keep_data()
     with steps.poolers_paused(job.handover):
         control_data = server.stop(

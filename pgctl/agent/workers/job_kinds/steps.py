@@ -46,7 +46,7 @@ class Steps:
     bootstrap: BootstrapSection | None
     clock: Clock
     may_write: Callable[[], bool]
-    """Returns whether the lease lasts long enough to make the server writable."""
+    """Returns whether the server may be made writable: the lease lasts long enough, and the fence is running."""
     wake: Callable[[], None]
     """Makes the loop run a cycle, which sees the job's progress."""
     publish_promotion: Callable[[Instant], None] = lambda now: None
@@ -111,7 +111,7 @@ class Steps:
 
         The requesting command shows it.
         """
-        previous_messages = []
+        previous_messages = []  # `change` returns nothing, so `with_step` leaves the message that it replaces here
 
         def with_step(state: JobState) -> JobState:
             previous_messages.append(state.message)
@@ -154,10 +154,10 @@ class Steps:
             self.note_disconnected(self.server.end_replay_blockers(), "the promotion")
 
     def slow_receiver_watcher(self, candidate: str = "", *, patient: bool = False) -> Callable[[], None]:
-        """Returns a function to call repeatedly during a shutdown. It disconnects receivers of WAL that delay the shutdown
-        checkpoint.
+        """Returns a function to call repeatedly during a shutdown, which disconnects WAL receivers that delay it.
 
-        The `candidate` gets more time than the others, and with `patient` as much as it needs.
+        They would hold up the shutdown checkpoint. The `candidate` gets more time than the others, and with `patient` as
+        much as it needs.
         """
         try:
             end_slow_receivers = self.server.watch_shutdown(candidate, patient=patient)
