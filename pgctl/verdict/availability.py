@@ -79,6 +79,8 @@ def _leader_problems(picture: Picture) -> list[str]:
 
 def _standby_problems(picture: Picture, member: Member) -> list[str]:
     standby = picture.members[member.name]
+    if picture.cluster.upgrade.is_converting(member.name):
+        return _reported_problems(member)
     if member.state != State.RUNNING:
         return [_with_reported_problems(f"{member.name} {state_phrase(member.state)}", member)]
     may_be_delayed = standby.expected is Expected.UNKNOWN and member.tags.nofailover

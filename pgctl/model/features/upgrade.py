@@ -159,6 +159,10 @@ class UpgradePlan(NamedTuple):
         is_kept_for_rollback = self.keeper != "" and self.keeper == member
         return follows_old_version or is_kept_for_rollback
 
+    def is_converting(self, member: str) -> bool:
+        """Whether a live upgrade is converting this standby to the new version, for which it stops the standby's server."""
+        return self.method == LIVE and self.step == Step.PUBLISHED and self.new_primary == member and not self.fault
+
     def is_own_data(self, identifier: str | None, upgraded_from: str) -> bool:
         """Whether data with this system identifier is the cluster's, before or after an upgrade, even an abandoned one."""
         return identifier in (self.old, self.new) or (self.old != "" and upgraded_from == self.old)
