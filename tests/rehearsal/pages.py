@@ -6,8 +6,8 @@ A mark holds for all `console` blocks up to the next one of its page:
     <!-- not rehearsed: REASON -->
 
 `gap` is the longest time without a commit, and `loses` that of the writes which may be lost, in seconds. An alert with `?`
-may be sent any number of times. `omits` is the label of a line that is not recorded, because the rehearsal's cluster has a
-feature that the reader has not set up yet. A command's comment may say `on every host`, `on db2 and db3 too`,
+may be sent any number of times. `omits` is the first word of the label of a line that is not recorded, because the
+rehearsal's cluster has something that the reader's has not. A command's comment may say `on every host`, `on db2 and db3 too`,
 `until "WORDS"` or `exits with N`.
 
 Recording replaces only whole output. A command without output stays so, and so does output that a line `...` has shortened.
@@ -150,5 +150,5 @@ def record(page, played):
 
 
 def _without(label, output):
-    """Returns the output without the line that has this label, and without the indented lines that continue it."""
-    return re.sub(rf"^{label}:.*\n?(?: +.*\n?)*", "", output, flags=re.MULTILINE) if label else output
+    """Returns the output without the line whose label begins so, and without the indented lines that continue it."""
+    return re.sub(rf"^{label}[\w ]*:.*\n?(?: +.*\n?)*", "", output, flags=re.MULTILINE) if label else output
