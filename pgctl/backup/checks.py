@@ -17,7 +17,10 @@ from pgctl.verdict.reading import Reading
 
 _CHECK_OVERDUE_AFTER = 3600.0
 _KEY_URGENT_WITHIN = 3 * 86400
-"""Seconds. A user delegation signature lasts a week at most. One that is renewed in time must not degrade the cluster."""
+"""An Azure signature is reported when it expires within this many seconds.
+
+A user delegation signature lasts a week at most, and one that is renewed in time must not degrade the cluster.
+"""
 _DEFAULT_REMEDY = "take a backup with `pgctl backup now {scope}{second}`"
 _REMEDIES = {
     "archiving": "fix the repository, and archiving resumes. The server's log says why it fails. Check it with `{listing}`",
@@ -49,7 +52,8 @@ def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
         # The value is None if the leader does not report the state of its archiver.
         is_archiver_failure = _archiver_fails(cluster, reading) if index == 0 else False
         if repository.location_in_use(cluster.settings):
-            kind = "" if is_archiver_failure is False else "archiving"
+            may_be_archiver_failure = is_archiver_failure is not False
+            kind = "archiving" if may_be_archiver_failure else ""
             yield _finding(Problem(kind, text), evidence, cluster)
         else:
             yield Finding(text, evidence, _unmanaged_archive_remedy(cluster, reading, is_archiver_failure))

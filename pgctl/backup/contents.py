@@ -35,6 +35,7 @@ _SEGMENT_SIZES = tuple(1 << bits for bits in range(20, 31))
 _ERROR_PREFIX = r"ERROR: \[\d+\]: |\[\w+Error\] "
 """Matches `ERROR: [039]: ` and `[FileMissingError] `."""
 _UNDECRYPTED = "unable to load info file.*(Format|Crypto|Checksum)Error"
+"""Matches what pgBackRest prints if the passphrase is wrong."""
 _DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
 _CAUSES = (
     (_UNDECRYPTED, "the passphrase is wrong", ""),
@@ -78,7 +79,7 @@ def error_from_output(lines: Sequence[str]) -> ServerError:
     detail = re.sub(_ERROR_PREFIX, "", quoting.failure_summary(lines))
     for pattern, message, hint in _CAUSES:
         if re.search(pattern, text, re.DOTALL):
-            return ServerError(message, detail=detail, hint=hint) if hint else WrongPassphrase(message)
+            return WrongPassphrase(message) if pattern == _UNDECRYPTED else ServerError(message, detail=detail, hint=hint)
     return ServerError("pgBackRest failed", detail=detail or "it was ended, and gave no reason")
 
 
@@ -272,6 +273,7 @@ def read_restorable(
         unread_to_replay = [name for name in unread if first_directory <= name <= last_directory]
         if not inventory.read([*map(directory_of, to_confirm), *unread_to_replay]):
             break
+    # A backup that begins in or before this directory is unconfirmed, because some of the WAL after it was never listed.
     newest_unread = max((name for name in unread if name < first_directory), default="")
     return Contents(
         archive=archive,

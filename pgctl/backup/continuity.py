@@ -83,7 +83,7 @@ class Wal(NamedTuple):
 
     def name(self, number: int) -> str:
         """Returns the name of the file that recovery reads for this segment."""
-        high, low = divmod(number, (1 << 32) // self.segment_size)
+        high, low = divmod(number, self._segments_per_4_gb)
         return f"{self.timeline(number):08X}{high:08X}{low:08X}"
 
     def timeline(self, number: int) -> int:
@@ -96,7 +96,12 @@ class Wal(NamedTuple):
         return timeline
 
     def number(self, name: str) -> int:
-        return int(name[8:16], 16) * ((1 << 32) // self.segment_size) + int(name[16:24], 16)
+        return int(name[8:16], 16) * self._segments_per_4_gb + int(name[16:24], 16)
+
+    @property
+    def _segments_per_4_gb(self) -> int:
+        """A name has three parts of 8 hex digits: the timeline, which 4 GB of the WAL, and which segment within those."""
+        return (1 << 32) // self.segment_size
 
     def numbers(self, names: Iterable[str]) -> list[int]:
         """Returns the sorted numbers of those files that are segments of this history."""
@@ -158,7 +163,8 @@ def check(
     present = list(wal.runs(files))
     needed = [wal.needed_by(backup) for backup in in_history]
     first_number = min(numbers[0] for numbers in needed)
-    last_number = max([*(numbers[-1] for numbers in (*present, *needed)), *wal.numbers([last_archived])])
+    run_ends = [numbers[-1] for numbers in (*present, *needed)]
+    last_number = max(run_ends + wal.numbers([last_archived]))
     stop_at_gap = {gap: _Stop(gap[0], wal.hole(gap)) for gap in _gaps(present, first_number, last_number)}
 
     def stops_after(backup: Backup) -> list[_Stop]:
@@ -194,7 +200,8 @@ def _stops_at_switch(backup: Backup, wal: Wal, files: WalFiles) -> list[_Stop]:
 def _gaps(present: Iterable[range], first: int, last: int) -> Iterator[range]:
     """Yields the runs of numbers from `first` to `last` that are in none of the sorted runs."""
     expected = first
-    for run in (*present, range(last + 1, last + 2)):
+    beyond_last = range(last + 1, last + 2)  # so that a gap at the very end is found too
+    for run in (*present, beyond_last):
         if run.start > expected:
             yield range(expected, run.start)
         expected = max(expected, run.stop)

@@ -24,7 +24,7 @@ _HOST_SPECIFIC_PARAMETERS = (
     r"ssl|ssl_.*_(file|dir)|ssl_passphrase_command|archive_(mode|command|library)|log_(directory|filename)"
 )
 _BYTES = {"": 8192, "B": 1, "kB": 1024, "MB": 1024**2, "GB": 1024**3, "TB": 1024**4}
-"""The units of shared_buffers, which without one counts blocks."""
+"""The bytes of each unit of shared_buffers. A value without a unit is in blocks."""
 
 
 class Destination(NamedTuple):
@@ -123,5 +123,5 @@ def _merge_pg_hba(former_lines: Sequence[str], initial_lines: Sequence[str]) -> 
 
     Lines that admit the agents already, as those from `pgctl setup` do, stay as they are. Otherwise the new host's go first.
     """
-    agent_lines = {line for line in initial_lines if "clientcert" in line}
+    agent_lines = {line for line in initial_lines if "clientcert" in line}  # agents log in by certificate
     return list(former_lines) if agent_lines <= set(former_lines) else list(dict.fromkeys((*initial_lines, *former_lines)))

@@ -139,7 +139,9 @@ class Histories:
         record = self.last_record
         unrecorded = [self.history(number) for number in self._last_segments if record is None or number > record.highest]
         recorded = [self.history(record.timeline)] if record is not None else []
-        newest = [TimelineHistory(1), *recorded, *unrecorded][-1]
+        oldest_first = recorded + unrecorded
+        newest = oldest_first[-1] if oldest_first else TimelineHistory(1)
+        # A rival has archived WAL that `newest` would lose. It is a former owner's, the recorded, or an unrecorded history.
         rivals = [other for other in self._surviving_former_owners() if self.loses_wal(other, newest)]
         rivals += [other for other in recorded if other != newest and not self._continues_without_loss(other, newest)]
         rivals += [other for other in unrecorded[:-1] if self._is_rival(other, newest)]
@@ -159,15 +161,18 @@ class Histories:
 
         The owner's own partner in a pair does not count, because between those two the higher term decides.
         """
+        # The first record of the present owner marks its take-over.
         take_over = next((record for record in self._records if record.owner == self._records[-1].owner), None)
         if take_over is None:
             return []
         last_records = {record.owner: record for record in self._records}.values()
-        outside_pair = {record.timeline for record in last_records if not take_over.pair or record.pair != take_over.pair}
+        timelines_outside_pair = {
+            record.timeline for record in last_records if not take_over.pair or record.pair != take_over.pair
+        }
         former_histories = (
             self.history(timeline)
             for timeline in self._last_segments
-            if timeline in outside_pair and timeline < take_over.timeline
+            if timeline in timelines_outside_pair and timeline < take_over.timeline
         )
         return [
             history for history in former_histories if self._last_archived_at(history) >= self._read_time(take_over.name)
@@ -210,7 +215,8 @@ class Histories:
         ]
         candidates.sort(key=self._began_at)
         serving = next((other for other in reversed(candidates) if self._began_at(other) <= moment), lineage[0])
-        for later in sorted(candidates, key=lambda other: other not in lineage):  # the ancestors of `history` go first
+        ancestors_first = sorted(candidates, key=lambda other: other not in lineage)
+        for later in ancestors_first:  # follow the failovers after `moment`
             parent = later.switches[-1].timeline if later.switches else None
             if parent == serving.timeline and self._began_at(later) > moment and not _is_recovery(later):
                 serving = later

@@ -16,11 +16,11 @@ from pgctl.primitives.threads import Call
 AskPgBackRest = Callable[[Sequence[str], float], Sequence[str]]
 """Runs pgBackRest without a stanza, for at most so many seconds, and returns its lines. Raises PgctlError."""
 ListingCache = dict[str, int]
-"""Has the last listing of each directory, as in `WalFiles.directories`. Threads may share one cache."""
+"""Has the last listing of each directory: a number with one bit for each segment in it. Threads may share one cache."""
 
 _IO_TIMEOUT = "--io-timeout=10"
 _HUNG_AFTER = 600.0
-"""Seconds. pgBackRest itself gives up on a server that stops answering, but not on a mounted directory."""
+"""The most seconds for a listing. pgBackRest gives up on a server that stops answering, but not on a mounted directory."""
 _PARALLEL_LISTINGS = 4
 """OpenSSH begins to refuse at ten logins at once, and a check may run beside the forwarding of WAL."""
 _GROWING_TIMELINES = 4
@@ -53,6 +53,7 @@ class Inventory:
         self._path = path
         segments_per_directory = (1 << 32) // segment_size
         self._all_segments_bits = (1 << segments_per_directory) - 1
+        """The listing of a complete directory."""
         self._cache = cache
         self._fresh: ListingCache = {}
         """The listings that this inventory has made itself."""
@@ -61,6 +62,7 @@ class Inventory:
         """The archive's records, history files and directories of segments."""
         self._histories = WalFiles.of(entries).histories
         self._times = dict(entries)
+        """When each top-level file was archived, and the last segment of each directory that this inventory has listed."""
         self.directories = frozenset(name for name in entries if re.fullmatch("[0-9A-F]{16}", name))
         for name, bits in cache.copy().items():
             if name not in self.directories or not bits:  # it has expired, or its first segment was on its way

@@ -112,7 +112,7 @@ def require_one_line(text: str, what: str, longest: int = 1024) -> str:
 def without_secrets(url: str) -> str:
     """Returns what an error may quote of a URL, which may have a password or a signature, or be a connection string."""
     without_password = re.sub("(?<=//)([^/@:]*):[^/]*@", r"\1:<redacted>@", url)  # in //USER:PASSWORD@HOST
-    return re.split("[?=]", without_password)[0]
+    return re.split("[?=]", without_password)[0]  # the secrets of a query or a connection string come after these
 
 
 def _host_and_port(endpoint: str, what: str) -> tuple[str, int]:
@@ -184,7 +184,9 @@ def _read_azure_access(sources: CredentialSources, preset: Mapping[str, str]) ->
         secret = azure.parse_credentials(sources.secret("The account's key, or a shared access signature", in_variable))
     account = sources.options.account or secret.account or account or connection.account
     account = require_one_line(account or sources.ask("The storage account", "--account"), "the storage account")
-    endpoint = secret.endpoint if secret.account else secret.endpoint or connection.endpoint
+    endpoint = secret.endpoint
+    if not endpoint and not secret.account:  # a secret that names its account does not go with the connection string
+        endpoint = connection.endpoint
     server = _azure_server(sources.options.endpoint or endpoint or "blob.core.windows.net", account)
     if sources.options.identity:
         return Access(server | {"repo1-azure-key-type": "auto"})
@@ -259,6 +261,7 @@ def _host_keys(known_hosts: str, name: str) -> list[str]:
             return base64.b64encode(digest).decode() == host_hash
         return host_field.lower() == name
 
+    # A line is `HOST[,HOST...] TYPE KEY`, and a revoked key has `@revoked` before that.
     lines = [words for line in known_hosts.splitlines() if len(words := line.split()) >= 3]
     revoked = {" ".join(words[2:4]) for words in lines if words[0] == "@revoked"}
     keys = (" ".join(words[1:3]) for words in lines if any(map(names_host, words[0].split(","))))
@@ -333,7 +336,10 @@ class Location(NamedTuple):
 def parse_location(text: str) -> Location | None:
     """Parses the URL or the directory of a repository. Returns None unless it has the form of one of the kinds."""
     for kind in KINDS:
-        prefix = f"(?i:{kind.scheme})://(?P<authority>{kind.authority})" if kind.scheme else "(?P<authority>)(?=/)"
+        if kind.scheme:
+            prefix = f"(?i:{kind.scheme})://(?P<authority>{kind.authority})"
+        else:  # a directory has an empty authority, and its path must be absolute
+            prefix = "(?P<authority>)(?=/)"
         if match := re.fullmatch(f"{prefix}(?P<path>/.*)?", text, re.DOTALL):
             return Location(kind, match["authority"], match["path"] or "/", _authority_options(kind, match))
     return None

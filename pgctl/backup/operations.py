@@ -1,6 +1,6 @@
 """Declares the REST operations for backups, repositories and point-in-time recovery, for both the agent and its clients.
 
-In every body, `which` says whether the first or the second repository is meant. Several operations share a path, and `verb`
+In a body, `which` says whether the first or the second repository is meant. Several operations share a path, and `verb`
 has the fields of the body that tell them apart. `within` is the agent's time limit in seconds.
 """
 
@@ -120,7 +120,7 @@ CHECK_ARCHIVE = Operation(
 )
 LIST_FOR_TARGET = Operation("POST", "/backups", Level.OPERATE, Target, _BACKUP_LIST, within=65, verb={"to": ANY_VALUE})
 LIST_LINKS = Operation(
-    "POST", "/backups", Level.OPERATE, NO_BODY, bodies.form_requiring("active", Links), 65, {"links": True}
+    "POST", "/backups", Level.OPERATE, NO_BODY, bodies.form_requiring("active", Links), within=65, verb={"links": True}
 )
 NAME_ARCHIVE = Operation("POST", "/backups", Level.OPERATE, NO_BODY, UsedArchive, within=65, verb={"used": True})
 LIST_BACKUPS = Operation("POST", "/backups", Level.OPERATE, NO_BODY, _BACKUP_LIST, within=65)

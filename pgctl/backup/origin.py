@@ -69,7 +69,9 @@ def choose(ask: AskPgBackRest, to: datetime | None, label: str | None, timeline:
         history = archive_histories.choose(to) if timeline is None else archive_histories.history(timeline)
         listing = contents.read_restorable(inventory, archive, history, to=target_time, label=label)
         if timeline is not None and not (archive_histories.has_wal(timeline) and listing.restorable.periods):
-            if to is None and label is None:  # do not go on: an earlier major version may have that number too
+            # An earlier major version may have an unrelated timeline with this number. So its archive is tried only if a
+            # target or a backup was named too.
+            if to is None and label is None:
                 detail = "; ".join(archive_histories.describe_after(0))
                 raise PgctlError(f"timeline {timeline} cannot be restored", detail=detail, hint=_TIMELINE_HINT)
             continue

@@ -1,8 +1,8 @@
 """Describes a cluster's pgBackRest repository: its options and secrets, a member's files, and its settings. Pure.
 
 The cluster's settings name no path and no secret. Each member keeps both in `<data_dir>.pgbackrest`, which archive_command
-finds from its working directory. Those of the second repository are in its subdirectory `second`: with both in one
-configuration, archive_command would wait for both. Source: pgBackRest's configuration reference, 2.45.
+finds from its working directory. The files of a second repository are in the subdirectory `second`. If one configuration
+had both repositories, archive_command would wait for both. Source: pgBackRest's configuration reference, 2.45.
 """
 
 import hashlib
@@ -135,7 +135,7 @@ def read(value: object) -> Repository:
 def read_location(text: str) -> str:
     """Returns the normal form of a repository's URL, or of its directory. Raises UsageError."""
     parts = kinds.parse_location(text)
-    if re.search(r"://.*\?.*=", text):
+    if re.search(r"://.*\?.*=", text):  # a URL with a query, such as a SAS URL of Azure
         hint = (
             f"Leave out the question mark and what follows. A signature belongs into the file of --secret-file. {FORMS_HINT}"
         )
@@ -235,7 +235,10 @@ def restore_command(directory: PurePath, fallback_directory: PurePath | None = N
 
 
 def location_in_use(settings: Settings, ordinal: Ordinal = Ordinal.FIRST) -> str:
-    """Returns the repository that the cluster writes to; empty if there is none, as in a standby cluster."""
+    """Returns the repository that the cluster writes to; empty if there is none.
+
+    A standby cluster writes to none, because it has no WAL of its own.
+    """
     return "" if settings.standby_cluster else configured_locations(settings.postgresql).get(ordinal, "")
 
 
@@ -277,7 +280,8 @@ def patch_to_disable(section: Mapping[str, object]) -> dict[str, object]:
     """Returns the patch that turns backups off. archive_mode stays on, so that no restart is needed."""
     is_our_command = json_values.fields(section.get("parameters")).get("archive_command") == ARCHIVE_COMMAND
     parameters = {"parameters": {"archive_command": NO_ARCHIVE}} if is_our_command else {}
-    return {**dict.fromkeys(SETTINGS.values()), **parameters, **_patch_replica_methods(section, ())}
+    removed_locations = dict.fromkeys(SETTINGS.values())  # None in a patch removes the setting
+    return {**removed_locations, **parameters, **_patch_replica_methods(section, ())}
 
 
 def _patch_replica_methods(section: Mapping[str, object], first_methods: tuple[str, ...]) -> dict[str, object]:

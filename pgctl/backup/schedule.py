@@ -61,7 +61,7 @@ def due_backup_kind(state: RepositoryState, settings: Settings, now: float) -> s
     last_backup = state.last_backup
     if last_backup is None or _is_due(state.last_full, settings.backup_full_interval, settings, now):
         return FULL
-    # A new backup also passes a hole in the WAL, and a newer backup of another history.
+    # A backup is also needed after a hole in the WAL, and if the newest backup in the repository is of another history.
     needs_incremental = (
         state.hole or state.restore_set or _is_due(last_backup.started, settings.backup_incremental_interval, settings, now)
     )
@@ -207,7 +207,7 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     )
     latest_period = restorable.periods[-1] if restorable.periods else None
     holes = [hole for hole in restorable.holes if hole.first not in waiting]
-    # The open hole is one that no backup has passed yet.
+    # A hole is open until a backup has been taken after it. Then it is only one of the old `gaps`.
     open_hole = holes[-1] if holes and restorable.current is None else None
     earlier_state = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
     # A backup counts if all of its WAL was listed now, or if an earlier check has found it restorable.

@@ -32,7 +32,7 @@ class Service(NamedTuple):
     settings: Mapping[str, object]
     """The cluster's `/config`."""
     accounts: Mapping[str, object] = empty_mapping()
-    """Place in the agent's file, such as `restapi.reader` → its username and password."""
+    """The username and password of each account, by its path in the agent's configuration, such as `restapi.reader`."""
     ca_certificate: str = ""
     ca_key: str = ""
     """Both are empty unless `pgctl setup` made the cluster."""

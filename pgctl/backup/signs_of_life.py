@@ -1,8 +1,9 @@
 """Looks for evidence that the cluster which wrote a repository still runs. Changes nothing, there or anywhere else.
 
-A second cluster in its place would take its repository, its subscriptions' slots and its heartbeat. There are two kinds of
-evidence: a member answers at the address that the repository has for it, or the archive grows. Nothing proves the opposite:
-a quiet cluster behind a firewall looks like a lost one. `histories` deals with what that can leave in the repository.
+A cluster that is restored while the old one runs would take over its repository, consume the changes meant for its
+subscriptions, and send its heartbeat. There are two kinds of evidence: a member answers at the address that the repository
+has for it, or the archive grows. Nothing proves the opposite: a quiet cluster behind a firewall looks like a lost one. If
+both then archive into the repository, `histories` notices that.
 """
 
 import socket
@@ -32,7 +33,10 @@ _ANSWER_WITHIN = Seconds(3.0)
 _NEXT_SEGMENT_WITHIN = 65.0
 """Seconds in which a cluster that writes anything archives again, by the archive_timeout of `backup enable`."""
 _LONGEST_WATCH = 16.0
-"""Seconds. After a real loss this is downtime, so a cluster that archives only once a minute can be missed."""
+"""The most seconds for which the archive is watched.
+
+After a real loss they add to the downtime, so they are few. A cluster that archives only once a minute can be missed.
+"""
 _LIST_EVERY = Seconds(2.0)
 
 
@@ -135,8 +139,8 @@ class ArchiveWatch:
         inventory = self._read_inventory()
         self._initial_ends = set(inventory.files.ends)
         archived_at = max(map(inventory.read_time, self._initial_ends), default=0.0)
-        overdue_in = archived_at + _NEXT_SEGMENT_WITHIN - clock.wall()
-        self._deadline = clock.now() + min(overdue_in, _LONGEST_WATCH)
+        next_segment_due_in_s = archived_at + _NEXT_SEGMENT_WITHIN - clock.wall()
+        self._deadline = clock.now() + min(next_segment_due_in_s, _LONGEST_WATCH)
 
     def await_sign(self, announce: Callable[[float], None]) -> str | None:
         """Waits for a new segment, and returns it as evidence, or None. `announce` is told the seconds of a long wait."""

@@ -14,7 +14,7 @@ from pgctl.verdict.reading import Reading
 _KEY_SHOWN_WITHIN = 30 * 86400
 _AGE_SHOWN_AFTER = 60.0
 _CHECK_HOLDS_FOR = 900.0
-"""Seconds. The leader has missed two checks of the repository by then."""
+"""A check of the repository counts for this many seconds. By then the leader has missed two further ones."""
 
 
 def _status_lines(reading: Reading) -> Iterator[tuple[str, str]]:
@@ -54,8 +54,9 @@ def _describe_restorable(state: RepositoryState, now: float) -> str:
     checked = f" (checked {show_duration(age)} ago)" if age > _AGE_SHOWN_AFTER else ""
     if not state.restorable_from:
         return f"nothing is restorable{'' if state.hole else ' yet'}{checked}"
-    claim = "backups and WAL" if state.failed_test else "restorable"
-    return f"{claim} from {_describe_earliest_target(state, now)} to {show_duration(now - state.restorable_to)} ago{checked}"
+    subject = "backups and WAL" if state.failed_test else "restorable"  # after a failed test, nothing is promised
+    earliest = _describe_earliest_target(state, now)
+    return f"{subject} from {earliest} to {show_duration(now - state.restorable_to)} ago{checked}"
 
 
 def _describe_earliest_target(state: RepositoryState, now: float) -> str:

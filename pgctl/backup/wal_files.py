@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 SEGMENT = r"([0-9A-F]{24})(?:-[0-9a-f]{40})?(?:\.(?:gz|bz2|lz4|xz|zst))?"
-"""Matches the file of a complete segment, with an optional checksum of pgBackRest and suffix of a compression."""
+"""Matches the file of a complete segment, whose name may end with pgBackRest's checksum and a suffix such as `.zst`."""
 _MOST_IN_DIRECTORY = 4096
 """So many segments fit into a directory if they have the smallest size, 1 MB."""
 
@@ -47,7 +47,8 @@ class WalFiles:
     def since(self, segment: str) -> "WalFiles":
         """Returns the history files, and the segments whose names do not sort before this one."""
         earlier = {name: bits for name, bits in self.directories.items() if name < directory_of(segment)}
-        earlier[directory_of(segment)] = (1 << int(segment[16:], 16)) - 1
+        index_in_directory = int(segment[16:], 16)
+        earlier[directory_of(segment)] = (1 << index_in_directory) - 1  # all bits below that one
         return self - WalFiles(directories=earlier)
 
     def runs(self) -> Iterator[tuple[str, range]]:

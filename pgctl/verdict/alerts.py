@@ -66,6 +66,7 @@ class Alerting(NamedTuple):
     """If this member's last delivery failed, this says why."""
     retry_at: float = 0.0
     failures: int = 0
+    """So many deliveries have failed in a row. Each puts `retry_at` further off."""
     worse_since: float | None = None
     """Since then the cluster has been worse than the record says."""
     better_since: float | None = None
@@ -235,7 +236,8 @@ def _is_sender(local_name: str, members: Mapping[str, Alerting]) -> bool:
 def _latest_record(records: Iterable[Record]) -> Record:
     """Returns the record with the highest serial number.
 
-    Among equals, the one that leaves more to report wins, so that an agent that has just started cannot hide a failover.
+    Among equals, the one with the earlier failover wins, and then the one with the worse level. Otherwise an agent that has
+    just started, and takes the last failover as reported, could keep the others from reporting it.
     """
 
     def rank(record: Record) -> tuple[int, bool, str, int]:
@@ -251,7 +253,8 @@ def _with_record(state: Alerting, record: Record, now: float) -> Alerting:
         return state._replace(record=record)
     if record.level is Level.HEALTHY:
         return Alerting(record, state.reads_dcs, recovered_at=now)
-    if record.level is previous.level and record.findings < previous.findings:
+    has_only_fewer_findings = record.level is previous.level and record.findings < previous.findings
+    if has_only_fewer_findings:  # no alert was sent for that, so a failure to deliver may persist
         return Alerting(record, state.reads_dcs, state.failure, recovered_at=now)
     is_relapse = state.recovered_at is not None and now - state.recovered_at < RELAPSE_WINDOW_S
     return Alerting(record, state.reads_dcs, recovery_delay_s=RELAPSE_WINDOW_S if is_relapse else state.recovery_delay_s)

@@ -277,7 +277,7 @@ def _unexpected_findings(checks: Iterable[Check], reading: Reading) -> Iterator[
 
 def _without_consequences(findings: list[tuple[Check, Finding]]) -> list[tuple[Check, Finding]]:
     """Drops each finding that `follows` from another one, or whose message an earlier finding quotes already."""
-    present: set[tuple[str, str]] = set()
+    present: set[tuple[str, str]] = set()  # as in `Finding.follows`: a check and a member, or "" for any member
     for check, finding in findings:
         present |= {(check.id, finding.member), (check.id, "")}
     causes: list[tuple[Check, Finding]] = []

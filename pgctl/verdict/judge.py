@@ -43,7 +43,7 @@ class Level(StrEnum):
 
 
 class Writes(NamedTuple):
-    """This says whether the cluster accepts writes. `why` gives the reason if it does not, and may be a warning if so."""
+    """This says whether the cluster accepts writes. `why` has the reason if it does not, or else may have a warning."""
 
     work: bool
     why: str = ""
@@ -308,7 +308,7 @@ def writes(reading: Reading) -> Writes:
 
     leader_name = reading.last_leader
     leader = reading.statuses.get(leader_name)
-    # A standby reports failsafe mode only if the leader has just asked for its promise, so the leader still runs.
+    # A standby reports failsafe mode only if the leader has just sent it a failsafe request, so the leader still runs.
     in_failsafe_mode = reading.cluster is None and any(answer.failsafe is True for answer in reading.answers)
     if leader_name and leader is None and in_failsafe_mode:
         return Writes(True, f"{leader_name} continues in failsafe mode")

@@ -30,12 +30,12 @@ def differing_between_members(reading: Reading) -> Iterator[Finding]:
     A difference that comes from the agents' configuration files is intended, and is not reported.
     """
     servers = reading.host.server_parameters if reading.host else {}
-    first_member_setting: dict[str, str] = {}
+    source_by_name: dict[str, str] = {}  # for each parameter, the first member on which it was set by hand
     for member, parameters in servers.items():
         for name, (_, is_set_by_hand) in parameters.items():
             if is_set_by_hand and not re.fullmatch(_HOST_SPECIFIC_NAMES, name):
-                first_member_setting.setdefault(name, member)
-    for name, source in sorted(first_member_setting.items()):
+                source_by_name.setdefault(name, member)
+    for name, source in sorted(source_by_name.items()):
         values = {member: parameters[name][0] if name in parameters else "" for member, parameters in servers.items()}
         if len(set(values.values())) > 1:
             is_secret = any(quoting.shown_value(name, value) != value for value in values.values())

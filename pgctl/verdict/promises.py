@@ -28,13 +28,15 @@ _ROLE_SETTINGS_QUERY = "SELECT setdatabase, setrole, setconfig FROM pg_db_role_s
 
 
 class Promise(StrEnum):
-    """The values are published."""
+    """This is what `pgctl status` can promise about a failover. The values are published."""
 
     READY = "ready"
     NO_LOSS = "no data loss"
 
 
 class Condition(NamedTuple):
+    """This is a row of the table: something that must hold for a promise to be made."""
+
     id: str
     promise: Promise
     claim: str
@@ -74,8 +76,8 @@ def _observe_dcs(reading: Reading) -> Observation:
     if reading.cluster is not None:
         return HOLDS
     # The DCS may be unreachable only from here. A member that reads it knows of a leader.
-    unlocked = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
-    is_outage = bool(unlocked) and all(unlocked) and not reading.listening
+    knows_no_leader = [answer.report.cluster_unlocked for answer in reading.answers if answer.answered]
+    is_outage = bool(knows_no_leader) and all(knows_no_leader) and not reading.listening
     return fails(f"the DCS {reading.dcs_trouble}") if is_outage else unknown("this host cannot read the DCS")
 
 

@@ -30,7 +30,9 @@ def survives_loss_of(reading: Reading, *names: str) -> Observation:
     up = dcs.with_health(Health.UP, without=names)
     if len(up) < dcs.quorum and (unchecked := dcs.with_health(Health.UNCHECKED)):
         return not_checked(unchecked[0].why)
-    if down and len(up) == dcs.quorum and not any(server.members for server in dcs.servers):
+    has_none_to_spare = bool(down) and len(up) == dcs.quorum
+    is_any_on_a_member_host = any(server.members for server in dcs.servers)
+    if has_none_to_spare and not is_any_on_a_member_host:
         return not_checked(f"{dcs.product} has no member to spare, and one may run on that host under another address")
     return HOLDS
 

@@ -85,7 +85,7 @@ class LocalAgent:
     logins: tuple[LoginProblem, ...] = ()
     pooler_logins: tuple[LoginProblem, ...] = ()
     proxy_faults: tuple[Finding, ...] = ()
-    """A finding for each proxy through which a client on this host does not get."""
+    """A finding for each proxy that does not connect a client on this host to its server."""
     server_parameters: Mapping[str, Mapping[str, tuple[str, bool]]] = field(default_factory=dict)
     """For each member and parameter: its value, and whether a file that the agent does not write sets it."""
     units: tuple[LocalUnit, ...] = ()
@@ -267,7 +267,8 @@ class Reading:
         dcs = self.dcs_servers
         not_down = (Health.UP, Health.IN_DOUBT, Health.UNCHECKED)
         remaining = dcs.with_health(*not_down, without=names)
-        if remaining == dcs.with_health(*not_down) or len(remaining) >= dcs.quorum:
+        loses_no_server = remaining == dcs.with_health(*not_down)
+        if loses_no_server or len(remaining) >= dcs.quorum:
             return None
         return f"{dcs.product} would lose its quorum: {len(remaining)} of its {len(dcs.servers)} members would be left"
 

@@ -23,7 +23,7 @@ _DISCORD_MAX_CHARS = 1900
 """Discord refuses a message of more than 2000 characters, and the code block adds some."""
 _ANSWER_MAX_CHARS = 300
 _REFUSALS_WITH_200 = r"OK \((not found|rate limited)\)|Webhook message delivery failed"
-"""The first two are those of Healthchecks, and the last is that of the connectors of Teams."""
+"""Matches the refusals that come with the status 200: `OK (...)` from Healthchecks, and the other one from Teams."""
 
 
 def format_of(target: Notify) -> WebhookFormat:

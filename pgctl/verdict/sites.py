@@ -107,8 +107,9 @@ def _failover_obstacles(cluster: Cluster, outcome: Outcome, lost_hosts: Set[str]
         yield "no other site has a standby"
     elif cluster.synchronous and _copies_outside(cluster, lost_hosts) < 1:
         mode = cluster.settings.synchronous_cross_site
-        by_choice = mode in (CrossSite.ANY, CrossSite.LOCAL_ONLY, CrossSite.PREFER_LOCAL)
-        yield "a commit may have no copy in another site" + (f", as synchronous_cross_site is {mode}" if by_choice else "")
+        is_due_to_setting = mode in (CrossSite.ANY, CrossSite.LOCAL_ONLY, CrossSite.PREFER_LOCAL)
+        cause = f", as synchronous_cross_site is {mode}" if is_due_to_setting else ""
+        yield f"a commit may have no copy in another site{cause}"
     else:
         reasons = "; ".join(f"{name} {blocker.text}" for name, blocker in elsewhere.items() if blocker)
         yield f"no standby in another site could take over ({reasons})"

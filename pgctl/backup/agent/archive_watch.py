@@ -23,7 +23,9 @@ from pgctl.primitives.units import Backoff
 log = logging.getLogger(__name__)
 
 _INTERVAL = 3.0
+"""Seconds between two rounds while work is left."""
 _LONGEST_PAUSE = 60.0
+"""The most seconds between two attempts, and the seconds between two rounds of a primary that has nothing left."""
 
 
 class ArchiveCompleter:
@@ -48,7 +50,8 @@ class ArchiveCompleter:
             self._attempts = 0
             self._next_attempt_at = 0.0
         archive_holes.unblock_archiver(instance, backlog)
-        if backlog.timeline and self._begin_attempt_if_due(instance):
+        has_backlog = bool(backlog.timeline)
+        if has_backlog and self._begin_attempt_if_due(instance):
             is_first_attempt = self._attempts == 1 and not backlog.missing
             remaining = archive_holes.fill(instance, backlog, is_first_attempt=is_first_attempt)
             if remaining.missing and not backlog.missing:
@@ -60,7 +63,7 @@ class ArchiveCompleter:
         if instance.clock.now() >= self._next_history_check_at:
             self._next_history_check_at = instance.after(_LONGEST_PAUSE)
             self._archive_history_file(instance)
-        return bool(backlog.timeline)
+        return has_backlog
 
     def _archive_history_file(self, instance: Instance) -> None:
         """Archives the history file of the current timeline, once for each archive_command."""
@@ -122,9 +125,10 @@ def _complete_archive(services: SharedServices, completer: ArchiveCompleter) -> 
     if (instance.data_dir / "standby.signal").exists():
         has_backlog = completer.run_as_standby(instance)
         return NEVER if not has_backlog and view.server.phase is Phase.STANDBY else None
-    if services.lease.read().held and not completer.run_as_primary(instance):
-        return _LONGEST_PAUSE
-    return None
+    if not services.lease.read().held:
+        return None
+    has_backlog = completer.run_as_primary(instance)
+    return None if has_backlog else _LONGEST_PAUSE
 
 
 def _server_condition(view: View) -> object:

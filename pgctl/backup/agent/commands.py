@@ -24,7 +24,7 @@ def _require_past(to: datetime, now: float) -> None:
 
 def check_target(change: ChangeRequest[Target]) -> None:
     _require_past(change.body.to, change.wall)
-    cluster_of(change)
+    cluster_of(change)  # refuses the request if the DCS cannot be read
 
 
 def check_recovery(change: ChangeRequest[Target]) -> None:
@@ -77,7 +77,10 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
 
 
 def handover_blocker(cluster: Cluster, me: str) -> str | None:
-    """Returns why the leader lock cannot be handed over to any member now; None if it can."""
+    """Returns why the leader lock cannot be handed over to any member now; None if it can.
+
+    `cluster` must have been read just now.
+    """
     if cluster.leader_name != me:
         return f"only the leader hands over, and {cluster.leader_name or 'no member'} is the leader"
     if cluster.settings.pause:
@@ -91,6 +94,6 @@ def candidate_blocker(candidate: PeerStatus, recovery_target: str) -> str | None
     """Returns why the candidate cannot take over yet, judged by its own status; None if it can."""
     if not candidate.reachable:
         return f"{candidate.name} does not answer: {candidate.problem}"
-    return (
-        None if candidate.restored_to == recovery_target else f"{candidate.name} does not have the data of {recovery_target}"
-    )
+    if candidate.restored_to != recovery_target:
+        return f"{candidate.name} does not have the data of {recovery_target}"
+    return None

@@ -12,8 +12,9 @@ from pgctl.backup.rules.served import Goal
 from pgctl.primitives.errors import ServerError
 
 _ABANDONED_AFTER = 30.0
-"""Seconds without a poll."""
+"""A dry run is cancelled after this many seconds without a poll."""
 _ANSWER_WITHIN = 1.0
+"""A poll waits this many seconds for the result, and then answers with the progress."""
 _MAX_CHECKS = 3
 
 
@@ -27,6 +28,7 @@ class _Check:
         self._ended = threading.Event()
         self._progress = "beginning"
         self._result = ArchiveCheck(error="internal error", hint="The member's log has the details.")
+        """`run` replaces this, unless it ends with an unexpected exception."""
 
     def is_abandoned(self) -> bool:
         return self._services.tasks.stopped() or self._services.clock.now() - self._polled_at > _ABANDONED_AFTER
@@ -56,7 +58,7 @@ class _Check:
 
 
 _checks: dict[str, _Check] = {}
-"""The dry runs under way, by the name that the client chose. Requests take turns, so this needs no lock."""
+"""The dry runs under way, by the name that the client chose. Requests are served one at a time, so it has no lock."""
 
 
 def poll(services: SharedServices, name: str, goal: Goal) -> ArchiveCheck:

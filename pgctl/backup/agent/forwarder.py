@@ -25,8 +25,9 @@ log = logging.getLogger(__name__)
 _COMPARE_EVERY = 900.0
 """Seconds between two comparisons of the repositories, which find what a former primary has archived late."""
 _CURRENT_WITHIN = 20.0
+"""The repository counts as current if it had all complete segments within this many seconds."""
 _BEHIND_AFTER = 60.0
-"""Seconds. With the minute of archive_timeout, writes that are two minutes old are then missing."""
+"""A lag of this many seconds is reported. archive_timeout adds a minute, so two minutes of writes may then be missing."""
 _REPORT_EVERY = 30.0
 
 
@@ -58,7 +59,7 @@ class Forwarder:
         return self._caught_up and self._clock.now() - self._complete_at < _CURRENT_WITHIN
 
     def _wal_source(self, view: View) -> tuple[str, str, int] | None:
-        """Returns the repository, the system identifier and the timeline to forward; None if this member is not to.
+        """Returns the repository, system identifier and timeline to forward; None if this member forwards no WAL.
 
         A primary that failsafe mode keeps running without the DCS continues to forward.
         """

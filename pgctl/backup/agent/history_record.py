@@ -50,10 +50,9 @@ def is_claim_current(
     history = view.server.history
     if history is None or state.take_over or state.displaced_by or tool.is_read_only():
         return False
-    draft = ownership.draft_record(view.cluster, history.timeline, histories.highest_timeline(names))._replace(
-        owner=state.owner
-    )
-    is_recorded = ownership.next_record(max(ownership.parse_records(names), default=None), draft) is None
+    draft = ownership.draft_record(view.cluster, history.timeline, histories.highest_timeline(names))
+    last_record = max(ownership.parse_records(names), default=None)
+    is_recorded = ownership.next_record(last_record, draft._replace(owner=state.owner)) is None
     return (
         is_recorded
         and state.highest_timeline == draft.highest
@@ -120,9 +119,10 @@ def describe_other_owner(
     Returns None if there is no other owner, or if that shows no sign of life and this cluster continues its history.
     """
     archive_histories = Histories(tool.ask, archive, contents.read_inventory(tool.ask, archive))
-    if archive_histories.last_record is None or archive_histories.last_record.owner in (state.owner, state.former_owner):
+    last_record = archive_histories.last_record
+    if last_record is None or last_record.owner in (state.owner, state.former_owner):
         return None
-    their_history = archive_histories.history(archive_histories.last_record.timeline)
+    their_history = archive_histories.history(last_record.timeline)
     is_continued = their_history in timelines.lineage(history) and not archive_histories.loses_wal(their_history, history)
     if not is_continued or state.displaced_by:
         return archive_histories.describe(their_history)
@@ -144,14 +144,17 @@ def guard_standby(handle: RepositoryHandle, view: ReadView) -> None:
 def must_await_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
     """Returns whether this standby, once promoted, may archive only after `claim`; None to leave the mark as it is.
 
-    In a standby cluster only a planned switchover is sure to make it the owner, and that needs contact with the partner.
+    In an ordinary cluster it must wait if another cluster has taken the repository over. A standby cluster is sure to become
+    the owner only by a planned switchover with its paired cluster (the partner). So it must wait unless it is in contact
+    with the partner, and its promotion was not forced.
     """
     if view.server.phase is not Phase.STANDBY or ordinal not in repository.configured_locations(view.settings.postgresql):
         return None
     if view.settings.standby_cluster is None:
         return None if view.leads else bool(view.cluster.backup.of(ordinal).displaced_by)
     pair = view.settings.pair
-    if pair is None or (pair.is_primary and pair.term.forced):
+    is_forced_promotion = pair is not None and pair.is_primary and pair.term.forced
+    if pair is None or is_forced_promotion:
         return True
     heard_at = superseded.partner_contact(view).heard_at
     return heard_at is None or view.since(heard_at) > _PARTNER_UNREACHABLE_AFTER

@@ -28,7 +28,10 @@ from pgctl.primitives.errors import NotBegun, ServerError
 log = logging.getLogger(__name__)
 
 restored_from: list[str] = []
-"""The name of the archive of this agent's last restore. The command asks for it after the job's result is gone."""
+"""Its only item, if it has one, names the archive of this agent's last restore.
+
+`pgctl recover` asks for that name. It cannot read it in the job's result, which is kept for only one cycle.
+"""
 
 
 def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:

@@ -45,10 +45,11 @@ def list_for_target(services: SharedServices, command: Command[Target]) -> Backu
     archives = sources.all_configured(instance)
 
     def list_source(source: Source) -> BackupList:
-
         backups = read_backups(services.server, services.tasks.stopped, source).backups
         history = base_backup.find_history(instance, goal, backups, source)
-        if len(archives) > 1:  # raises without a suitable backup, so that the next archive is tried
+        # `choose` raises without a suitable backup, so that the next archive is tried. If there is only one archive, the
+        # command explains the lack itself.
+        if len(archives) > 1:
             base_backup.choose(instance, goal, source, backups, history)
         return BackupList(str(source), backups, history)
 
@@ -66,7 +67,7 @@ def task(services: SharedServices) -> Task:
             return
         try:
             read_backups(services.server, services.tasks.stopped)
-        except ServerError:
+        except ServerError:  # a cluster without any archive is no failure of this task
             if base_backup.has_archive(services.server.configured().options):
                 raise
 

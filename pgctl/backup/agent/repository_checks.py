@@ -47,8 +47,9 @@ _NEW_FOR = 120.0
 _ARCHIVED_WITHIN = 5.0
 """Seconds after which a waiting segment is a symptom. An archive_command that hangs reports no failure."""
 _RELOAD_WITHIN = 5.0
+"""Seconds to wait for a reload that puts pgctl's archive_command into effect."""
 _UPGRADING: defaultdict[Path, threading.Lock] = defaultdict(threading.Lock)
-"""A check and a backup may both find the stanza outdated, and pgBackRest would fail for the second."""
+"""Has a lock for each repository's stanza-upgrade. A check and a backup may both run it, and the second would fail."""
 BUSY_EVERY = 1.0
 """Seconds between two ticks of a task that has work waiting."""
 
@@ -142,8 +143,9 @@ def _read_repository(handle: RepositoryHandle, view: ReadView, instance: Instanc
     if last_archived.startswith(f"{history.timeline:08X}"):  # the server keeps all later segments until they are archived
         restorable = findings.contents.restorable.ignoring_hole_after(last_archived)
         findings.contents = findings.contents._replace(restorable=restorable)
-    if archiver is not None and archiver.error not in ("", handle.state(view).archiving_error):
-        findings.archiving_error = _await_reload(instance).error  # a new error may only mean that a reload is under way
+    has_new_archiver_error = archiver is not None and archiver.error not in ("", handle.state(view).archiving_error)
+    if has_new_archiver_error:  # it may only mean that a reload is under way
+        findings.archiving_error = _await_reload(instance).error
 
 
 def _await_reload(instance: Instance) -> Archiver:
@@ -212,7 +214,8 @@ class RepositoryChecker:
         has_current_keys = key_digest != "" and state.configuration in ("", key_digest)
         if not has_current_keys:
             waited_s = now - self._changed_at
-            if now - self._asked_for_keys_at > min(CHECK_SOON, waited_s / 10):
+            pause_s = min(CHECK_SOON, waited_s / 10)  # the longer the keys are missing, the less often it asks
+            if now - self._asked_for_keys_at > pause_s:
                 self._asked_for_keys_at = now
                 self._ask_for_keys(view)
             if waited_s < CHECK_SOON:  # the keys are on their way, so their absence is not reported yet
@@ -274,6 +277,7 @@ class RepositoryChecker:
         return self._lacks_wal(view), sorted(state.member_errors), state.failed_test
 
     def _lacks_wal(self, view: ReadView) -> bool:
+        """Returns whether segments reach the repository late or not at all, by the forwarder or by the archiver."""
         if self._forwarder is not None:
             return not self._forwarder.is_current()
         instance = self._handle.instance()
@@ -289,7 +293,8 @@ class RepositoryChecker:
         """
         others = (peer for peer in view.cluster.members if peer.name != view.me and peer.api_url)
         partner_members = [peer for peer in view.cluster.partner_members if peer.api_url]
-        for member in sorted(others, key=lambda peer: peer.name != view.cluster.leader_name) + partner_members:
+        leader_first = sorted(others, key=lambda peer: peer.name != view.cluster.leader_name)
+        for member in leader_first + partner_members:
             call = ApiCall.for_operation(member, operations.SHARE_KEYS, RepositoryRequest(self._handle.ordinal, view.me))
             with suppress(PgctlError):
                 if self._handle.services.client.call(call, budget=Seconds(2 * STORE_WITHIN)).status == 200:

@@ -42,6 +42,7 @@ class Runner:
         self.has_cleaned_up = False
         self._archiver_check_due_at = 0.0
         self._archiver_errors = 0
+        """How often in a row the archiver was found not to use the repository. Each time, the next check waits longer."""
         self._service_copy = ServiceCopy(handle.services.own.read, self._claimed_tool, handle.services.clock)
 
     def tick(self) -> float | None:
@@ -98,7 +99,9 @@ class Runner:
         elif self._has_keys(self._handle.state(view)):
             service_copy.refresh(view.cluster, self._handle.ordinal)
             if service_copy.error != self._handle.state(view).settings_error:
-                if service_copy.error:  # the same cause may have ended the restorable period, so publish that first
+                # What keeps the settings from being stored may also keep backups from being restored. So the repository is
+                # checked first, or this error would be shown beside an outdated restorable period.
+                if service_copy.error:
                     repository_checks.check(self._handle, view)
                 self._handle.update(lambda state: state._replace(settings_error=service_copy.error))
 
@@ -157,7 +160,7 @@ class Runner:
             return
         self._log_end(run, "backup")
         self._service_copy.forget()
-        # The service is stored first, so that it is there when a command says that the backup is done.
+        # The settings are stored first, so that they are there when a command says that the backup is done.
         self._retry_until_written(lambda: self._refresh_service_copy(handle.view()))
         self._retry_until_written(lambda: repository_checks.check(handle, view))
         self._retry_until_written(lambda: handle.update(lambda state: schedule.end_backup(state, run)))
@@ -165,7 +168,7 @@ class Runner:
     def _was_cut_short(self, instance: Instance) -> bool:
         """Returns whether a backup failed because the server is stopping, which pgBackRest may notice before the loop."""
         with suppress(ServerError):
-            pgbackrest.read_archiver(instance)
+            pgbackrest.read_archiver(instance)  # any query will do: it raises if the server no longer answers
             return instance.cancelled()
         return True
 
@@ -253,8 +256,9 @@ class _RunMonitor:
             self._handle.update(lambda state: schedule.with_progress(state, self._run, text, round(self._clock.wall())))
 
     def _cancelled(self) -> bool:
+        """Returns whether the run must end. If that counts as a failure, it also sets `abort_reason`."""
         handle = self._handle
-        view = self._handle.view()
+        view = handle.view()
         if (idle_s := self._clock.now() - self._progressed_at) > schedule.GIVEN_UP_AFTER:
             self.abort_reason = f"it made no progress for {show_duration(idle_s)}"
         elif was_read(view) and is_primary(view) and self._blocks_other_repository(view):
@@ -264,6 +268,7 @@ class _RunMonitor:
         return bool(self.abort_reason) or was_taken_over or must_end
 
     def _has_lost_claim(self, state: RepositoryState) -> bool:
+        """Whether a later restore test has been begun in place of this one."""
         return state.testing is not None and state.testing.number > self._run.number
 
     def _blocks_other_repository(self, view: ReadView) -> bool:

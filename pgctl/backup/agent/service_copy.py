@@ -1,4 +1,7 @@
-"""Keeps the repository's copy of the settings, the CA and the passwords current. See `backup.service`."""
+"""Keeps the repository's copy of the *service* current: the cluster's settings, its CA and its passwords.
+
+`backup.service` explains how the repository stores it.
+"""
 
 import logging
 from collections.abc import Callable, Mapping
@@ -17,7 +20,7 @@ from pgctl.setup import admission, host, renewal
 log = logging.getLogger(__name__)
 
 _RETRY_AFTER = 10.0
-"""Seconds after a failure."""
+"""Seconds between a failure and the next attempt."""
 
 
 class ServiceCopy:

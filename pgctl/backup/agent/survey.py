@@ -18,18 +18,22 @@ _OLD_EVERY = 86400.0
 
 
 class Survey:
-    """Only one thread calls `step` and `forget`. Each attribute that it shares with others is replaced as a whole."""
+    """Has the listings of one repository, and the plan of when each directory is listed again.
+
+    Only one thread calls `step` and `forget`. Each attribute that it shares with other threads is replaced as a whole.
+    """
 
     def __init__(self) -> None:
         self._cache: tuple[object, ListingCache] = (None, {})
         """Which repository and archive the listings are of, and the listings."""
         self._last_check: tuple[Inventory, Archive] | None = None
+        """What the last check of the repository has read."""
         self._failed_directory = ""
         """A directory that `step` could not list. The next check tries it again, and reports the error."""
         self._planned_for: Inventory | None = None
         self._listed_at: dict[str, float] = {}
         self._plan: list[tuple[float, str]] = []
-        """When each directory is due, the next one last."""
+        """Each directory with the time when it is due, the next one last. One that was never listed is due at -inf."""
 
     def listing_cache(self, digest: str, archive: Archive) -> ListingCache:
         """Returns the listings so far. Those of another repository or archive are forgotten."""
@@ -88,5 +92,6 @@ class Survey:
             interval = _RECENT_EVERY if name >= first_recent_directory else _OLD_EVERY
             return self._listed_at.get(name, -math.inf) + interval
 
-        self._plan = [(due_at(name), name) for name in sorted(inventory.directories, key=lambda name: (-due_at(name), name))]
+        most_urgent_last = sorted(inventory.directories, key=lambda name: (-due_at(name), name))
+        self._plan = [(due_at(name), name) for name in most_urgent_last]
         self._planned_for = inventory

@@ -144,8 +144,11 @@ def _summary_lines(state: RepositoryState, ordinal: Ordinal, *, was_read: bool) 
         yield "Last backup", f"{_show_time(last_backup.ended)}, {last_backup.kind}, took {took}"
     else:
         yield "Last backup", without_backup
-    result = "failed" if test is None or test.error else f"passed, took {show_duration(test.duration)}"
-    yield "Last restore test", f"{_show_time(test.ended)} on {test.member}, {result}" if test else "none"
+    if test:
+        result = "failed" if test.error else f"passed, took {show_duration(test.duration)}"
+        yield "Last restore test", f"{_show_time(test.ended)} on {test.member}, {result}"
+    else:
+        yield "Last restore test", "none"
     for run in filter(None, (state.running, state.testing)):
         yield "Running", f"{runs.title(run)} on {run.member} since {_show_time(run.started)}, {run.progress or 'starting'}"
 
@@ -161,7 +164,7 @@ def _backup_table(backups: Sequence[Run]) -> Table:
         )
         for run in backups
     )
-    return Table(("Backup", "Kind", "Ended", "Took", "Size"), rows, frozenset({3, 4}))
+    return Table(("Backup", "Kind", "Ended", "Took", "Size"), rows, right=frozenset({3, 4}))
 
 
 def _show_time(seconds: float) -> str | None:

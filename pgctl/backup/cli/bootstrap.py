@@ -68,7 +68,8 @@ def bootstrap(
         source = from_backup.repository_as_of(source, times.parse_past(as_of, context.local_time()))
         plan = from_backup.choose_restore(context, source, target, label, timeline)
         if not (copy or take_over) and (sign_of_life := from_backup.find_sign_of_life(context, source)):
-            # A refusal would reach nobody, and the agent would repeat it until the old cluster is unreachable for once.
+            # Refusing would be unsafe: nobody reads the error, and the agent retries until the old cluster happens not to
+            # answer. Then it would restore without --copy.
             context.warn(f"the old cluster still runs ({sign_of_life}), so --copy is implied; --take-over would replace it")
             copy = True
         directory = Path(tempfile.mkdtemp(prefix="pgctl-repository-"))  # the recovery needs it after this command

@@ -79,7 +79,8 @@ def enable(
         context.warn(f"the signature expires at {expires_at}, and archiving stops then: run this command again before that")
     setup = _RepositorySetup(context, current_cluster, ordinal, new_repository)
     checks = setup.check(leader)
-    if ordinal is Ordinal.FIRST and any(check.foreign_archive for check in checks.values()) and not replaces:
+    has_other_archive_command = any(check.foreign_archive for check in checks.values())
+    if ordinal is Ordinal.FIRST and has_other_archive_command and not replaces:
         _confirm_replacement()
     if (other_owner := checks[leader.name].other_history) and not take_over:
         _confirm_take_over(context, other_owner)
@@ -184,11 +185,12 @@ class _RepositorySetup:
             if check := result.read(step):
                 checks[result.member] = check
             elif result.status == 501:
-                checks[result.member] = HostCheck("it runs Patroni or an earlier pgctl", "Update its agent first.")
+                checks[result.member] = HostCheck("it runs Patroni or an earlier pgctl", hint="Update its agent first.")
             elif result.status == 403:
-                checks[result.member] = HostCheck(result.text, "If its agent is older than this command, update it first.")
+                hint = "If its agent is older than this command, update it first."
+                checks[result.member] = HostCheck(result.text, hint=hint)
             else:
-                checks[result.member] = HostCheck(result.text, "`pgctl list` shows the members.")
+                checks[result.member] = HostCheck(result.text, hint="`pgctl list` shows the members.")
         return checks
 
     def _require_passed(self, checks: dict[str, HostCheck]) -> None:
@@ -260,7 +262,8 @@ def _restart_if_wanted(
         return all(member.pending_restart for member in latest.members if member.name in names)
 
     context.read_until(cluster.scope, context.deadline(_APPLIED_WITHIN), is_restart_pending)
-    if click.get_current_context().invoke(restart_command.restart, words=(cluster.scope,), pending=True, force=True):
+    exit_code = click.get_current_context().invoke(restart_command.restart, words=(cluster.scope,), pending=True, force=True)
+    if exit_code:
         raise PgctlError("not all servers have restarted", hint=f"The first backup follows `{command}`.")
     return True
 

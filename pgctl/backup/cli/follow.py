@@ -134,7 +134,7 @@ def wait_for_only_member(context: CommandContext, member: Member, previous_recov
 
 
 def print_repository(context: CommandContext, cluster: Cluster, member: Member) -> None:
-    """Prints which repository the member has restored from, if the cluster has two."""
+    """Prints which repository the member has restored from, if the cluster has two: the planned one may have failed."""
     if not repository.location_in_use(cluster.settings, Ordinal.SECOND):
         return
     result = member_operations.call(context, member, operations.NAME_ARCHIVE, None, timeout=10.0)

@@ -31,7 +31,10 @@ PROXY_ADVICE = (
 
 
 class FormerService:
-    """`FromBackup` calls the public methods in their order here. `overrides` are settings from the command's options."""
+    """Applies the lost cluster's service to the new cluster. `FromBackup` calls the public methods in their order here.
+
+    `sealed` is the encrypted service, or empty. `overrides` are settings from the command's options.
+    """
 
     def __init__(self, context: CommandContext, sealed: str, passphrase: str, overrides: Document, *, copy: bool) -> None:
         self._context = context
@@ -46,11 +49,13 @@ class FormerService:
         if self._service is None:
             context.warn("the repository has no CA and no passwords of the agents, and only the settings of the backup")
 
-    def proxies(self, wanted: ProxyOptions) -> ProxyOptions:
+    def proxies(self, options: ProxyOptions) -> ProxyOptions:
         """Returns the options of the command with the lost cluster's proxies, as far as those are known."""
-        self._proxy_options = wanted
+        self._proxy_options = options
         proxy = self._proxy_to_restore(self._service.settings) if self._service else Proxy()
-        return ProxyOptions(True, proxy.virtual_address, proxy.pooler) if proxy.hosts else wanted
+        if not proxy.hosts:
+            return options
+        return ProxyOptions(proxy=True, virtual_address=proxy.virtual_address, pooler=proxy.pooler)
 
     def _proxy_to_restore(self, former_settings: Document) -> Proxy:
         """Returns the former proxies with the command's options applied; none for a copy, or with --no-proxy."""
@@ -81,7 +86,7 @@ class FormerService:
     def steps(self, step: Step, *, shown: bool) -> tuple[Step, ...]:
         """Returns the steps that replace one step of `setup`: writing the former CA replaces generating a new one.
 
-        Steps that are only `shown` hold no secret.
+        `shown` means that a dry run only prints the steps, so they must hold no secret.
         """
         stored_service = self._service
         layout = hosts.LAYOUT
@@ -135,7 +140,10 @@ class FormerService:
         except ConfigError as error:
             self._context.warn(f"{error}; `pgctl setup --proxy` adds them later")
             return Proxy()
-        return proxy._replace(hosts=dict([proxy_host.name_and_address(config_text)])) if proxy.hosts else proxy
+        if not proxy.hosts:
+            return proxy
+        name, address = proxy_host.name_and_address(config_text)
+        return proxy._replace(hosts={name: address})
 
     def _write_settings(self, document: Document) -> None:
         """Writes the settings directly to the DCS.

@@ -59,6 +59,7 @@ _METHOD_PATH = ("bootstrap", origin.BOOTSTRAP_METHOD)
 _GIVE_UP_AFTER = 120.0
 """Seconds for which the agent may report neither a job nor a primary."""
 _OWNED_WITHIN = 30.0
+"""Seconds to wait for the new cluster to take the repository over."""
 _COPY_OR_TAKE_OVER = (
     "For a test, add --copy, which leaves the old cluster alone. To replace that cluster, stop its agents and servers "
     "first, or add --take-over."
@@ -260,35 +261,38 @@ class FromBackup(Origin):
         self._member: Member
         self._former_service: FormerService
 
-    def choose(self, wanted: dict[str, Any], text: str | None) -> None:
-        """Reads the repository. The cluster's name and the version of PostgreSQL follow from it."""
+    def choose(self, options: dict[str, Any], config_text: str | None) -> None:
+        """Reads the repository, and puts the cluster's name and PostgreSQL's version from there into setup's `options`.
+
+        `config_text` is the agent's configuration, if an earlier run has written one.
+        """
         context = self._context
-        is_first_run = not text
-        if text:
-            if not configuration.section(text, "bootstrap").get(origin.BOOTSTRAP_METHOD):
+        is_first_run = not config_text
+        if config_text:
+            if not configuration.section(config_text, "bootstrap").get(origin.BOOTSTRAP_METHOD):
                 raise ConfigError("this host has a cluster already", hint="To restore that one, use `pgctl recover`.")
-            self._require_same_choices(text)
+            self._require_same_choices(config_text)
         self._plan = choose_restore(context, self._repository, self._to, self._label, self._timeline)
         plan = self._plan
-        overrides = {"synchronous_mode": False} if wanted["asynchronous"] else {}
+        overrides = {"synchronous_mode": False} if options["asynchronous"] else {}
         self._former_service = FormerService(
             context, plan.sealed_service, self._repository.passphrase, overrides, copy=self._copy
         )
         backup = plan.stored_backup.backup
         major = plan.contents.archive.major
-        if wanted["version"] not in (None, major):
+        if options["version"] not in (None, major):
             raise UsageError(f"the backup is of PostgreSQL {major}", hint="Leave out --version; `pgctl upgrade` changes it.")
         if is_first_run:
-            wanted["version"] = major
+            options["version"] = major
         if click.get_current_context().get_parameter_source("scope") is click.core.ParameterSource.DEFAULT:
-            wanted["scope"] = plan.stored_backup.annotations.get("cluster") or wanted["scope"]
+            options["scope"] = plan.stored_backup.annotations.get("cluster") or options["scope"]
         if is_first_run and not self._copy and not self._take_over:
             _require_lost(context, self._repository)
         if self._continues_in_repository:
             context.print_message("The new cluster continues in this repository.")
-        if is_first_run and host.free_space(wanted["data_dir"]) < backup.size:
+        if is_first_run and host.free_space(options["data_dir"]) < backup.size:
             raise ConfigError(
-                f"the backup does not fit into {wanted['data_dir']}", hint="Name another disk with --data-dir."
+                f"the backup does not fit into {options['data_dir']}", hint="Name another disk with --data-dir."
             )
 
     def _require_same_choices(self, config_text: str) -> None:
@@ -304,8 +308,8 @@ class FromBackup(Origin):
             how = "with --as-of, and no --copy"
         raise UsageError(f"this restore began {how}", hint="Continue it so, or start over after `pgctl leave`.")
 
-    def proxies(self, wanted: ProxyOptions) -> ProxyOptions:
-        return self._former_service.proxies(wanted)
+    def proxies(self, options: ProxyOptions) -> ProxyOptions:
+        return self._former_service.proxies(options)
 
     def member(self, member: Member) -> Member:
         """Returns the member with the name of the backup's superuser, by which the agent has to log in."""
@@ -334,7 +338,8 @@ class FromBackup(Origin):
     def steps(self, steps: Sequence[Step], *, shown: bool) -> tuple[Step, ...]:
         """Returns the steps of `setup`, after those that write the repository's files.
 
-        An agent that runs already has failed with other choices, so it is reloaded before the last step.
+        If the agent runs already, an earlier run's restore has failed, perhaps with other options. So the agent is reloaded
+        before the last step, which starts it.
         """
         server = {"pg1-path": self._member.data_dir, "pg1-port": self._member.port}
         texts = repository.render_files(self._repository, self._directory, server)
@@ -358,7 +363,7 @@ class FromBackup(Origin):
             shutil.rmtree(self._directory, ignore_errors=True)
         else:
             enable.update_state(context, cluster.scope, Ordinal.FIRST, self._with_claim_request)
-        # Were the data and the DCS lost again, the agent would go back to this same backup.
+        # The method must go: if the data and the DCS were lost again, the agent would restore this same backup.
         text = yaml_edit.put(yaml_edit.put(text, _METHOD_PATH, None), ("bootstrap", "method"), None)
         host.Worker(hosts.LAYOUT).run([File(hosts.LAYOUT.configuration, text)])
         member_operations.send(context, cluster.members, core_operations.RELOAD, None)

@@ -37,7 +37,7 @@ class RecoveryPlan(NamedTuple):
     """The estimated bytes of WAL that were written after the target time."""
     target_age_s: float
     abandoned_timeline: int = 0
-    """The timeline of the target, if a later recovery has left it."""
+    """The timeline of the target, if a later recovery has abandoned it; else 0."""
     checked: str = ""
     """What a dry run has read of the archive."""
 
@@ -53,7 +53,9 @@ def parse_target(context: CommandContext, text: str) -> datetime:
 
 def resume_command(scope: str, member: Member, to: datetime, *, only: bool) -> str:
     """Returns the command that continues this recovery. Its time is absolute, because `30 minutes ago` would move."""
-    words = ["pgctl", "recover", scope, "--to", to.isoformat(), "--member", member.name, *(["--only"] if only else [])]
+    words = ["pgctl", "recover", scope, "--to", to.isoformat(), "--member", member.name]
+    if only:
+        words.append("--only")
     return f"`{shlex.join(words)}`"
 
 
@@ -68,6 +70,7 @@ def select_member(
         return cluster.members[0]
     with_target = {status.name for status in statuses if follow.has_recovery_target(status, to)}
     standbys = [member for member in cluster.members if member.name != cluster.leader_name]
+    # The tag nofailover rules a member out only if it is to be promoted, and does not have the target yet.
     eligible = [member for member in standbys if member.name in with_target or only or not member.tags.nofailover]
     if name is not None:
         (member,) = target.select_members(cluster, (name,))
@@ -192,9 +195,9 @@ def forecast(cluster: Cluster, member: Member, to: datetime, plan: RecoveryPlan 
     if only:
         steps.append(f"{cluster.scope} continues without {member.name}, which can be read from.")
         return Forecast("recovery", tuple(steps), WritesWait(NO_WAIT), NO_LOSS)
+    handover = "starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."
     steps += [
-        f"After that, {leader} stops and "
-        + ("starts on that data." if member.name == leader else f"{member.name} is promoted. All others follow it."),
+        f"After that, {leader} stops and {handover}",
         f"Today's data is kept on {leader}, beside its data directory.",
     ]
     lost_wal = (

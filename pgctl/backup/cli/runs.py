@@ -60,24 +60,26 @@ def request(context: CommandContext, cluster: Cluster, ordinal: Ordinal, kind: s
     return answer.runs
 
 
-def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, after: int) -> Run:
-    """Waits for the end of a run with a number after `after`, and returns it. Raises PgctlError if it has failed."""
+def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, earlier_runs: int) -> Run:
+    """Waits for the end of a run whose number is above `earlier_runs`, and returns it. Raises PgctlError if it fails."""
     deadline = context.deadline(member_operations.LONGEST)
     active_at = context.clock.now()
     while True:
         cluster = context.read_cluster(scope, event_history=False)
         state = cluster.backup.of(ordinal)
         now = context.clock.now()
-        last, current = (state.last_test, state.testing) if kind == RESTORE_TEST else (state.last_attempt, state.running)
-        if last is not None and last.number > after:
-            if last.error:
+        last_run = state.last_test if kind == RESTORE_TEST else state.last_attempt
+        current_run = state.testing if kind == RESTORE_TEST else state.running
+        if last_run is not None and last_run.number > earlier_runs:
+            if last_run.error:
                 hint = _failure_hint(cluster, ordinal, kind)
-                raise PgctlError(f"the {_run_name(kind)} failed on {last.member}", detail=last.error, hint=hint)
+                raise PgctlError(f"the {_run_name(kind)} failed on {last_run.member}", detail=last_run.error, hint=hint)
             backup = state.last_backup
-            if last.label or backup is None:
-                return last
-            return last._replace(kind=backup.kind, label=backup.label, size=backup.size)
-        shown_run = current or _any_active_run(cluster)  # the requested run waits for any other
+            if last_run.label or backup is None:
+                return last_run
+            # A backup's run has no label or size. The leader has read those in the repository afterwards.
+            return last_run._replace(kind=backup.kind, label=backup.label, size=backup.size)
+        shown_run = current_run or _any_active_run(cluster)  # the requested run waits for any other
         if shown_run is not None and cluster.member(shown_run.member) is not None:
             active_at = now
             _show_progress(context, shown_run)
@@ -85,7 +87,7 @@ def follow(context: CommandContext, scope: str, ordinal: Ordinal, kind: str, aft
             problems = "; ".join(problem.text for problem in state.problems)
             hint = "It stays requested. `pgctl backup list` shows its progress."
             raise OutcomeUnknown(
-                f"the {_run_name(kind)} has not {'ended' if current else 'begun'}", detail=problems, hint=hint
+                f"the {_run_name(kind)} has not {'ended' if current_run else 'begun'}", detail=problems, hint=hint
             )
         context.wait_for_change(cluster, context.time_left(deadline, 1.0))
 
@@ -116,7 +118,10 @@ def title(run: Run) -> str:
 def _show_progress(context: CommandContext, run: Run) -> None:
     context.print_progress(run.member, title(run))
     percent = re.search(r"(\d+)%$", run.progress)
-    bar = f"[{'#' * (int(percent[1]) * _BAR_WIDTH // 100):<{_BAR_WIDTH}}] " if percent else ""
+    bar = ""
+    if percent:
+        filled = "#" * (int(percent[1]) * _BAR_WIDTH // 100)
+        bar = f"[{filled.ljust(_BAR_WIDTH)}] "
     context.print_status(bar + (run.progress or "starting"))
 
 

@@ -63,7 +63,8 @@ def unblock_archiver(instance: Instance, backlog: Backlog) -> None:
 def wake_archiver(instance: Instance) -> None:
     """Wakes the archiver, which would otherwise pause for a minute after a file that it had to leave to the agent.
 
-    The signal only sets a latch, also in a session that happens to have such a title. Source: PostgreSQL 15, pgarch.c.
+    The process is found by its title. A session may happen to have a similar title, but the signal only sets a latch and
+    does it no harm. Source: PostgreSQL 15, pgarch.c.
     """
     for pid, title in postmasters.titles(postmasters.find(instance)).items():
         if ": archiver" in title:
@@ -76,6 +77,9 @@ def fill(instance: Instance, backlog: Backlog, *, is_first_attempt: bool) -> Bac
 
     If a restore_command can ask the archive again later, a failure of the first attempt is not reported as `missing`: the
     former primary may be archiving the same file.
+
+    A hole remains if a held segment cannot be archived, or if the archive lacks `backlog.before`: the newest inherited
+    segment that is no longer in pg_wal.
     """
     if not status_file(instance, continuity.history_name(backlog.timeline), "done").exists():
         return backlog  # the archiver begins with this file, so the archive is unreachable, and a refusal would mean nothing
@@ -198,7 +202,7 @@ def unarchived_as_primary(instance: Instance) -> list[str]:
     history = timeline_history.local_if_readable(instance, segments.newest_timeline(instance) or 1) if ready else None
     if history is None:
         return []
-    oldest_position = min(name[8:] for name in ready)
+    oldest_position = min(name[8:] for name in ready)  # a name without its timeline
     recent = takewhile(
         lambda name: name[8:] >= oldest_position, archive_backlog.inherited_segments(history, segments.size(instance))
     )

@@ -48,6 +48,7 @@ _ARCHIVER = """
 SELECT current_setting('archive_mode') <> 'off', coalesce(left(last_archived_wal, 24) >= %s, false), last_archived_time
 FROM pg_stat_archiver
 """
+"""Returns whether archiving is on, whether the given segment is archived, and when the last one was."""
 
 
 class Restore(NamedTuple):
@@ -264,7 +265,7 @@ def _await_archiving(instance: Instance, leader: Upstream, to: datetime) -> None
             if last_archived_at != previously_archived_at:  # it works off a backlog
                 previously_archived_at = last_archived_at
                 deadline = instance.after(_ARCHIVED_WITHIN)
-            if instance.cancelled() or instance.clock.now() > deadline - 1:
+            if instance.cancelled() or instance.clock.now() > deadline - 1:  # another query would run into the deadline
                 break
             instance.clock.sleep(_POLL_INTERVAL)
     if last_archived_at is None or last_archived_at < to:

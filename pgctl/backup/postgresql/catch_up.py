@@ -9,8 +9,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial, reduce
-from operator import or_
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -69,7 +68,8 @@ def run(
 ) -> str:
     """Replays the later WAL. Returns sentences on what was replayed and what was left. Raises ServerError.
 
-    `conf` has no upstream. `reconfigure` has the running server use a configuration with another restore_command.
+    `conf` has no upstream. `may_follow` says whether the standby may continue on a timeline. `reconfigure` has the running
+    server use a configuration with another restore_command.
     """
     instance = server.configured(conf)
     before = server.positions(SILENT_AFTER)
@@ -81,7 +81,9 @@ def run(
         instance, ordinals, lambda timeline: timeline > own_history.timeline and may_follow(timeline)
     )
     later_histories = list(dict.fromkeys(history for listing in listings for history in listing.later_histories))
-    archived = reduce(or_, (listing.files for listing in listings), WalFiles())
+    archived = WalFiles()
+    for listing in listings:
+        archived |= listing.files
     to_replay = continuation.find(Wal(own_history, segments.size(instance)), before.lsn, later_histories, archived)
     after = before
     if to_replay.files:
@@ -203,7 +205,9 @@ def _write_histories(instance: Instance, history: TimelineHistory, timeline: int
 
 
 def _await_server(instance: Instance, conn: Connection, segment: Path | None = None, end: int = 0) -> None:
-    """Waits until the server has taken the segment or passed its `end`; without one, until it has replayed all.
+    """Waits until the server has taken the offered `segment`, or has replayed up to the LSN `end`.
+
+    Without a segment it waits until the server has replayed all that it has.
 
     A server that has found no WAL sleeps for wal_retrieve_retry_interval, unless a SIGHUP wakes it. Raises ServerError.
     """

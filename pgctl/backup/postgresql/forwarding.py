@@ -105,15 +105,17 @@ class Forwarding:
             raise ServerError("the repository is not yet prepared for these data")
         in_second = read_inventory(Ordinal.SECOND, second, archive)
         self._oldest_at_start = self._read_oldest_local()
+        """The number of the first segment in pg_wal at the time of the comparison."""
         # In this order, a segment that is archived and recycled meanwhile is in at least one of the two lists.
         local = WalFiles.of(local_files(self._instance, history))
         oldest = oldest_needed(archive, in_second.files, local)
         self._first: PgBackRest | None = None
+        """The first repository, while it can be read."""
         in_first = self._read_first(identifier, read_inventory)
-        # Without an oldest one no segment is complete yet, and the WAL begins with the next one.
+        # `oldest` is empty while no segment is complete. Then only the history files are queued.
         lacking = read_lacking(in_second, in_first, local, oldest) if oldest else local - in_second.files
         self._queue = in_wal_order(lacking)
-        available = local | in_first.files if in_first and oldest else local
+        available = (local | in_first.files) if in_first and oldest else local
         self._newest_number = max((run[-1] for run in self._wal.runs(available)), default=None)
         """The number of the last segment that was queued, or found to be stored."""
 

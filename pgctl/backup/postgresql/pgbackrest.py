@@ -33,14 +33,15 @@ from pgctl.primitives.units import show_bytes, show_count, show_duration
 
 _SQL_WITHIN = 10.0
 _STALLED_AFTER = 90.0
-"""Seconds. PostgreSQL itself pauses for 60 after three failures."""
+"""Archiving counts as stuck when a file has waited so many seconds. The archiver pauses for 60 after three failures."""
 _FILE_WITHIN = 300.0
 """Seconds to fetch or to archive one segment, which may have a gigabyte."""
 _FULL_BELOW_BYTES = 64 * 1024**2
+"""A repository in a directory counts as full with less free space than this."""
 _REPORT_EVERY = 1.0
-"""Seconds. pgBackRest prints a percentage for each file, and each report is a write to the DCS."""
+"""The least seconds between two reports of progress. pgBackRest prints a line per file, and a report writes to the DCS."""
 _REPORT_FRACTION_AFTER = 60.0
-"""Seconds. One percent of a large database can take so long that the run would count as stuck."""
+"""After so many seconds within one percent, its fraction is reported. A large backup would otherwise count as stuck."""
 _PROGRESS_LINE = re.compile(r" (?:backup|restore|match|checksum resumed) file .* (\d+)(\.\d+)?%\)")
 """Matches a line such as `DETAIL: backup file base/5/1259 (112KB, 42.17%)`. The groups are `42` and `.17`."""
 _ARCHIVER = """
@@ -127,9 +128,8 @@ class PgBackRest:
             hint = "Create it, for the user who runs PostgreSQL. It may be a link to another disk."
             raise ServerError(f'could not create "{self.directory}"', detail=error.strerror or "", hint=hint) from error
         server = {"pg1-path": self.instance.data_dir.absolute(), "pg1-port": section.port}
-        for name, text in repository.render_files(
-            self.repository, self.directory, server, read_only=self.is_read_only()
-        ).items():
+        texts = repository.render_files(self.repository, self.directory, server, read_only=self.is_read_only())
+        for name, text in texts.items():
             files.write_if_changed(self.directory / name, text, 0o600)
         for name in kinds.FILE_OPTIONS.keys() - self.repository.key_files.keys():  # of a former repository
             files.remove_if_there(self.directory / name)
@@ -241,7 +241,7 @@ class PgBackRest:
         self._run([*repository.base_command(self.directory), "--no-archive-async", "archive-push", str(path)], _FILE_WITHIN)
 
     def push_text(self, name: str, text: str) -> None:
-        """Archives a file that is no segment, also while the repository is read-only: that is how a claim is made."""
+        """Archives a file that is no segment, even if the repository is read-only: a new owner has to record itself."""
         path = (self.directory / name).absolute()
         arguments = [f"--lock-path={path.with_name('lock')}", "--no-archive-async", "archive-push", str(path)]
         files.write(path, text)
@@ -403,5 +403,6 @@ def backlog_error(instance: Instance, waiting: Mapping[str, float]) -> str:
     with suppress(OSError):
         size = len(waiting) * (instance.wal_dir / max(waiting)).stat().st_size
         free = shutil.disk_usage(instance.wal_dir).free
-        text += f" ({show_bytes(size)}). At this rate the disk is full in {show_duration(free / max(size, 1) * age)}"
+        full_in_s = free / max(size, 1) * age
+        text += f" ({show_bytes(size)}). At this rate the disk is full in {show_duration(full_in_s)}"
     return text

@@ -48,13 +48,14 @@ def restore(instance: Instance, plan: Restore, reason: str, permission: Permissi
     data_dir = instance.data_dir
     with files.writing(data_dir), ExitStack() as cleanup:
         cleanup.callback(discard_unfinished_restore, data_dir)
-        staged = staging.prepare(data_dir, [], 0)
+        staged = staging.prepare(data_dir, tablespaces=[], major=0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
         measuring_instance = script.measuring(disk_space.guarded_in_place(instance), staged, plan.backup.size)
         both_fit = _has_room_for_both(data_dir, plan.backup)
 
         def free_space_and_poll() -> bool:
+            """Is called while the restore runs, and returns whether to cancel it. It removes the old data if need be."""
             if not both_fit and any(staged.iterdir()):
                 _remove_replaced_data(staged, reason, permission)
             return measuring_instance.cancelled()
@@ -102,7 +103,7 @@ def _prepare_for_recovery(instance: Instance, plan: Restore, staged: Path) -> No
         commands = {"restore_command": plan.source.restore_command}
     if not commands.get("restore_command"):
         commands["restore_command"] = plan.restore_command
-    staged.chmod(staged.stat().st_mode & 0o750)
+    staged.chmod(staged.stat().st_mode & 0o750)  # PostgreSQL refuses a data directory with wider permissions
     stop_lsn = plan.wal.stop
     timeline = plan.wal.timeline
     history = TimelineHistory(timeline, tuple(switch for switch in plan.history.switches if switch.timeline < timeline))

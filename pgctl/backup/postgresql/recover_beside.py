@@ -21,6 +21,7 @@ from pgctl.primitives.errors import NotBegun, ServerError
 log = logging.getLogger(__name__)
 
 _STAGED = f"{staging.PREFIX}-recovered"
+"""The subdirectory of the data directory through which the recovered data are moved in."""
 _REPLACED_MARK = "recovery.replaced"
 """This file marks the old data while they are being replaced."""
 

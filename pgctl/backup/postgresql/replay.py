@@ -168,10 +168,12 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
     tool.make_scratch()
     total, _, free = shutil.disk_usage(tool.scratch)
     reserve = min(total // 10, 5 * _GB)
-    if free < (needed_bytes := backup.size + min(backup.size, _GB) + reserve):
+    for_wal = min(backup.size, _GB)
+    needed_bytes = backup.size + for_wal + reserve
+    if free < needed_bytes:
         raise RestoreTestDeclined(f"it needs {show_bytes(needed_bytes)} of disk space, and {show_bytes(free)} are free")
     _await_position(instance, max(listing.start_lsn_of(last_segment), backup.end_lsn))
-    tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
+    current_tablespaces = set(os.listdir(instance.data_dir / "pg_tblspc"))
 
     def cancelled() -> bool:
         if shutil.disk_usage(tool.directory).free < reserve // 2:
@@ -181,7 +183,7 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
     tool = replace(tool, instance=replace(instance, cancelled=cancelled))
     low_priority = pgbackrest.low_priority(instance)
     tool.restore(backup.label, data_dir, f"--tablespace-map-all={tool.scratch / 'tablespaces'}", prefix=low_priority)
-    if tablespaces - set(os.listdir(data_dir / "pg_tblspc")):
+    if current_tablespaces - set(os.listdir(data_dir / "pg_tblspc")):
         raise NewTablespace("a tablespace is newer than the last backup")
     files.write(data_dir / "postgresql.auto.conf", "")
     restored = tool.instance.at(data_dir)
@@ -304,7 +306,7 @@ def _clone_from(instance: Instance, source: Upstream, ordinal: Ordinal) -> None:
     with files.writing(instance.data_dir):
         for leftover in instance.data_dir.glob(f"{staging.PREFIX}*"):  # the server of an interrupted clone
             leftovers.end_all_in(instance, leftover)
-        staged = staging.prepare(instance.data_dir, [], 0)
+        staged = staging.prepare(instance.data_dir, tablespaces=[], major=0)
         restored = instance.at(staged)
         try:
             tool.restore(backup.label, staged)

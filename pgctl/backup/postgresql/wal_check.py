@@ -84,7 +84,7 @@ def check(
     when a segment is missing.
     """
     search = TargetSearch(to)
-    needed = wal.needed_by(backup)
+    needed = wal.needed_by(backup)  # the backup is consistent only after these segments
     has_asked_leader = False
     first_on_disk = needed[0]
     next_segment = needed[0]

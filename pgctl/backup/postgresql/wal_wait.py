@@ -13,11 +13,12 @@ from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import ServerError
 
 OPTION = "--archive-timeout=3600"
-"""This lifts pgBackRest's own limit.
+"""This raises pgBackRest's own limit to an hour for each segment.
 
-It applies to each segment, and ends the wait for one that is missing between others.
+That limit still ends the wait if the backup's last segment has arrived, and an earlier one is missing.
 """
 _STUCK_AFTER = 60.0
+"""The backup fails after so many seconds in which the archive has come no closer to the awaited segment."""
 _LIST_EVERY = 10.0
 
 
@@ -46,9 +47,8 @@ class WalWait:
         with suppress(ServerError):  # which is no progress
             self._note_progress(self._read_inventory())
         self._read_at = self._clock.now()
-        return (
-            self._awaited_segment if self._awaited_segment and self._read_at - self._progressed_at >= _STUCK_AFTER else None
-        )
+        is_stuck = bool(self._awaited_segment) and self._read_at - self._progressed_at >= _STUCK_AFTER
+        return self._awaited_segment if is_stuck else None
 
     def _note_progress(self, inventory: Inventory) -> None:
         """Ends the wait if the awaited segment has arrived, and counts any newer segment before it as progress."""

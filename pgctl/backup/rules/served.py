@@ -46,6 +46,7 @@ def served_timelines(cluster: Cluster) -> tuple[ServedTimeline, ...]:
     `/history` has the ancestors of today's timeline. Only the event history has those that were abandoned.
     """
     events = (event for event in cluster.event_history.events if event.what in LEADER_CHANGES and not event.failed)
+    # A line of `/history` says when a timeline ended, which is when the next one began.
     timeline_starts = [(line.timeline + 1, line.timestamp) for line in cluster.history.lines]
     timeline_starts += [(event.timeline, event.at) for event in events if event.timeline]
     times = ((timeline, json_values.timestamp(text)[0]) for timeline, text in timeline_starts)
@@ -74,7 +75,8 @@ def history_at_target(
     timeline_at_target = max(
         (entry.timeline for entry in served if entry.since <= goal.to.timestamp()), default=current.timeline
     )
-    if _truncate_at_recovery(current, timeline_at_target) == current:
+    has_no_recovery_since = _truncate_at_recovery(current, timeline_at_target) == current
+    if has_no_recovery_since:
         return current
     later_timelines = sorted(
         {entry.timeline for entry in goal.served if timeline_at_target <= entry.timeline < current.timeline}

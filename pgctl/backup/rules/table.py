@@ -1,4 +1,7 @@
-"""The rules of a point-in-time recovery. Each joins the table that its id names, at the place of its number."""
+"""Has the rules of a point-in-time recovery.
+
+Each is inserted into one of the core's tables. The id `restored.30` means the table `restored`, at position 30.
+"""
 
 from dataclasses import replace
 from datetime import datetime

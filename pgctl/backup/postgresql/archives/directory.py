@@ -25,6 +25,7 @@ _SIZE = re.compile(r'"Size": (\d+)')
 _IDENTIFIER = re.compile(r'"System-Identifier": (\d+)')
 _WAL_RANGE = re.compile(r'"Timeline": (\d+), "Start-LSN": "([^"]*)", "End-LSN": "([^"]*)"')
 """Matches, in a manifest, the WAL that the backup needs to be consistent."""
+_SEGMENTS_GLOB = "pg_wal/" + "?" * 24
 _EXTRA_FILE_MESSAGE = "is present on disk but not in the manifest"
 _UNPACKED_BY = {".lz4": "lz4", ".zst": "zstd"}
 """Programs that must be named to tar, as older versions know neither. tar detects the other formats itself."""
@@ -32,10 +33,11 @@ _UNPACKED_BY = {".lz4": "lz4", ".zst": "zstd"}
 
 @dataclass(frozen=True, slots=True)
 class Directory(Source):
-    """`path` is local or mounted on this host. `program` returns the path of a PostgreSQL program."""
+    """This archive is a directory of backups, which is local or mounted on this host."""
 
     path: Path
     program: Callable[[str], str] = str
+    """Returns the path of a PostgreSQL program. By default that is its bare name."""
 
     def __str__(self) -> str:
         return str(self.path)
@@ -119,7 +121,7 @@ def _read_backup(backup_dir: Path) -> Iterator[Backup]:
     if text is None or not ranges or not (chain := incremental.chain(backup_dir, text)):
         return
     timeline, _, end = ranges[-1]
-    includes_wal = any(backup_dir.glob("pg_wal.tar*")) or any(backup_dir.glob("pg_wal/" + "?" * 24))
+    includes_wal = any(backup_dir.glob("pg_wal.tar*")) or any(backup_dir.glob(_SEGMENTS_GLOB))
     start = Lsn(0) if includes_wal else min(lsns.parse(begin) for _, begin, _ in ranges)
     size = sum(map(int, _SIZE.findall(text))) if chain == (backup_dir,) else incremental.size(chain)
     # From PostgreSQL 17 on the manifest has the system identifier.

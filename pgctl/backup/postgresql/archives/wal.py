@@ -51,11 +51,14 @@ class Fetcher:
         instance = self.instance
         path = self.file
         files.remove_if_there(path)
-        text = archive.expand_placeholders(self.command, path=shlex.quote(str(path)), name=name, r="0" * 24)
+        # %r is the oldest segment that a server still needs. With zeros, a command that cleans up by it removes nothing.
+        command = archive.expand_placeholders(self.command, path=shlex.quote(str(path)), name=name, r="0" * 24)
         cwd = instance.data_dir if instance.data_dir.is_dir() else self.directory
         try:
-            result = instance.run(["/bin/sh", "-c", text], instance.after(_FETCH_WITHIN), cwd=cwd, own_locale=True,
-                                cancelled=instance.cancelled)  # fmt: skip
+            deadline = instance.after(_FETCH_WITHIN)
+            result = instance.run(
+                ["/bin/sh", "-c", command], deadline, cwd=cwd, own_locale=True, cancelled=instance.cancelled
+            )
         except ServerError as error:
             raise ServerError(f"could not fetch {name} from the archive", detail=error.message) from error
         return path if result.ok and path.is_file() else None
