@@ -7,8 +7,8 @@ A mark holds for all `console` blocks up to the next one of its page:
 
 `gap` is the longest time without a commit, and `loses` that of the writes which may be lost, in seconds. An alert with `?`
 may be sent any number of times. `omits` is the first word of the label of a line that is not recorded, because the
-rehearsal's cluster has something that the reader's has not. A command's comment may say `on every host`, `on db2 and db3 too`,
-`until "WORDS"` or `exits with N`.
+rehearsal's cluster has something that the reader's has not. A command's comment may say `on every host`,
+`on db2 and db3 too`, `until "WORDS"` or `exits with N`.
 
 Recording replaces only whole output. A command without output stays so, and so does output that a line `...` has shortened.
 To have a new command's output recorded, write any line below it.
