@@ -143,7 +143,8 @@ def _check_dcs_addresses(reader: Reader, store: StoreSection) -> None:
         value = store.options.get(key)
         urls = value if isinstance(value, list) else str(value or "").split(",")
         for url in urls:
-            host_and_port = str(url).rpartition("://")[2].partition("/")[0].rpartition("@")[2]
+            login_and_address = str(url).rpartition("://")[2].partition("/")[0]
+            host_and_port = login_and_address.rpartition("@")[2]
             if host_and_port and addresses.split(host_and_port, 1) is None:
                 reader.report(f"{store.kind}.{key}", f'must be host:port, not "{host_and_port}"')
             elif host_and_port.strip() == sample.STORE_ADDRESS:
@@ -179,7 +180,8 @@ def _dynamic_setting_names() -> set[str]:
 
 def _unknown_key_hint(key: str, prefix: str, known_keys: set[str]) -> str:
     """Suggests a synonym of the key, or else the section that it belongs to, or else the nearest spelling."""
-    synonyms = [name for names in _SYNONYMS if key in names for name in names if name in known_keys]
+    names_of_same_file = next((names for names in _SYNONYMS if key in names), ())
+    synonyms = [name for name in names_of_same_file if name in known_keys]
     if synonyms:
         return spelling.hint_in_brackets(synonyms[0], known_keys)
     if proper_section := _proper_section(key, prefix):
@@ -188,7 +190,10 @@ def _unknown_key_hint(key: str, prefix: str, known_keys: set[str]) -> str:
 
 
 def _proper_section(key: str, prefix: str) -> str | None:
-    """Returns the section below `prefix` that has this key, if any. For a key at the top it may be several: `a or b`."""
+    """Returns the section to which a misplaced key belongs, or None if no section below `prefix` has such a key.
+
+    For a key at the top of the document it names several candidates, as in `restapi or postgresql`.
+    """
     parents = [known.key_path.rpartition(".")[0] for known in table.TABLE if known.key_path.endswith(f".{key}")]
     sections = [name for name in parents if name.startswith(prefix) and name.split(".")[0] not in table.DCS_SECTIONS]
     if not sections:
@@ -250,8 +255,8 @@ def _check_binaries(reader: Reader, postgres: PostgresSection, machine: ThisMach
 
 def _socket_directories(reader: Reader, machine: ThisMachine) -> list[str]:
     """Returns the server's socket directories: as configured, else the distribution's, else PostgreSQL's default."""
-    sections = ("postgresql.parameters", "bootstrap.dcs.postgresql.parameters")
-    configured = next(filter(None, (reader.text(f"{section}.unix_socket_directories") for section in sections)), "")
+    key_path = "postgresql.parameters.unix_socket_directories"
+    configured = reader.text(key_path) or reader.text(f"bootstrap.dcs.{key_path}")
     default = "/tmp" if machine.entries("/var/run/postgresql") is None else "/var/run/postgresql"
     return [directory.strip() for directory in (configured or default).split(",")]
 

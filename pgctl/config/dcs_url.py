@@ -45,9 +45,8 @@ def section(url: str, document: Mapping[str, object]) -> StoreSection:
     if kind not in PORTS:
         known = ", ".join((*PORTS, "sqlite", "kubernetes"))
         raise ConfigError(f'"{kind}" is not a kind of DCS', hint=f"Use one of {known}.")
-    options = _inherited_options(kind, document) | _address_option(
-        kind, [(host, port or PORTS[kind]) for host, port in hosts]
-    )
+    hosts_with_ports = [(host, port or PORTS[kind]) for host, port in hosts]
+    options = _inherited_options(kind, document) | _address_option(kind, hosts_with_ports)
     if user:
         options |= {"username": unquote(user), "password": unquote(password or "")}
     options |= {name: values[-1] for name, values in parse_qs(parts.query).items()}
@@ -142,6 +141,9 @@ def _kubernetes_options(netloc: str, query: str, document: Mapping[str, object])
     if netloc:
         options["namespace"] = netloc
     for name, values in parse_qs(query).items():
-        pairs = (item.partition("=") for item in values[-1].split(","))
-        options[name] = {key: value for key, _, value in pairs} if name == "labels" else values[-1]
+        if name == "labels":
+            assignments = (item.partition("=") for item in values[-1].split(","))
+            options[name] = {label: value for label, _, value in assignments}
+        else:
+            options[name] = values[-1]
     return options

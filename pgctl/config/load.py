@@ -35,7 +35,10 @@ _KUBERNETES_VARIABLES = {
 }
 """The variables that locate the Kubernetes API server, each with its option in the section `kubernetes`."""
 _ACCOUNTS = {"restapi": ("authentication", "operator", "reader"), "ctl": ("authentication",)}
-"""The keys of the accounts in each section. They survive a repetition of the section, which would open the REST API."""
+"""The keys of the accounts in each section.
+
+If a file has a section twice, YAML drops the first one. Its accounts are kept, because otherwise the REST API would be open.
+"""
 _QUOTE_HINT = "Quote it. If a server has the converted password by now, quote that one, or change it on the server too."
 _PREFERENCE_VARIABLES = (
     "EDITOR",
@@ -65,8 +68,8 @@ def load_ctl(
     """
     environment = dict(os.environ) if environment is None else environment
     document, source, _ = ctl_document(path, environment)
-    names_access_file = "access" in document and not dcs_url_text and path not in (None, "", _default_path())
-    if names_access_file:
+    uses_access_file = "access" in document and not dcs_url_text
+    if uses_access_file and path not in (None, "", _default_path()):  # the user has named that file
         _refuse_dcs_in_variables(source, environment)
     url = dcs_url_text or next((environment[name] for name in DCS_VARIABLES if environment.get(name)), None)
     if url:
@@ -103,7 +106,10 @@ def _refuse_dcs_in_variables(access_file: str, environment: Mapping[str, str]) -
 def ctl_document(
     path: str | None, environment: Mapping[str, str] | None = None
 ) -> tuple[dict[str, Any], str, tuple[Problem, ...]]:
-    """Returns what `document` does, for the file that `ctl_path` chooses. The variables of that file's unit apply too."""
+    """Returns the command line's document, its source and its problems, from the file that `ctl_path` chooses.
+
+    If a systemd unit runs with that file, the variables that the unit sets apply too.
+    """
     environment = dict(os.environ) if environment is None else environment
     path = ctl_path(path, environment)
     _require_file(path)  # a variable in its place could be another cluster's configuration

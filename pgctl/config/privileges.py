@@ -22,8 +22,10 @@ from pgctl.primitives.errors import ConfigError, PgctlError, explained
 ANYBODY = -1
 """Stands for all users among the controllers of a path."""
 _NO_GROUP = 65534
+"""The id of the group `nogroup`, for a user who is not in /etc/passwd."""
 _MAX_LINKS = 40
 LIBPQ_FILES = {"PGPASSFILE": "~/.pgpass", "PGSERVICEFILE": "~/.pg_service.conf"}
+"""The variables that name libpq's password file and service file, each with the file's default path."""
 
 
 class _User(NamedTuple):

@@ -96,8 +96,8 @@ _POSTGRESQL_KEYS_WITH_VARIABLE = (
 
 TABLE: tuple[ConfigKey, ...] = (
     *(ConfigKey(name, "text", name.upper()) for name in ("scope", "namespace", "name", "site")),
-    ConfigKey("thread_pool_size", "number", "THREAD_POOL_SIZE", "pgctl has no such thread pool"),
-    ConfigKey("thread_stack_size", "text", "THREAD_STACK_SIZE", "stack size of threads"),
+    ConfigKey("thread_pool_size", "number", "THREAD_POOL_SIZE", ignored="pgctl has no such thread pool"),
+    ConfigKey("thread_stack_size", "text", "THREAD_STACK_SIZE", ignored="stack size of threads"),
     *_keys(
         "log",
         text="type level traceback_level dateformat dir",
@@ -106,7 +106,7 @@ TABLE: tuple[ConfigKey, ...] = (
         number="file_num file_size",
         boolean="deduplicate_heartbeat_logs",
     ),
-    ConfigKey("log.max_queue_size", "number", "LOG_MAX_QUEUE_SIZE", "pgctl has no such queue"),
+    ConfigKey("log.max_queue_size", "number", "LOG_MAX_QUEUE_SIZE", ignored="pgctl has no such queue"),
     *_keys(
         "restapi",
         text="listen connect_address certfile keyfile cafile ciphers verify_client server_tokens",

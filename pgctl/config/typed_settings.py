@@ -45,18 +45,19 @@ def read_parameter(text: str, path: Path) -> object:
     stripped = text.strip()
     if re.fullmatch(_QUOTED, stripped):
         return read(stripped, path)
+    plain_text = text.lstrip()
     is_list = path[-1].lower() in parameter_names.LISTS and stripped.startswith("[") and stripped.endswith("]")
     if not is_list and not re.fullmatch(_WORD_OR_NUMBER, stripped):
-        return text.lstrip()
+        return plain_text
     try:
         value = read(stripped, path)
     except ValueError:
-        return text.lstrip()
+        return plain_text
     if isinstance(value, list):
         is_flat = all(isinstance(item, (str, int, float)) for item in value)
-        return value if is_list and is_flat else text.lstrip()
+        return value if is_list and is_flat else plain_text
     is_null = value is None and stripped.lower() in ("", "~", "null")
-    return value if is_null or isinstance(value, (int, float)) else text.lstrip()
+    return value if is_null or isinstance(value, (int, float)) else plain_text
 
 
 def _as_meant(value: object, path: Path) -> object:
@@ -72,8 +73,10 @@ def _as_meant(value: object, path: Path) -> object:
 
 
 def _item_as_meant(item: object, path: Path) -> object:
-    """Does `_as_meant` for an item of a list. No list holds booleans, so in `search_path: [no, se]` both items are names."""
-    return item.typed if isinstance(item, Converted) and isinstance(item.value, bool) else _as_meant(item, path)
+    """Returns a list's item as it was meant. No list holds booleans, so in `search_path: [no, se]` both items are names."""
+    if isinstance(item, Converted) and isinstance(item.value, bool):
+        return item.typed
+    return _as_meant(item, path)
 
 
 def _scalar_as_meant(scalar: Converted, path: Path) -> object:
@@ -83,7 +86,8 @@ def _scalar_as_meant(scalar: Converted, path: Path) -> object:
         return value if _means_boolean(typed, path) else typed
     if not isinstance(value, (int, float)):
         return value
-    if len(path) == 1 and path[0] in _NUMERIC_SETTINGS and ":" not in typed:
+    is_numeric_setting = len(path) == 1 and path[0] in _NUMERIC_SETTINGS
+    if is_numeric_setting and ":" not in typed:
         return int(typed) if typed.isdecimal() else value  # 030 is thirty, and not an octal number
     return value if _is_plain_number(typed, value) else typed
 

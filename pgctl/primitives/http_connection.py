@@ -38,7 +38,7 @@ class Exchange:
         self.tls_context = tls_context
         self.check_host = check_host
         """Whether to verify the host name. The context cannot say: urllib3 turns that off when it compares names itself."""
-        self.wire: socket.socket | None = None
+        self.used_socket: socket.socket | None = None
         """The socket on which the request was sent; None if it was not sent."""
         self.resolving = False
         """Whether the request is waiting for DNS, so that a timeout can name that as its cause."""
@@ -84,16 +84,16 @@ class Exchange:
         """Forbids sending, and wakes the thread that waits on the socket. Any thread may call it."""
         with self._lock:
             self._cancelled = True
-        if self.wire is not None:
+        if self.used_socket is not None:
             with suppress(OSError):  # closed already
-                socket.socket.shutdown(self.wire, socket.SHUT_RDWR)  # only the reading thread may shut TLS down
+                socket.socket.shutdown(self.used_socket, socket.SHUT_RDWR)  # only the reading thread may shut TLS down
 
-    def begin_sending(self, wire: socket.socket) -> None:
+    def begin_sending(self, used_socket: socket.socket) -> None:
         """Records that the request is about to be sent on this socket. Raises TimeoutError if the exchange was cancelled."""
         with self._lock:
             if self._cancelled:
                 raise TimeoutError
-            self.wire = wire
+            self.used_socket = used_socket
 
 
 def _current_exchange() -> Exchange:

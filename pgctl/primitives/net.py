@@ -124,8 +124,8 @@ class Stream:
         deadline = self._clock.now() + timeout
         while (remaining_s := deadline - self._clock.now()) > 0:
             try:
-                assert self._exchange.wire is not None
-                self._exchange.wire.settimeout(remaining_s)
+                assert self._exchange.used_socket is not None
+                self._exchange.used_socket.settimeout(remaining_s)
                 chunk = self._response.read1(_CHUNK_BYTES)
             except (HTTPError, OSError, ValueError, AttributeError) as error:  # the last two follow a `close`
                 if self._closed or isinstance(error, ReadTimeoutError):
@@ -171,10 +171,11 @@ class Http:
         self._clock = clock or SystemClock()
         tls = tls or Tls()
         files = (tls.cacert, tls.cert, tls.key)
-        renewed_context = threads.once(partial(RenewedContext[ssl.SSLContext], files, tls.context))
-        if any(files):  # unusable files are reported now; without files the first https request makes the context
-            renewed_context()
-        self._context = lambda: renewed_context().current()
+        # The TLS context is built at its first use. With files that is now, so that an unusable one is reported at once.
+        get_renewed_context = threads.once(partial(RenewedContext[ssl.SSLContext], files, tls.context))
+        if any(files):
+            get_renewed_context()
+        self._context = lambda: get_renewed_context().current()
         self._check_host = tls.check_host
         self._new_pools = partial(new_pools, *_parse_proxy(proxy)) if proxy else new_pools
         self._pools = self._new_pools()
@@ -284,7 +285,7 @@ class Http:
         cause = _original_error(outcome)
         if refusal := _certificate_refusal(server, cause):
             raise refusal from cause
-        if exchange.wire:
+        if exchange.used_socket:
             raise NoReply(f"no complete answer from {server.address}", detail=_describe_error(cause)) from cause
         raise NotSent(f"could not connect to {server.address}", detail=_describe_error(cause)) from cause
 
@@ -355,9 +356,9 @@ def answers_greeting(host: str, port: int, greeting: bytes, timeout: Seconds) ->
     A connection alone would prove nothing, because the kernel accepts it even for a hung program.
     """
     try:
-        with _connect(host, port, timeout) as wire:
-            wire.sendall(greeting)
-            return bool(wire.recv(1))
+        with _connect(host, port, timeout) as connection:
+            connection.sendall(greeting)
+            return bool(connection.recv(1))
     except (OSError, UnicodeError):
         return False
 
@@ -365,11 +366,11 @@ def answers_greeting(host: str, port: int, greeting: bytes, timeout: Seconds) ->
 def read_reply(host: str, port: int, question: bytes, tls: Tls | None, timeout: Seconds) -> bytes:
     """Sends a question, and returns the first part of the reply. Raises NoReply, and ConfigError for TLS files."""
     try:
-        with _connect(host, port, timeout) as plain:
-            wire = tls.context().wrap_socket(plain, server_hostname=host) if tls else plain
-            with wire:
-                wire.sendall(question)
-                return wire.recv(4096)
+        with _connect(host, port, timeout) as tcp_socket:
+            connection = tls.context().wrap_socket(tcp_socket, server_hostname=host) if tls else tcp_socket
+            with connection:
+                connection.sendall(question)
+                return connection.recv(4096)
     except (OSError, UnicodeError) as error:
         raise NoReply(f"{host}:{port} gave no answer", detail=_describe_error(error)) from error
 
@@ -387,8 +388,8 @@ def speaks_tls(url: str, timeout: Seconds) -> bool:
     """Returns whether the URL's server presents a certificate. No CA is trusted, so the handshake ends there."""
     server, _ = _split_url(url)
     try:
-        with _connect(server.host, server.port, timeout / 2) as wire:
-            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(wire, server_hostname=server.host).close()
+        with _connect(server.host, server.port, timeout / 2) as connection:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(connection, server_hostname=server.host).close()
     except (OSError, ValueError) as error:
         return isinstance(error, ssl.SSLCertVerificationError)
     return True

@@ -20,7 +20,7 @@ from pgctl.primitives.threads import Call
 
 log = logging.getLogger(__name__)
 
-_PATIENCE = 0.2
+_MAX_WAIT_IF_KNOWN_S = 0.2
 """The seconds to wait for DNS if a name's last addresses are known. A later answer is kept for the next caller."""
 
 
@@ -53,8 +53,8 @@ class Resolver:
         except RuntimeError:  # no more threads can be started
             return self._last_addresses.get(host) or self._look_up(host)
         if host in self._last_addresses and host not in self._slow_names:
-            patience = _PATIENCE if timeout is None else min(_PATIENCE, timeout / 2)
-            if not lookup.ended.wait(patience):
+            wait_s = _MAX_WAIT_IF_KNOWN_S if timeout is None else min(_MAX_WAIT_IF_KNOWN_S, timeout / 2)
+            if not lookup.ended.wait(wait_s):
                 self._slow_names.add(host)
         if last_addresses := self._last_addresses.get(host):
             return last_addresses
@@ -66,9 +66,12 @@ class Resolver:
         try:
             address_infos = socket.getaddrinfo(host, None, socket.AF_UNSPEC, socket.SOCK_STREAM)
         except OSError:
-            if host not in self._failing_names and (last := self._last_addresses.get(host)):
+            last_addresses = self._last_addresses.get(host)
+            if last_addresses and host not in self._failing_names:
                 self._failing_names.add(host)
-                log.warning('DNS gives no address for "%s": its last one is used  address=%s', host, ",".join(last))
+                log.warning(
+                    'DNS gives no address for "%s": its last one is used  address=%s', host, ",".join(last_addresses)
+                )
             raise
         resolved = tuple(dict.fromkeys(_ip_address(socket_address) for *_, socket_address in address_infos))
         self._last_addresses[host] = resolved

@@ -48,6 +48,7 @@ class Call(Generic[R_co]):
 
 
 _Inbox = queue.SimpleQueue[Call[object] | None]
+"""The queue from which one thread of a pool takes its calls. None tells the thread to end."""
 
 
 class Pool:

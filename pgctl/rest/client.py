@@ -203,7 +203,10 @@ class MemberClient:
         raise PeerError(f"could not reach {call.name}", detail=answer.problem)
 
     def ask(self, member: Member, operation: Operation[Q, A], request: Q, *, budget: Seconds, otherwise: str) -> A:
-        """Returns the member's answer. Raises as `call` does, and PeerError with the message `otherwise` for a refusal."""
+        """Sends the request to the member, and returns its answer.
+
+        Raises the errors of `call`. If the member refuses, it raises PeerError with `otherwise` as the message.
+        """
         response = self.call(ApiCall.for_operation(member, operation, request), budget=budget)
         answer = operation.read_answer(response.text) if response.status == 200 else None
         if answer is None:
@@ -237,7 +240,9 @@ class MemberClient:
     def status_and_listening(
         self, members: Sequence[Member], *, budget: Seconds, path: str
     ) -> tuple[tuple[PeerStatus, ...], frozenset[str]]:
-        """Returns the results of `status` and of `listening` together. The latter is empty if no agent answers at all.
+        """Returns the status of each member, and those members whose agents are silent but whose servers answer.
+
+        That set is empty if no agent answers at all.
 
         If an agent has not answered shortly before the budget ends, its server is probed while the wait continues. So a lost
         host is waited for only once.
@@ -279,8 +284,8 @@ class MemberClient:
         statuses: dict[str, PeerStatus] = {}
         trials_left: dict[str, int | None] = {}
         awaited = {str(member.name): member for member in members}
-        path = schema.with_trials(budget * 2 / 3, is_routine=is_routine)
-        while awaited and (not statuses or self._clock.now() < deadline):
+        path = schema.with_trials(budget * 2 / 3, is_routine=is_routine)  # the remaining third is for the answer
+        while awaited and (not statuses or self._clock.now() < deadline):  # the first round is made in any case
             for status in self.status(list(awaited.values()), budget=budget, path=path):
                 statuses[status.name] = status
                 report = status.report

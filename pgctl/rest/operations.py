@@ -190,7 +190,10 @@ _REINITIALIZE: Form[Reinitialize] = Form(
 _PLAN = bodies.form_requiring("data_go_first", ReinitializePlan)
 _SWITCHOVER = Form(_read_switchover, _write_switchover)
 _PING: Form[Document] = Form(dict)
-"""Accepts any body. As in Patroni, a member that would refuse every ping says so before it validates the ping."""
+"""The body of a failsafe ping. Any body is accepted here, and the handler validates it.
+
+As in Patroni, a member that would refuse every ping says so before it looks at the body.
+"""
 
 PATCH_SETTINGS = Operation("PATCH", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
 REPLACE_SETTINGS = Operation("PUT", schema.CONFIG, Level.ADMINISTER, DOCUMENT, DOCUMENT)
@@ -212,6 +215,7 @@ CANCEL_SWITCHOVER = Operation("DELETE", schema.SWITCHOVER, Level.OPERATE, NO_BOD
 PREWARM = Operation("POST", "/prewarm", Level.OPERATE, Prewarm, Prewarmed)
 RECONNECT = Operation("POST", "/reconnect", Level.OPERATE, NO_BODY, str)
 PROMISE = Operation("POST", schema.FAILSAFE, Level.OPERATE, _PING, str)
+"""The ping of failsafe mode: a leader that cannot reach the DCS asks a member to consent that it stays the primary."""
 FORGET = Operation("POST", "/forget", Level.OPERATE, Forget, str)
 BEGIN_DRAIN = Operation("POST", schema.DRAIN, Level.OPERATE, BeginDrain, str, verb={"step": "begin"})
 END_SESSIONS = Operation("POST", schema.DRAIN, Level.OPERATE, EndSessions, Clients, within=15, verb={"step": "sessions"})

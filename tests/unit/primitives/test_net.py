@@ -182,12 +182,12 @@ def test_a_stream_that_is_read_from_keeps_its_file_until_the_reader_lets_go() ->
     """OpenSSL knows a file by its number: a reader would take what is another connection's."""
     with listening(hang) as place:
         stream = Http().stream("GET", f"http://{place}/", timeout=PATIENCE)
-        number, lines = stream._exchange.wire.fileno(), stream.lines(PATIENCE)
+        number, lines = stream._exchange.used_socket.fileno(), stream.lines(PATIENCE)
         assert next(lines) == b"one"
         stream.close()
-        assert stream._exchange.wire.fileno() == number
+        assert stream._exchange.used_socket.fileno() == number
         assert list(lines) == []
-        assert stream._exchange.wire.fileno() == -1
+        assert stream._exchange.used_socket.fileno() == -1
 
 
 def test_a_stream_whose_head_comes_too_late_is_closed() -> None:
@@ -252,7 +252,7 @@ def test_connections_are_kept_and_a_dropped_one_is_replaced() -> None:
 def test_a_kept_connection_has_the_time_of_its_new_request() -> None:
     def note(connection: socket.socket) -> None:
         while read_request(connection):
-            wires.extend(exchange.wire for exchange in http._running_exchanges)
+            wires.extend(exchange.used_socket for exchange in http._running_exchanges)
             connection.sendall(OK)
 
     http, wires = Http(), []

@@ -33,7 +33,7 @@ def test_without_a_last_address_the_error_names_dns(fake_dns: Dns) -> None:
 
 
 def test_an_answer_replaces_what_was_known(fake_dns: Dns, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(resolver, "_PATIENCE", PATIENCE)
+    monkeypatch.setattr(resolver, "_MAX_WAIT_IF_KNOWN_S", PATIENCE)
     assert resolver.addresses(fake_dns.name) == ("127.0.0.1",)
     fake_dns.addresses = ["127.0.0.3"]
     assert resolver.addresses(fake_dns.name) == ("127.0.0.3",)
@@ -41,7 +41,7 @@ def test_an_answer_replaces_what_was_known(fake_dns: Dns, monkeypatch: pytest.Mo
 
 def test_the_last_address_outlives_the_error_that_there_is_no_such_name(fake_dns: Dns, monkeypatch) -> None:
     """That is how glibc reports a timeout if another source follows `dns` in nsswitch.conf."""
-    monkeypatch.setattr(resolver, "_PATIENCE", PATIENCE)
+    monkeypatch.setattr(resolver, "_MAX_WAIT_IF_KNOWN_S", PATIENCE)
     fake_dns.addresses = []
     with pytest.raises(socket.gaierror):
         resolver.addresses(fake_dns.name)
