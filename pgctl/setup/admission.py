@@ -172,18 +172,18 @@ class Admission:
         # memory, every parameter that reserves memory is too large.
         memory_parameters = [parameter.name for parameter in memory_limits.too_large(parameters, memory=1)]
         checked_names = {"log_directory", *memory_parameters}
+        major = json_values.number((host.text_of(f"{needs.data_dir}/PG_VERSION") or "").strip())
+        etcd_members = read_etcd() if needs.etcd else ()
         return {
             "data_dir": needs.data_dir,
             "port": needs.port,
             "bin_dir": needs.bin_dir,
-            "major": json_values.number((host.text_of(f"{needs.data_dir}/PG_VERSION") or "").strip()),
+            "major": major,
             "parameters": {name: value for name, value in parameters.items() if name in checked_names},
             "identifier": cluster.known_identifier,
             "backups": bool(cluster.settings.postgresql.get("backup_repository")),
             "etcd": needs.etcd,
-            "etcd_members": [{"name": member.name, "version": member.version} for member in read_etcd()]
-            if needs.etcd
-            else [],
+            "etcd_members": [{"name": member.name, "version": member.version} for member in etcd_members],
             "proxy": {"virtual_address": proxy.virtual_address, "pooler": proxy.pooler} if proxy and proxy.hosts else None,
         }
 
@@ -226,7 +226,10 @@ class Admission:
 
 
 def _read_own_files(config: Configuration, *, witness: bool) -> tuple[str, str]:
-    """Returns the CA's key and this member's configuration. Raises RequestRefused if no such host can join."""
+    """Returns the CA's key and the text of this member's configuration.
+
+    Raises RequestRefused if this member has no CA, or if a witness asks to join a cluster without its own etcd.
+    """
     layout = layout_of(config)
     ca_key = host.text_of(layout.ca_key) if config.rest.certfile and config.rest.cafile else None
     if ca_key is None:

@@ -197,7 +197,7 @@ class Host(NamedTuple):
     spare_etcd: bool = False
     """Whether the distribution's own etcd runs and has no keys, so that the setup may turn it off."""
     confined: tuple[str, ...] = ()
-    """Those of CONFINED for which SELinux enforces its policy."""
+    """Those of `PROXY_SELINUX_DOMAINS` for which SELinux enforces its policy."""
     logs: Directory = Directory(LOG_DIR, exists=True)
     """The default log directory."""
 

@@ -169,7 +169,8 @@ def main() -> int:
             raise PgctlError("only root can write the units", hint="Run it by sudo.")
         installation = read_files(_find_prefix())
         if steps(installation):
-            for problem, fix in obstacles(read(layout.owner)):
+            if obstacle := next(obstacles(read(layout.owner)), None):
+                problem, fix = obstacle
                 raise PgctlError(problem, hint=fix)
             host.Worker(layout).run(steps(installation))
             sys.stderr.write(f"pgctl: the units are those of {pgctl.__version__} now\n")

@@ -1,8 +1,8 @@
 """The agent's part in running the proxies: it reports whether this host can run them, and has their service started.
 
-Only root can start the proxies, so pgctl-proxy.service does that. It is called the *follower*, because it follows the
-setting `proxy`, which it reads from the DCS alone. On a host without proxies it does not run: pgctl-proxy.path starts it
-when the agent writes the trigger file. It learns of later changes by the agent's `heartbeat`.
+Only root can start the proxies, so pgctl-proxy.service does that. Its *follower* process applies the setting `proxy`, which
+it reads from the DCS alone. On a host without proxies the service does not run: pgctl-proxy.path starts it when the agent
+writes the trigger file. The service learns of later changes by the agent's `heartbeat` file.
 """
 
 from contextlib import suppress

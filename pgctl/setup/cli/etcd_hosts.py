@@ -60,13 +60,15 @@ def remove(context: CommandContext, options: Mapping[str, object], name: str) ->
     learner = learners(context, options).get(name)
     if status is None and learner is None:
         return None
-    if learner is None and status is not None and not status.problem:
+    is_running_voter = status is not None and not status.problem
+    if learner is None and is_running_voter:
         return (
             f"{name} stays an etcd member, for etcd runs there. To remove it, stop that (systemctl disable --now "
             f"pgctl-etcd), and repeat: pgctl forget {name}"
         )
     with closing(EtcdMembers(options, context.clock)) as etcd:
         for member in etcd.list():
-            if member == learner or (learner is None and member.name == name):
+            is_named = member == learner if learner else member.name == name
+            if is_named:
                 etcd.remove(member, _LEAVE_WITHIN)
         return f"{name} is removed from etcd. etcd: {etcd_members.fault_tolerance(etcd.list())}"

@@ -84,7 +84,7 @@ def choose(this_host: Host, options: MemberOptions, *, ask: bool, may_adopt: boo
 
 
 def resume(this_host: Host, config_text: str, *, may_adopt: bool) -> tuple[Member, Host, Needs]:
-    """Returns the same as `choose`, from the configuration that an earlier run has written."""
+    """Returns the member, the host's facts and the member's needs, from the configuration that an earlier run wrote."""
     if not configuration.section(config_text, "postgresql"):
         raise ConfigError("this host is a witness", hint="Run this on a host that has a server.")
     member = read_member(config_text)
@@ -128,8 +128,9 @@ def _ask_whether_to_adopt(server: Server, options: MemberOptions) -> MemberOptio
         f"The server {server.name} has port {server.port}, and databases of its own. Make it the first one of the cluster? "
         f"If not, it stays as it is, and the new one gets port {free_port}. [y/n]: "
     )
-    while (answer := prompt.ask(question, "Use --adopt, or --port.").strip().lower()) not in ("y", "yes", "n", "no"):
-        pass
+    answer = ""
+    while answer not in ("y", "yes", "n", "no"):
+        answer = prompt.ask(question, "Use --adopt, or --port.").strip().lower()
     return options._replace(adopt=True) if answer.startswith("y") else options._replace(port=free_port)
 
 
@@ -138,11 +139,9 @@ def read_member(config_text: str) -> Member:
     postgresql = configuration.section(config_text, "postgresql")
     address, port = addresses.split(str(postgresql.get("connect_address")), 5432) or ("", 5432)
     scope, name = configuration.scope_and_name(config_text)
-    store = (
-        None
-        if configuration.has_own_etcd(config_text, hosts.LAYOUT)
-        else load.load_agent_file(hosts.LAYOUT.configuration).store
-    )
+    store = None
+    if not configuration.has_own_etcd(config_text, hosts.LAYOUT):
+        store = load.load_agent_file(hosts.LAYOUT.configuration).store
     superuser = (postgresql.get("authentication") or {}).get("superuser", {}).get("username", "postgres")
     return Member(
         scope=scope,

@@ -35,6 +35,7 @@ _UP_WITHIN = 120.0
 """For how many seconds the server may make no progress before the wait for it fails."""
 _POLL_INTERVAL = Seconds(1.0)
 
+# The options that several commands share. They are decorators, as in `@hosts.name`.
 name = click.option("--name", metavar="NAME", help="Name of this member.  [default: the host's]")
 address = click.option("--address", metavar="ADDRESS", help="Where the other hosts reach this one.")
 site = click.option("--site", metavar="NAME", help="The rack, room or availability zone that this host is in.")
@@ -119,10 +120,8 @@ def read_config_text(purpose: str) -> str | None:
     if config_text is None:
         _refuse_foreign_agent()
         return None
-    if (
-        configuration.has_own_etcd(config_text, LAYOUT)
-        or configuration.section(config_text, "ctl").get("cacert") == LAYOUT.ca_certificate
-    ):
+    trusts_own_ca = configuration.section(config_text, "ctl").get("cacert") == LAYOUT.ca_certificate
+    if trusts_own_ca or configuration.has_own_etcd(config_text, LAYOUT):
         return config_text
     raise ConfigError(
         f"this host has a configuration already: {LAYOUT.configuration}",

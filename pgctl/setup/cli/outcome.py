@@ -67,12 +67,14 @@ def check_proxies(context: CommandContext, name: str) -> None:
     proxy = context.read_cluster(event_history=False).settings.proxy
     if proxy is None or name not in proxy.hosts:
         return
-    postgres = build.postgres(Reader(load.ctl_document(hosts.LAYOUT.configuration)[0]), "")
+    document, _, _ = load.ctl_document(hosts.LAYOUT.configuration)
+    postgres = build.postgres(Reader(document), home="")
 
     def attempt() -> None:
         if proxy.virtual_address and len(proxy.hosts) > 1:
             _check_one_holder(context, proxy)
-        for fault in proxy_faults.probe_connections(postgres, context.read_cluster(event_history=False), name):
+        faults = proxy_faults.probe_connections(postgres, context.read_cluster(event_history=False), name)
+        if (fault := next(faults, None)) is not None:
             hint = f"To see why: {fault.remedy}. {_FIREWALL_HINT}"
             raise PgctlError(f"the proxies are set up, but {fault.problem}", detail=fault.evidence, hint=hint)
 

@@ -39,7 +39,6 @@ class ProxyOptions(NamedTuple):
 
     @property
     def asks_for_proxies(self) -> bool:
-        """Whether the options ask for proxies."""
         return bool(self.proxy or self.virtual_address or self.pooler)
 
     def applied_to(self, proxy: Proxy) -> Proxy:
@@ -57,7 +56,9 @@ def pop_options(command_options: dict[str, Any]) -> ProxyOptions:
         pooler=command_options.pop("pooler"),
     )
     no_address = command_options.pop("no_virtual_address")
-    if (proxy_options.proxy is False and proxy_options.asks_for_proxies) or (no_address and proxy_options.virtual_address):
+    contradicts_no_proxy = proxy_options.proxy is False and proxy_options.asks_for_proxies
+    contradicts_no_address = no_address and bool(proxy_options.virtual_address)
+    if contradicts_no_proxy or contradicts_no_address:
         disabling_option = "--no-proxy" if proxy_options.proxy is False else "--no-virtual-address"
         enabling_option = "--virtual-address" if proxy_options.virtual_address else "--pooler"
         raise UsageError(f"{disabling_option} contradicts {enabling_option}", hint="Leave out one of them.")
@@ -155,10 +156,9 @@ def install(context: CommandContext, proxy_options: ProxyOptions, *, ask: bool =
         return proxy_options.applied_to(proxy)._replace(hosts={**proxy.hosts, name: address})
 
     has_any_option = proxy_options != ProxyOptions()
-    other_members = (
-        proxy_members.check_hosts(context, cluster, with_options_and_host(current_proxy), name) if has_any_option else ()
-    )
-    services.check(with_options_and_host(current_proxy))
+    new_proxy = with_options_and_host(current_proxy)
+    other_members = proxy_members.check_hosts(context, cluster, new_proxy, name) if has_any_option else ()
+    services.check(new_proxy)
     if name not in current_proxy.hosts:
         proxy_members.warn_of_unknown_behaviours(context, cluster)
     if proxy_options.virtual_address and proxy_options.virtual_address != current_proxy.virtual_address:

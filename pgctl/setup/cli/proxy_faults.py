@@ -40,10 +40,11 @@ def probe_connections(postgres: PostgresSection, cluster: Cluster, name: str) ->
         if cluster.member(member) is not None:
             yield from _probe_address(address, login, proxy, member)
     if proxy.virtual_address:
-        yield from _probe_address(proxy.virtual_address, login, proxy, "")
+        yield from _probe_address(proxy.virtual_address, login, proxy, member="")
     # pg_hba admits a superuser without a certificate only from its own host, so a login through a pooler
     # to the primary can be tested only on the pooler's host.
-    if proxy.pooler and name in proxy.hosts and (error := _probe_port("127.0.0.1", POOLER_PORT, login, needs_primary=True)):
+    has_local_pooler = proxy.pooler and name in proxy.hosts
+    if has_local_pooler and (error := _probe_port("127.0.0.1", POOLER_PORT, login, needs_primary=True)):
         yield Finding(f"the pooler of {name} does not lead to the primary", error, "journalctl -u pgctl-pgbouncer", name)
 
 

@@ -1,8 +1,10 @@
 """Keeps this host's proxies in line with the cluster-wide setting `proxy`.
 
-`follow` is the loop of the follower, the process that `proxy.watcher` starts to apply a change. The cluster has proxies as
-long as the setting lists hosts. Each member's host adds itself to that list once it can run them, so a host that was down,
-or lacked a package, catches up without a command.
+pgctl-proxy.service has two processes. The small *watcher* runs permanently, and learns of changes by a *heartbeat* file that
+the agent writes. It then starts the *follower*, which applies the change, and whose loop is `follow`.
+
+The cluster has proxies as long as the setting lists hosts. Each member's host adds itself to that list once it can run them,
+so a host that was down, or lacked a package, catches up without a command.
 """
 
 import os

@@ -36,6 +36,8 @@ _ANSWER_WITHIN = Seconds(5.0)
 _REPLAYED_WITHIN = 30.0
 _POLL_INTERVAL = Seconds(0.5)
 _LOST_HOST_HINT = "Bring that host back, or if it is permanently lost: pgctl forget {}."
+_DISABLE_STATEMENT_LOG = "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
+"""Precedes a statement with a password's hash, which must not be in the server's log."""
 
 
 class Rotation:
@@ -55,22 +57,22 @@ class Rotation:
                 reason = status.problem if self.members[status.name].api_url else "its agent does not report to the DCS"
                 raise RequestRefused(f"{status.name} is unreachable", detail=reason, hint=hint)
         self._progress_by_member = self._request_step(Step.REPORT, *self.members)
-        self.holder = progress.source_of_unfinished_change(self._progress_by_member)
-        """The member that has the secret of an unfinished change."""
+        self.unfinished_on = progress.source_of_unfinished_change(self._progress_by_member)
+        """A member that has the new secret of an unfinished rotation; None if no rotation is unfinished."""
         self._partner_voters: Sequence[EtcdStatus] = ()
         self._check_etcd_members()
 
     def has_secret(self, mark: str) -> bool:
-        """Returns whether `mark` identifies the secret of the unfinished change or, without one, that of all members."""
-        return all(report.mark == mark for name, report in self._progress_by_member.items() if self.holder in (None, name))
+        """Returns whether the cluster has the secret with this mark, or is in the middle of changing to it."""
+        if self.unfinished_on is not None:
+            return self._progress_by_member[self.unfinished_on].mark == mark
+        return all(report.mark == mark for report in self._progress_by_member.values())
 
     def run(self, make_secret: Callable[[], object]) -> None:
-        """Carries out the rotation. `make_secret` returns the new secret, and is not called when finishing an earlier
-        change.
-        """
-        source = self.holder or next(iter(self.members))
+        """Carries out the rotation. `make_secret` returns the new secret, and is not called to finish an earlier one."""
+        source = self.unfinished_on or next(iter(self.members))
         self._context.hint_if_interrupted = f"A change that is half done is safe, but cannot be withdrawn. {hosts.CONTINUE}"
-        if self.holder is None:
+        if self.unfinished_on is None:
             self._progress_by_member |= self._request_step(
                 Step.TAKE, source, new=make_secret(), replaces=self._progress_by_member[source].mark
             )
@@ -123,16 +125,12 @@ class Rotation:
         old_or_new_login = session.Login(
             superuser, roles[superuser].previous or roles[superuser].password, "postgres", tls, fallback=new_login
         )
-        with session.Session.open_internal(
-            *_server_address(self.cluster.leader_member), old_or_new_login, "postgres"
-        ) as connection:
+        primary_address = _server_address(self.cluster.leader_member)
+        with session.Session.open_internal(*primary_address, old_or_new_login, "postgres") as connection:
             hashes = {pg_syntax.quoted(name): connection.password_hash(account.password) for name, account in roles.items()}
-            connection.run(
-                "set log_statement = none; set log_min_duration_statement = -1; set log_min_error_statement = panic"
-            )
-            connection.run(
-                "; ".join(f"alter role {name} password '{hashed}'" for name, hashed in hashes.items()), _REPLAYED_WITHIN
-            )
+            statements = "; ".join(f"alter role {name} password '{hashed}'" for name, hashed in hashes.items())
+            connection.run(_DISABLE_STATEMENT_LOG)
+            connection.run(statements, _REPLAYED_WITHIN)
         self._request_step(Step.USE, *self.members)
         self._context.print_message(f"These roles have their new passwords now: {', '.join(roles)}.")
         for member in self.members.values():
@@ -168,15 +166,15 @@ class Rotation:
         return sorted(self.members, key=lambda name: name in leaders)
 
     def _check_etcd_members(self) -> Sequence[EtcdStatus]:
-        """Returns the etcd members that a change of the CA restarts, at both sites. Raises RequestRefused unless all are
-        healthy.
+        """Returns the etcd members that a change of the CA restarts, including those of a paired standby cluster.
+
+        Raises RequestRefused unless all are healthy.
         """
         options = self._context.own_etcd if self._secret is Secret.CA else None
         voters = etcd_members.read_voting_members(options, self._context.clock, _ANSWER_WITHIN) if options else ()
         partner_apis = filter(None, (addresses.host_port(member.api_url or "") for member in self.cluster.partner_members))
-        if options and (
-            partner_hosts := [addresses.join(address, configuration.CLIENT_PORT) for address, _ in partner_apis]
-        ):
+        partner_hosts = [addresses.join(address, configuration.CLIENT_PORT) for address, _ in partner_apis]
+        if options and partner_hosts:
             partner_options = {**options, "hosts": partner_hosts}
             self._partner_voters = etcd_members.read_voting_members(partner_options, self._context.clock, _ANSWER_WITHIN)
         voters = (*voters, *self._partner_voters)
@@ -194,15 +192,14 @@ class Rotation:
             certificate = presented.read_certificate(Listener(name, *host_and_port), hosts.LAYOUT) or ""
         except OSError as error:
             raise PgctlError(f"etcd on {name} is unreachable", detail=str(error)) from error
-        if not ca.is_issued_by(certificate, authority.read_anchor(hosts.LAYOUT)):
-            if any(each.name == name for each in self._partner_voters):  # it has to ask a member of its own cluster
-                hint = (
-                    f"Run `pgctl token new` in its cluster, and on {name} `pgctl rotate ca --witness HOST TOKEN` with that."
-                )
-                raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
-            member, token = hosts.create_join_command(self._context).split()[-2:]
+        if ca.is_issued_by(certificate, authority.read_anchor(hosts.LAYOUT)):
+            return
+        if any(voter.name == name for voter in self._partner_voters):  # it has to ask a member of its own cluster
+            hint = f"Run `pgctl token new` in its cluster, and on {name} `pgctl rotate ca --witness HOST TOKEN` with that."
+        else:
+            *_, member, token = hosts.create_join_command(self._context).split()
             hint = f"Run this on {name}: `pgctl rotate ca --witness {member} {token}`."
-            raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
+        raise PgctlError(f"the witness {name} has no agent that could get its new certificate", hint=hint)
 
     def _request_step(self, step: Step, *names: str, **request_fields: Any) -> dict[str, Progress]:
         """Requests a step from these members in parallel, and returns the progress of each.

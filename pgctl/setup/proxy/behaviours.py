@@ -61,7 +61,7 @@ def to_preserve(config: Mapping[str, object], files: Mapping[Program, str | None
     """Returns the settings to store as `pending`, so that new files behave as the present ones do.
 
     `files` has the text of each program's main file, or None if that is missing. A setting whose value in `config` is
-    absent or is not a boolean counts as undecided.
+    absent or is not a boolean gives no consent to the behaviour.
     """
     settings_to_store = {}
     for behaviour in ALL:

@@ -229,7 +229,11 @@ frontend again
 
 
 def _client_backends(proxy: Proxy, this_host: ThisHost, layout: Layout) -> str:
-    """Returns the backends that lead a client to the HAProxy on the host of the primary, or of a standby."""
+    """Returns the backends that lead a client to the HAProxy on the host of the primary, or of a standby.
+
+    Three of them lead to the primary: `primary` for a new client, `awaited` for one that was first held in `waiting`
+    because there was no primary, and `pooled` for PgBouncer.
+    """
     all_hosts = _all_hosts(proxy, this_host)
 
     def server_lines(hosts: Mapping[str, str], options: str) -> str:

@@ -1,6 +1,7 @@
 """Tells whether this host's proxies run as the setting `proxy` says, from the small files that record it.
 
-The agent reads these files, and the *follower*, pgctl-proxy.service, which configures the proxies, writes most of them.
+The agent reads these files. Most are written by the *follower*, the process of pgctl-proxy.service that configures the
+proxies.
 """
 
 import os

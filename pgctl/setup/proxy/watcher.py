@@ -29,7 +29,7 @@ _IDLE_POLL_INTERVAL = 10.0
 _SYSTEMCTL_TIMEOUT = 10
 
 
-class Follower:
+class FollowerStarter:
     """Starts the follower process whenever the settings, or one of the `files` that it reads, may have changed.
 
     No change is missed: the inputs are noted before the follower starts and reads them, and compared after it has ended.
@@ -118,7 +118,7 @@ def _log(message: str | None) -> None:
         sys.stderr.write(f"{message}\n")
 
 
-def _watch(follower: Follower) -> None:
+def _watch(starter: FollowerStarter) -> None:
     """Runs the watcher's loop until the follower has removed the proxies. Raises OSError if the follower fails."""
     takeover = Takeover(places.MASTER_SOCKET)
     results = CheckResults(places.WAKE_PORT)
@@ -134,7 +134,7 @@ def _watch(follower: Follower) -> None:
                 _log(refusal.poll(now))
             except OSError as error:
                 _log(f"warning: {error}")
-        exit_status = follower.poll(now)
+        exit_status = starter.poll(now)
         if exit_status:
             raise ChildProcessError(f"the process that writes their files has ended with status {exit_status}")
         if exit_status is not None and not os.path.isdir(places.DIRECTORY):
@@ -146,7 +146,7 @@ def main(owner: str, *files: str) -> int:
     _signal.signal(_signal.SIGINT, _signal.SIG_DFL)
     try:
         _become(pwd.getpwnam(owner))
-        _watch(Follower(files))
+        _watch(FollowerStarter(files))
     except (OSError, KeyError) as error:
         _log(f"error: cannot keep the proxies configured: {error}")
         return 1

@@ -17,7 +17,7 @@ from pgctl.setup import configuration, yaml_edit
 from pgctl.setup.agent import proxies
 from pgctl.setup.cli import hosts, proxy_host
 from pgctl.setup.proxy import heartbeat, standing, watcher
-from pgctl.setup.proxy.watcher import Follower
+from pgctl.setup.proxy.watcher import FollowerStarter
 
 
 class Host:
@@ -26,7 +26,7 @@ class Host:
         self.heartbeat = directory / "heartbeat"
         self.start = Mock(return_value=7)
         self.is_follower_busy = False
-        self.follower = Follower([str(self.certificate)], str(self.heartbeat))
+        self.follower = FollowerStarter([str(self.certificate)], str(self.heartbeat))
         self.now = 100.0
 
     def agent_reads(self, revision=1, drains=0, **config):

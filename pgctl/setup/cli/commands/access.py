@@ -74,9 +74,7 @@ def access(context: CommandContext, what: str, names: tuple[str, ...], operate: 
 
 
 def _read_scope(context: CommandContext) -> str:
-    """Returns the cluster's name. Raises PgctlError unless the command has direct access to the DCS, and the cluster
-    exists.
-    """
+    """Returns the cluster's name. Raises PgctlError if it does not exist, or without direct access to the DCS."""
     context.require_dcs()
     return context.read_cluster(event_history=False).scope
 
@@ -86,7 +84,7 @@ def _create_file(context: CommandContext, names: Sequence[str], may_operate: boo
     if len(names) != 1 or not access_grants.is_name(names[0]):
         hint = "Use up to 64 ASCII letters, digits and . _ @ + -, as in `pgctl access new alice > alice.yaml`."
         raise UsageError("`access new` needs the name of one person or job", hint=hint)
-    if not lifetime <= _MAX_LIFETIME:
+    if not lifetime <= _MAX_LIFETIME:  # this refuses NaN too
         raise UsageError("--expires must be ten years or less")
     if context.output_format not in (Format.PRETTY, Format.YAML):
         raise UsageError("an access file is always YAML", hint="Leave out --format.")
@@ -98,7 +96,9 @@ def _create_file(context: CommandContext, names: Sequence[str], may_operate: boo
         raise RequestRefused(f"no agent of {cluster.scope} is known", hint="Start the agents first.")
     section = _new_section(context.configuration().ctl, members)
     now = context.clock.wall()
-    grant = Grant(names[0], access_grants.digest(section.token), Wall(int(now + lifetime)), may_operate, local_user())
+    token_hash = access_grants.digest(section.token)
+    expires = Wall(int(now + lifetime))
+    grant = Grant(names[0], token_hash, expires, may_operate, issued_by=local_user())
     summary = f"{grant.name} may {grant.right} {cluster.scope} until {_format_expiry(grant)}."
     comment = (
         f"{summary} The ID of this file is {grant.id}.\nKeep it secret. Use it with -c, or as ~/.config/pgctl/pgctl.yaml."

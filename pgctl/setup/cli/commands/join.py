@@ -148,7 +148,9 @@ def _read_configured_newcomer(
     if not configuration.section(config_text, "postgresql"):
         return Newcomer(configured_name, newcomer.address, witness=True)
     configured_host = Newcomer(configured_name, first_host.read_member(config_text).address)
-    if (address_option and newcomer.address != configured_host.address) or name_option not in (None, configured_host.name):
+    has_other_address = bool(address_option) and newcomer.address != configured_host.address
+    has_other_name = name_option not in (None, configured_host.name)
+    if has_other_address or has_other_name:
         raise UsageError(
             f"this host is {configured_host.name} at {configured_host.address} already",
             hint="To change that, run `pgctl leave` first.",
@@ -267,25 +269,24 @@ def _print_plan(
     if not witness:
         fetched_paths.append(layout.ca_key)
     placeholder = f"(from {member}, which signs this host's certificate)"
-    peers = {"OTHERS": "...", name: configuration.peer_url(address)}
+    peers = {"OTHERS": "...", name: configuration.peer_url(address)}  # a dry run does not know the other etcd members
     placement_lines = "" if witness else placement.as_lines(host_placement)
-    record_site = (
-        (Call(f"record the site {host_placement.site} in the setting witness_sites", lambda: None),)
-        if host_placement.site
-        else ()
-    )
+    config_placeholder = f"(that of {member}, with the name {name} and the address {address}){placement_lines}"
+    last_steps: list[Step] = []
+    if not witness:
+        last_steps.append(plan.START_AGENT)
+    elif host_placement.site:
+        last_steps.append(Call(f"record the site {host_placement.site} in the setting witness_sites", lambda: None))
     hosts.print_steps(
         context,
         (
             *preparation_steps,
             ca.request_certificate(layout, name),
             *(File(path, placeholder) for path in fetched_paths),
-            File(
-                layout.configuration, f"(that of {member}, with the name {name} and the address {address}){placement_lines}"
-            ),
+            File(layout.configuration, config_placeholder),
             File(layout.etcd, configuration.etcd_file(name, address, peers, layout)),
             plan.RELOAD_UNITS,
             plan.START_ETCD,
-            *(record_site if witness else (plan.START_AGENT,)),
+            *last_steps,
         ),
     )

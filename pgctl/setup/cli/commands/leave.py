@@ -1,7 +1,7 @@
 """Implements `pgctl leave`, which takes this host out of the cluster that `setup` or `join` has put it into.
 
-The host's data meet one of two ends. Usually they are set aside: the data directory is renamed. On the cluster's last host
-they are handed over: an ordinary systemd service runs the server from then on.
+Usually the host's data are *set aside*: the data directory is renamed. On the cluster's last host they are *handed over*
+instead: an ordinary systemd service runs the server from then on. An *entry* is a server as Debian's pg_lsclusters lists it.
 """
 
 import os
@@ -97,9 +97,9 @@ def leave(context: CommandContext, local: bool, yes: bool, dry_run: bool) -> Exi
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
     context.hint_if_interrupted = f"{hosts.CONTINUE} To keep this host, let it `join` again afterwards."
     code = _depart(context, departure, proxy_steps)
-    advice = (
-        f" If the cluster still lists it, on another host: pgctl forget {departure.name}" if config_text and local else ""
-    )
+    advice = ""
+    if config_text and local:
+        advice = f" If the cluster still lists it, on another host: pgctl forget {departure.name}"
     context.print_message(f"This host has left.{advice}")
     return code
 
@@ -121,14 +121,16 @@ def _plan_departure(context: CommandContext, config_text: str, *, local: bool) -
     steps: tuple[Step, ...] = ()
     data_message = "It has no data."
     if member and has_data:
-        steps, data_message = (
-            _plan_hand_over(context, member, host_servers, service) if keeps_serving else _plan_set_aside(context, member)
-        )
+        if keeps_serving:
+            steps, data_message = _plan_hand_over(context, member, host_servers, service)
+        else:
+            steps, data_message = _plan_set_aside(context, member)
         if cluster and other_names:
             _check_can_leave(context, cluster, name)
-    key_steps, keys_message = (
-        _plan_backup_keys(context, member, cluster, keeps_serving=keeps_serving) if member else ((), None)
-    )
+    key_steps: tuple[Step, ...] = ()
+    keys_message = None
+    if member:
+        key_steps, keys_message = _plan_backup_keys(context, member, cluster, keeps_serving=keeps_serving)
     steps = (*leaving.release_units(servers.hold_files()), *steps, *key_steps)
 
     pgpass = configuration.section(config_text, "postgresql").get("pgpass") or os.path.expanduser(f"~{layout.owner}/pgpass")
@@ -271,17 +273,13 @@ def _plan_backup_keys(
 
 def _find_handed_over_service(member: Member, host_servers: Sequence[Server]) -> Server | None:
     """Returns the systemd service to which an interrupted run has already handed the data over, if there is one."""
-    enabled_servers = (
-        server for server in host_servers if server.data_dir == os.path.realpath(member.data_dir) and server.starts_at_boot
-    )
-    return next(
-        (
-            server
-            for server in enabled_servers
-            if server.entry or not leaving.is_written_by_agent(_read_server_config(member))
-        ),
-        None,
-    )
+    for server in host_servers:
+        if server.data_dir != os.path.realpath(member.data_dir) or not server.starts_at_boot:
+            continue
+        # The hand-over to a plain unit replaces the agent's postgresql.conf. Debian's entry has a file of its own.
+        if server.entry or not leaving.is_written_by_agent(_read_server_config(member)):
+            return server
+    return None
 
 
 def _plan_hand_over(
@@ -348,7 +346,8 @@ def _choose_service(member: Member, host_servers: Sequence[Server]) -> Server:
     }
     name = next((name for name in ("main", member.scope) if f"{major}/{name}" not in taken_entries), "pgctl")
     debian_server = facts.debian_server(f"{major}/{name}", member.port, data_dir)
-    if debian_server.bin_dir == matching_bin_dirs[0] and not member.config_dir and os.path.isdir(facts.DEBIAN_CONFIG_DIR):
+    has_debian_binaries = debian_server.bin_dir == matching_bin_dirs[0]
+    if has_debian_binaries and not member.config_dir and os.path.isdir(facts.DEBIAN_CONFIG_DIR):
         return debian_server
     return Server(data_dir, member.port, matching_bin_dirs[0], leaving.STANDALONE_UNIT)
 

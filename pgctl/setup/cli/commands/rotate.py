@@ -1,6 +1,7 @@
 """Implements `pgctl rotate`, which changes the passwords or the CA of a cluster that `setup` has made."""
 
 from contextlib import closing
+from typing import NamedTuple
 
 import click
 
@@ -21,6 +22,13 @@ from pgctl.setup.steps import File, systemctl
 _MAX_FILE_BYTES = 64 * 1024
 _MANUAL_STEPS_HINT = "docs/how-to/secrets.md has the steps for other clusters."
 _FILE = click.Path(dir_okay=False)
+
+
+class _SuppliedCa(NamedTuple):
+    """The texts of the files that --key and --cert name."""
+
+    key: str
+    certificate: str
 
 
 @options.command("rotate", formatted=False)
@@ -48,20 +56,23 @@ def rotate(
         raise UsageError("give both --cert and --key, or --witness alone")
     supplied_ca = None
     if cert and key:  # before root becomes the owner, who could not read root's files
-        supplied_ca = options.read_file(key, limit=_MAX_FILE_BYTES), options.read_file(cert, limit=_MAX_FILE_BYTES)
-        succession.check(*supplied_ca, context.clock.wall())
+        supplied_ca = _SuppliedCa(
+            key=options.read_file(key, limit=_MAX_FILE_BYTES), certificate=options.read_file(cert, limit=_MAX_FILE_BYTES)
+        )
+        succession.check(supplied_ca.key, supplied_ca.certificate, context.clock.wall())
     hosts.act_as_owner(keep_root=bool(witness))
     config_text = host.text_of(LAYOUT.configuration) or ""
     if configuration.section(config_text, "ctl").get("cacert") != LAYOUT.ca_certificate:
         raise ConfigError("this host is in no cluster that `pgctl setup` has made", hint=_MANUAL_STEPS_HINT)
     is_witness_host = not configuration.section(config_text, "postgresql")
     if bool(witness) != is_witness_host:
-        raise UsageError(f"this host is {'no' if witness else 'a'} witness", hint=f"On a member run `pgctl rotate {what}`.")
+        problem = "this host is a witness" if is_witness_host else "this host is no witness"
+        raise UsageError(problem, hint=f"On a member run `pgctl rotate {what}`.")
     hosts.use_file_of_agent(context)
     if witness:
         _renew_witness_certificate(context, config_text, *witness)
         return ExitCode.DONE
-    before = context.read_cluster(event_history=False)
+    cluster_before = context.read_cluster(event_history=False)
     if what == Secret.CA:
         _rotate_ca(context, supplied_ca, yes=yes)
     else:
@@ -69,11 +80,11 @@ def rotate(
     context.hint_if_interrupted = "The change is complete. `pgctl status` shows whether the cluster serves."
     with closing(CommandContext()) as fresh_context:  # `context` still has the old passwords and certificates
         fresh_context.options = context.options
-        return outcome.confirm(fresh_context, before)
+        return outcome.confirm(fresh_context, cluster_before)
 
 
 def _confirm(context: CommandContext, change: Rotation, plan: str, *, yes: bool) -> None:
-    context.print_message(f"A change is half done, and this finishes it. {plan}" if change.holder else plan)
+    context.print_message(f"A change is half done, and this finishes it. {plan}" if change.unfinished_on else plan)
     if not yes:
         prompt.confirm("Continue?", hint="Use --yes to skip the question.")
 
@@ -95,19 +106,19 @@ def _rotate_passwords(context: CommandContext, config_text: str, *, yes: bool) -
     _mention_access_files(context, "stay valid")
 
 
-def _rotate_ca(context: CommandContext, supplied_ca: tuple[str, str] | None, *, yes: bool) -> None:
-    """Changes the CA on all members. `supplied_ca` is the user's key and certificate; without them a new CA is made."""
+def _rotate_ca(context: CommandContext, supplied_ca: _SuppliedCa | None, *, yes: bool) -> None:
+    """Changes the CA on all members. `supplied_ca` is the user's own CA; without one a new CA is made."""
     change = Rotation(context, Secret.CA)
     old_certificate = host.required_text(LAYOUT.ca_certificate)
     old_key = host.required_text(LAYOUT.ca_key)
-    has_supplied_ca = supplied_ca is not None and change.has_secret(ca.mark(supplied_ca[1]))
-    if has_supplied_ca and change.holder is None:
+    is_supplied_ca_in_use = supplied_ca is not None and change.has_secret(ca.mark(supplied_ca.certificate))
+    if is_supplied_ca_in_use and change.unfinished_on is None:
         context.print_message("The cluster has this CA already.")
         return
-    if supplied_ca and change.holder and not has_supplied_ca:
+    if supplied_ca and change.unfinished_on and not is_supplied_ca_in_use:
         hint = "Finish it first: pgctl rotate ca, without --cert and --key."
-        raise RequestRefused(f"a change of the CA is half done on {change.holder}", hint=hint)
-    source = f'"{x509.subject_of(supplied_ca[1])}"' if supplied_ca else "the new CA"
+        raise RequestRefused(f"a change of the CA is half done on {change.unfinished_on}", hint=hint)
+    source = f'"{x509.subject_of(supplied_ca.certificate)}"' if supplied_ca else "the new CA"
     plan = f"{', '.join(change.members)} get certificates from {source}."
     if supplied_ca:
         plan += " Every member gets its key, and every certificate that it signs counts as a member's."

@@ -28,7 +28,7 @@ from pgctl.setup.facts import Host, Needs, Obstacle
 from pgctl.setup.steps import Call, Step
 
 _MORE_HOSTS = 2
-"""With the first host that makes three, of which any one may fail."""
+"""The number of hosts that are invited to join. Together with the first one they are three, so any one may fail."""
 _ORIGINS = features.load_origins()
 _DEFAULT_DATA_DIR = distribution.read().data_dir
 
@@ -183,17 +183,18 @@ def _ask_origin(
 def _choose_member(
     this_host: Host, other_options: dict[str, Any], config_text: str | None, origin: Origin, *, ask: bool
 ) -> tuple[Member, Host, Needs]:
-    """Returns the member, the host's facts and the member's needs, for a first or a later run. Raises UsageError,
-    ConfigError.
+    """Returns the member, the host's facts and the member's needs. Raises UsageError or ConfigError.
+
+    A first run chooses the member by the options. A later one reads it from `config_text`, and refuses other options.
     """
     if not config_text:
         return first_host.choose(
             this_host, first_host.MemberOptions(**other_options), ask=ask, may_adopt=not origin.brings_data
         )
     member, this_host, needs = first_host.resume(this_host, config_text, may_adopt=not origin.brings_data)
-    source_of = click.get_current_context().get_parameter_source
+    get_source = click.get_current_context().get_parameter_source
     given_options = {
-        name: value for name, value in other_options.items() if source_of(name) is not click.core.ParameterSource.DEFAULT
+        name: value for name, value in other_options.items() if get_source(name) is not click.core.ParameterSource.DEFAULT
     }
     if origin.brings_data:  # a cluster that is paired again keeps its name, whatever --cluster the printed command has
         given_options.pop("scope", None)
