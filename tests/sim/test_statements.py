@@ -33,7 +33,7 @@ BUGS = {
     "the lag mixes ages": (TRUE, (), OPEN, (pictures, "_lag_from_answers", lag_by_the_dcs)),
     "a missing field means no": (TRUE, (), OLD_PATRONI, (membership, "omits_stream", lambda member: False)),
     "any standby takes over": (TRUE, STANDBY_WITHOUT_DCS, OPEN, (Reading, "in_doubt", {})),
-    "an alert has old positions": (CONSISTENT, (), OPEN, (Notifier, "_read_for_alert", Notifier._read)),
+    "an alert has old positions": (CONSISTENT, (), OPEN, (Notifier, "_read_for_alert", Notifier._read_cluster)),
     "a check always passes": (CONSISTENT, LEADER_LOST, OPEN, (judge.Verdict, "check_errors", ())),
     "the lag is never known": (DEFINITE, (), OPEN, (pictures, "_lag_from_answers", lambda *_: pictures.WalLag())),
 }
