@@ -1,6 +1,9 @@
 """The state of one run of the command line: its options, configuration, DCS connections, deadline and output.
 
 The configuration and the DCS connections are opened on first use, and closed at the end of the run.
+
+A cluster's *scope* is its name in the DCS. A *budget* is the time that one request may take. A user with an *access file*
+has no access to the DCS, and reads it through the agents (`relayed_store`).
 """
 
 import pwd
@@ -94,7 +97,7 @@ class CommandContext:
 
     def configure(self, parameters: Mapping[str, Any]) -> None:
         """Takes the global options as click parsed them."""
-        self.options = GlobalOptions(*map(parameters.get, GlobalOptions._fields))
+        self.options = GlobalOptions._make(parameters.get(name) for name in GlobalOptions._fields)
 
     def complete_parameters(self, command: str, parameters: Mapping[str, Any]) -> Mapping[str, Any]:
         """Returns the parameters that a command runs with. A subclass may ask for missing ones."""
@@ -216,7 +219,7 @@ class CommandContext:
         return section.options if uses_cluster_ca else None
 
     def read_cluster(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
-        """Reads the cluster as `read_keys` does. If a standby's key cannot say whether it streams, its upstream is asked."""
+        """Reads the cluster as `read_keys` does. If a standby's key omits whether it streams, this asks its upstream."""
         cluster = self.read_keys(name, event_history=event_history)
         upstreams = {member.tags.replicatefrom for member in cluster.members if membership.omits_stream(member)}
         if not upstreams:
@@ -337,7 +340,8 @@ class CommandContext:
 
     def print_text(self, text: str) -> None:
         """Prints a result that is already formatted."""
-        self._has_printed_result |= bool(text)
+        if text:
+            self._has_printed_result = True
         messages.write(sys.stdout, text)
 
     def print_failure(self, error: PgctlError) -> None:

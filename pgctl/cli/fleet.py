@@ -1,4 +1,7 @@
-"""Reads the clusters of the DCS's namespace, for the commands that take `--all`, `--match` and `--exclude`."""
+"""Reads the clusters of the DCS's namespace, for the commands that take `--all`, `--match` and `--exclude`.
+
+These clusters together are called the *fleet*.
+"""
 
 import sys
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,7 @@
 """Finds the members of all clusters that run on one host. Clusters may know that host by different names and addresses."""
 
 import ipaddress
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
@@ -17,7 +17,7 @@ _HOSTNAME_LOOPBACKS = ("127.0.0.1", "127.0.1.1", "::1")
 """/etc/hosts gives these to the machine's own name. Other loopback addresses serve to play several hosts on one."""
 
 AliasLookup = Callable[[str], frozenset[str] | None]
-"""Returns the aliases of a host name or address, which are the addresses that it resolves to, or None if it does not."""
+"""Returns the *aliases* of a host, which are the addresses that its name resolves to, or None if it cannot be resolved."""
 
 
 class MemberOfCluster(NamedTuple):
@@ -70,6 +70,17 @@ def select(clusters: Sequence[Cluster], host: str, aliases: AliasLookup) -> OnHo
             host_aliases |= with_aliases(member_hosts)
     members = tuple(member for member, hosts in hosts_by_member.items() if with_aliases(hosts) & host_aliases)
 
+    return OnHost(members, _doubts(clusters, host, aliases, hosts_by_member, members))
+
+
+def _doubts(
+    clusters: Sequence[Cluster],
+    host: str,
+    aliases: AliasLookup,
+    hosts_by_member: Mapping[MemberOfCluster, tuple[str, ...]],
+    members_on_host: Sequence[MemberOfCluster],
+) -> tuple[str, ...]:
+    """Returns the reasons why other members than `members_on_host` may run on that host too."""
     leaders = (MemberOfCluster(cluster.scope, cluster.leader_name) for cluster in clusters if cluster.leader_name)
     doubts = [
         f"the leader {leader.name} of {leader.scope} has no known address"
@@ -77,13 +88,13 @@ def select(clusters: Sequence[Cluster], host: str, aliases: AliasLookup) -> OnHo
         if leader not in hosts_by_member
     ]
     for member, member_hosts in hosts_by_member.items():
-        if member in members:
+        if member in members_on_host:
             continue
         if unresolved := [name for name in (host, *member_hosts) if aliases(name) is None]:
             doubts.append(f'"{unresolved[0]}" could not be resolved')
         elif member.name.lower() == host.lower():
             doubts.append(f"{member.name} of {member.scope} has that name, and the other address {member_hosts[0]}")
-    return OnHost(members, tuple(dict.fromkeys(doubts)))
+    return tuple(dict.fromkeys(doubts))
 
 
 def _hosts_by_member_name(cluster: Cluster) -> dict[str, tuple[str, ...]]:

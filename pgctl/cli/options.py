@@ -32,8 +32,9 @@ def _set_format(ctx: click.Context, _: click.Parameter, value: str | None) -> No
 
 def output_format(default: str = "pretty", name: str = "-f") -> Callable[[F], F]:
     """Adds `--format`. Its short form is `name`, or there is none if that is empty."""
+    option_names = (name, "--format") if name else ("--format",)
     return click.option(
-        *filter(None, (name, "--format")),
+        *option_names,
         "output_format",
         type=click.Choice(["pretty", "tsv", "json", "yaml", "yml"]),
         default=default,
@@ -78,7 +79,10 @@ def command(name: str, *, formatted: bool = True) -> Callable[[Callable[..., Any
 
 
 def _refuse_empty(ctx: click.Context) -> None:
-    """Raises UsageError for an empty value, as from an unset shell variable. Its default may be "now" or "all members"."""
+    """Raises UsageError for an empty value, as from an unset shell variable.
+
+    Taking it for the default would be dangerous, because that may mean "now" or "all members".
+    """
     values_by_name = {**ctx.obj.options._asdict(), **ctx.params}
     for parameter in (*ctx.command.params, *ctx.find_root().command.params):
         value = values_by_name.get(parameter.name)

@@ -56,7 +56,7 @@ class PatronictlContext(CommandContext):
         return parameters
 
     def read_keys(self, name: str | None = None, *, event_history: bool = True) -> Cluster:
-        """Reads the cluster. To the lists and `remove`, one without keys is empty, so that a playbook can run twice."""
+        """Reads the cluster. `list`, `topology` and `remove` accept one without keys, so that a playbook can run twice."""
         try:
             cluster = super().read_keys(name, event_history=event_history)
         except NoSuchCluster:
@@ -166,7 +166,8 @@ def _answer_per_member(done: str, *, action: str, scheduled: str = "", already: 
 
 
 def _reinit_answer(context: CommandContext, parameters: Parameters, output: CommandOutput) -> Iterator[Table | str]:
-    yield from _answer_per_member("Success: reinitialize for member {}", action="reinitialize")(context, parameters, output)
+    answer = _answer_per_member("Success: reinitialize for member {}", action="reinitialize")
+    yield from answer(context, parameters, output)
     if parameters["wait"]:
         yield from (
             f"Reinitialize is completed on: {result['member']}" for result in output.value if result["result"] == "done"

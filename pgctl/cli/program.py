@@ -26,7 +26,7 @@ _NARROWEST_HELP = 50
 
 
 class _LazyContext:
-    """This stands in for the `CommandContext` until a command or an error needs that, which is slow to import."""
+    """This stands in for the `CommandContext` until a command or an error needs it, because its import is slow."""
 
     def __init__(self, program_name: str, context: "CommandContext | None") -> None:
         self._program_name = program_name

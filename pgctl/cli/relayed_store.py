@@ -29,7 +29,7 @@ _HEAD_START = 0.3
 """Seconds after which the next agent is asked too. A host that is down costs no more than that."""
 _ROUND_TIMEOUT = 4.0
 """Seconds after which agents that have failed are asked again, although another one may still answer."""
-_NEWER_WITHIN = Seconds(2.0)
+_NEWER_AGENT_TIMEOUT = Seconds(2.0)
 """This limits the search for an agent of a newer release, if the first one to answer does not relay all keys."""
 _POLL_INTERVAL = 0.3
 _NEW_FILE_HINT = "Get a new file on a member: `pgctl access new NAME`."
@@ -76,7 +76,7 @@ class RelayedStore(Store):
         """Returns the reading of an agent that also relays the key `drains`. A search that finds none is not repeated."""
         if self._found_no_newer_agent:
             return None
-        for answer in self._ask_agents(_NEWER_WITHIN, path):
+        for answer in self._ask_agents(_NEWER_AGENT_TIMEOUT, path):
             reading = _parse_reading(answer)
             if reading is not None and reading.has_drains and reading.scope == scope:
                 self._move_to_front(answer.call.api_url)
@@ -128,9 +128,8 @@ class RelayedStore(Store):
         reporter = ChangeReporter(self._last_snapshot, since, changed)
         while end - self._clock.now() > _POLL_INTERVAL:
             self._clock.sleep(Seconds(_POLL_INTERVAL))
-            reporter.report(
-                {key: item.revision for key, item in self.snapshot(budget=Seconds(_ROUND_TIMEOUT)).items.items()}
-            )
+            snapshot = self.snapshot(budget=Seconds(_ROUND_TIMEOUT))
+            reporter.report({key: item.revision for key, item in snapshot.items.items()})
         self._clock.sleep(Seconds(end - self._clock.now()))
 
     def close(self) -> None:

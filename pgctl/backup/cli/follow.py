@@ -126,7 +126,7 @@ def wait_for_only_member(context: CommandContext, member: Member, previous_recov
         if context.clock.now() - busy_at > _INTERRUPTED_AFTER:
             hint = f"Its agent ended meanwhile. To try it again: {resume_command}."
             raise PgctlError(f"the recovery was cut short, and {member.name} continues with today's data", hint=hint)
-        if context.clock.now() - answered_at > jobs.WITHOUT_NEWS:
+        if context.clock.now() - answered_at > jobs.NO_NEWS_TIMEOUT:
             raise OutcomeUnknown(f"the agent of {member.name} has become unreachable")
         if context.clock.now() >= deadline:
             raise OutcomeUnknown(f"the wait for {member.name} timed out, and its recovery continues", detail=job or "")

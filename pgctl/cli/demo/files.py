@@ -61,7 +61,7 @@ _ERROR_IN_LOG = r"(?<=error: ).*|^[\w.]*(Error|Exception)\b.*"
 
 
 def last_error(plan: Plan) -> str | None:
-    """Returns the last error in the log of the first member that has one, else None. A traceback's counts too."""
+    """Returns the last error or exception in the log of the first member that has one, else None."""
     for node in plan.nodes:
         with suppress(OSError), open(plan.log_file(node.name), encoding="utf-8", errors="replace") as log:
             matches = (re.search(_ERROR_IN_LOG, line) for line in log)
@@ -115,9 +115,10 @@ def recorded_processes(directory: str) -> dict[str, int]:
 def _process_start_time(pid: int) -> int:
     """Returns when a process started, in clock ticks since boot, or -1 if it has ended. Source: proc(5)."""
     with suppress(OSError):
-        fields = Path(f"/proc/{pid}/stat").read_text(encoding="latin-1").rpartition(")")[2].split()
+        stat = Path(f"/proc/{pid}/stat").read_text(encoding="latin-1")
+        fields = stat.rpartition(")")[2].split()  # those after the program's name, which is in parentheses
         is_zombie_or_dead = fields[0] in "ZX"
-        return -1 if is_zombie_or_dead else int(fields[19])
+        return -1 if is_zombie_or_dead else int(fields[19])  # the field `starttime`
     return -1
 
 

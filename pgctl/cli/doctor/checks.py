@@ -15,7 +15,8 @@ def _needing_local_agent(find: Callable[[LocalAgent, Reading], Iterable[Finding]
     return lambda reading: find(reading.host, reading) if reading.host else ()
 
 
-_ERROR, _WARNING = Severity.ERROR, Severity.WARNING
+_ERROR = Severity.ERROR
+_WARNING = Severity.WARNING
 
 CHECKS = (
     Check("login", _ERROR, "The agent cannot query its server, or the server cannot follow another one.",
@@ -39,6 +40,10 @@ CHECKS = (
     Check("settings", _WARNING, "The finding that was meant still counts.",
           lambda reading: accepted.ineffective_entries({check.id for check in all_checks()}, reading)),
 )  # fmt: skip
+"""Each row has an id, a severity, the risk of ignoring a finding, and the function that finds it.
+
+`after` names the check of the verdict behind which its findings are shown.
+"""
 
 
 def all_checks() -> list[Check]:

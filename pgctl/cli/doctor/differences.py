@@ -1,4 +1,4 @@
-"""Says what will be different for a cluster when pgctl-agent replaces Patroni. Pure.
+"""Says what will be different for a cluster when pgctl-agent replaces Patroni. It does no I/O.
 
 Each row of the table is a difference of docs/reference/compatibility.md#differences, with the condition under which this
 cluster would notice it.
@@ -104,7 +104,7 @@ def lines(reading: Reading) -> tuple[str, ...]:
     if host is None or reading.cluster is None or answer is None or not (answer.answered and answer.patroni):
         return ()
 
-    document = merge.merge_patch({"postgresql": dict(reading.cluster.settings.postgresql)}, host.document)[0]
+    document, _ = merge.merge_patch({"postgresql": dict(reading.cluster.settings.postgresql)}, host.document)
     is_restarted = all(local_unit.unit.value("Restart") == "always" for local_unit in host.units if local_unit.is_own)
     setup = PatroniSetup(reading.cluster, Reader(document), is_restarted)
     bullets = (f"  - {sentence}" for applies, sentence in DIFFERENCES if applies(setup))

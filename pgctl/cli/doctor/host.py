@@ -73,9 +73,9 @@ def _login_finding(login: LoginProblem, host: LocalAgent, reading: Reading, pass
     if login.previous_password_works:
         problem = f"{login.server} accepts only the previous password of {login.role}"
         return Finding(problem, origin, password_advice, host.name, Severity.WARNING)
-    purpose = login.config_key.rpartition(".")[2]
+    purpose = login.config_key.rpartition(".")[2]  # such as "rewind" in postgresql.authentication.rewind
     refusal = refusals.Refusal(login.role, login.refusal, replication=purpose == "replication")
-    # The agent tries these two logins itself, and the findings of its trials hide this one.
+    # The agent tries these two logins itself. If its own check has a finding for any member (""), that hides this one.
     follows = ((f"{purpose}-login", ""),) if purpose in ("replication", "rewind") else ()
     return Finding(
         f"{login.server} refuses the login of {login.role}",

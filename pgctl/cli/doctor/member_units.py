@@ -1,4 +1,4 @@
-"""Checks of the systemd units that could run this host's member. Pure.
+"""These checks examine the systemd units that could run this host's member. They do no I/O.
 
 They concern a host that has changed from Patroni's unit to pgctl-agent.service, and has a copy of the configuration file.
 """
@@ -41,8 +41,10 @@ def competing_units(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
 def dropped_settings(host: LocalAgent, _reading: Reading) -> Iterator[Finding]:
     """Reports what Patroni's unit has and pgctl-agent.service lacks. It shows no values, which may be secrets."""
     agent = next((local_unit for local_unit in host.units if local_unit.is_own and local_unit.unit.name == AGENT), None)
+    if agent is None:
+        return
     for former in host.units:
-        if agent is not None and not former.unit.runs_agent and (lacking := _lacking_settings(former, agent)):
+        if not former.unit.runs_agent and (lacking := _lacking_settings(former, agent)):
             files = ", ".join(value.removeprefix("-") for value in former.unit.values("EnvironmentFile"))
             yield Finding(
                 f"{AGENT}.service lacks what {former.unit.name}.service has: {', '.join(lacking)}",

@@ -71,7 +71,10 @@ def _with_connection_tests(host: LocalAgent, cluster: Cluster) -> LocalAgent:
 def _read_server_parameters(
     postgres: PostgresSection, cluster: Cluster, running: Mapping[str, Member]
 ) -> Iterator[tuple[str, Mapping[str, tuple[str, bool]]]]:
-    """Reads the parameters of each server that admits this host's agent. Other checks report those that do not."""
+    """Yields the name and the parameters of each server that admits this host's agent. Other checks report the rest.
+
+    A parameter has its value, and whether it is set by hand, in a file that the agent does not write.
+    """
     role = postgres.superuser
     login = session.Login(role.username or None, role.password or None, postgres.database, role.options)
     for name, member in running.items():
@@ -189,7 +192,8 @@ def read(context: CommandContext, name: str | None) -> Reading:
     Raises NoSuchCluster. Raises ConfigError unless the cause is an error in an agent's configuration, which the checks
     report.
     """
-    context.options = context.options._replace(config_file=load.ctl_path(context.options.config_file))  # HOME may change
+    # The file is chosen once, because HOME changes if root continues as the agent's user.
+    context.options = context.options._replace(config_file=load.ctl_path(context.options.config_file))
     host = read_host(context.options.config_file)
     try:
         scope = context.scope(name)
@@ -202,12 +206,13 @@ def read(context: CommandContext, name: str | None) -> Reading:
     if reading.cluster is None:
         return replace(reading, host=host)
     delay = _read_failover_delay(context, scope, has_members_login=host is not None)
-    return replace(
-        reading, host=_with_connection_tests(host, reading.cluster) if host is not None else None, failover_delay=delay
-    )
+    if host is not None:
+        host = _with_connection_tests(host, reading.cluster)
+    return replace(reading, host=host, failover_delay=delay)
 
 
 def _read_failover_delay(context: CommandContext, scope: str, *, has_members_login: bool) -> FailoverDelay | None:
+    """Asks the DCS whether it would delay a failover, as Consul's lock delay does. Returns None if not, or if unknown."""
     section = context.configuration().store
     if section is None or context.configuration().is_relayed:
         return None
@@ -293,9 +298,9 @@ def _is_owner_of(data_dir: str) -> bool:
 def _read_certificates(reader: Reader) -> tuple[Certificate, ...]:
     """Returns the configured certificates with their expiry: the earliest of a chain, the latest of several CAs."""
     configured = []
-    for config_key in (
-        key.key_path for key in table.TABLE if key.key_path.endswith((*_CERTIFICATE_SUFFIXES, *_CA_SUFFIXES))
-    ):
+    suffixes = (*_CERTIFICATE_SUFFIXES, *_CA_SUFFIXES)
+    certificate_keys = [key.key_path for key in table.TABLE if key.key_path.endswith(suffixes)]
+    for config_key in certificate_keys:
         path = reader.text(config_key)
         try:
             with open(path, "rb") as file:

@@ -88,9 +88,10 @@ def ask_members(
     members = membership.with_silent(cluster)
     path = schema.with_trials(budget * _SHARE_OF_TRIALS, is_routine=is_routine) if trials else schema.DETAILED
     answers, listening_servers = context.client.status_and_listening(members, budget=budget, path=path)
-    has_tried = trials and any(answer.answered and not answer.patroni for answer in answers)
-    if has_tried and any(member.lag.replay for member in pictures.draw(cluster, answers).members.values()):
-        # Each member has read its WAL position after its own trials, so at another moment. That alone looks like lag.
+    have_run_trials = trials and any(answer.answered and not answer.patroni for answer in answers)
+    if have_run_trials and any(member.lag.replay for member in pictures.draw(cluster, answers).members.values()):
+        # Each member has read its WAL position after its own trials, so at another moment. That alone looks like lag,
+        # so all are asked once more, at the same time.
         answering = [member for member, answer in zip(members, answers, strict=True) if answer.answered]
         polled = context.client.status(answering, budget=budget, path=schema.DETAILED_FOR_POLLS, keep_connections=False)
         new_answers = {answer.name: answer for answer in polled}
@@ -124,6 +125,7 @@ def read_fleet(context: CommandContext, patterns: Sequence[str], *, trials: bool
     """Yields for each matching cluster what `read` would return, the quickest first. Raises as `fleet.read` does."""
 
     def ask(entry: Entry | Unread) -> tuple[Entry, Reading, list[str]] | Unread:
+        """Returns the entry with its reading, and the warnings about unfinished trials."""
         if isinstance(entry, Unread):
             return entry
         reading = ask_members(context, entry.cluster, trials=trials, is_routine=True, poll_dcs=poll_dcs)

@@ -14,7 +14,7 @@ from pgctl.cli.operations import drain_conditions as conditions
 from pgctl.cli.operations import drain_marks, member_operations, procedure
 from pgctl.cli.operations import drain_steps as steps
 from pgctl.cli.operations.drain_steps import Departure, DrainOptions, DrainStep, Reached, Stage
-from pgctl.cli.operations.procedure import Detail, Observation
+from pgctl.cli.operations.procedure import Detail, Observation, Step
 from pgctl.cli.operations.runner import Runner
 from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.drains import Drain
@@ -78,9 +78,11 @@ def preview(context: CommandContext, scope: str, options: DrainOptions, planned:
     cluster = reading.picture.cluster
     cluster_with_planned_drains = cluster._replace(drains={**dict.fromkeys(planned, Drain()), **cluster.drains})
     seen = Observation(replace(reading, cluster=cluster_with_planned_drains), context.clock.now())
-    results = procedure.preview(
-        Draining(options, cluster).next_step, seen, lambda step: Reached(cast(DrainStep, step).reaches)
-    )
+
+    def success(step: Step[Reached]) -> Reached:
+        return Reached(cast(DrainStep, step).reaches)
+
+    results = procedure.preview(Draining(options, cluster).next_step, seen, success)
     for receiver in conditions.foreign_receivers(options.name, reading):
         context.warn(f'"{receiver}" streams from {options.name} and is no member, so the drain does not move it')
     return [result.stage for result in results]
@@ -96,13 +98,13 @@ def _require_drain_support(context: CommandContext, reading: Reading, name: str)
         return
     if answer is None or not answer.answered:
         raise RequestRefused(refusal, detail=f"its agent does not answer ({answer.problem if answer else 'it is gone'})")
-    request = BeginDrain(name, 1, tuple(cluster.drains), dry_run=True)  # the duration, one second, does not matter
+    request = BeginDrain(name, seconds=1, beside=tuple(cluster.drains), dry_run=True)  # the duration does not matter
     result = member_operations.call(context, reading.picture.members[name].member, operations.BEGIN_DRAIN, request)
     if runs_patroni or result.is_unsupported:
         program = "Patroni" if runs_patroni else "an older release of pgctl"
         hint = "Set the tags nofailover, nosync and noloadbalance in its file and reload it, or update its agent."
         raise RequestRefused(refusal, detail=f"it runs {program}, which does not know drains", hint=hint)
-    if result.status != DRAINS_CHANGED:
+    if result.status != DRAINS_CHANGED:  # that only says that another drain has just begun
         drain_marks.require_done(result, refusal)
 
 
@@ -119,7 +121,7 @@ def drain(context: CommandContext, scope: str, options: DrainOptions) -> str:
 
     before = context.read_cluster(scope)
     try:
-        Runner(context, before).run(Draining(options, before).next_step, report, Detail.GATE)
+        Runner(context, before).run(Draining(options, before).next_step, report, Detail.DCS_SERVERS)
     except PgctlError as error:
         if results:  # the mark is stored
             error.hint = context.hint_if_interrupted

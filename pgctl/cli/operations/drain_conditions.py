@@ -16,7 +16,7 @@ from pgctl.primitives.errors import OutcomeUnknown, PgctlError
 from pgctl.verdict import drained, judge
 from pgctl.verdict.reading import Reading
 
-STEP_WITHIN = 120.0
+STEP_TIMEOUT = 120.0
 """Seconds for which a step waits for its condition."""
 
 Condition = Callable[[str, Reading], str | None]
@@ -30,7 +30,7 @@ def wait_for(condition: Condition, name: str, seen: Observation, hint: str = "")
 
 def wait_or_raise(seen: Observation, subject: str, missing: str, hint: str = "") -> Wait:
     """Returns a Wait for what is `missing`. Raises OutcomeUnknown when the time is up."""
-    if (wait := seen.wait(subject, missing, STEP_WITHIN)) is None:
+    if (wait := seen.wait(subject, missing, STEP_TIMEOUT)) is None:
         raise OutcomeUnknown(f"the command stopped waiting, because {missing}", hint=hint)
     return wait
 
@@ -85,7 +85,7 @@ def _is_receiver(standby: str, upstream: str, reading: Reading) -> bool:
 
 
 def staying_standbys(name: str, reading: Reading) -> list[str]:
-    """Returns the standbys that would keep streaming from the drained member, because Patroni knows no drains."""
+    """Returns the standbys that would keep streaming from the drained member, because they run Patroni."""
     cluster = reading.picture.cluster
     return [
         standby.name
@@ -95,7 +95,7 @@ def staying_standbys(name: str, reading: Reading) -> list[str]:
 
 
 def foreign_receivers(name: str, reading: Reading) -> list[str]:
-    """Returns what streams from a standby and is no member, such as a standby cluster or a logical consumer."""
+    """Returns the non-members that stream from this standby, such as a standby cluster or a logical consumer."""
     receivers = () if name == reading.last_leader else _receivers(name, reading)
     return [
         receiver
@@ -119,10 +119,10 @@ def why_address_not_moved(name: str, reading: Reading) -> str | None:
 def why_still_absent(name: str, reading: Reading) -> str | None:
     """Returns why the member's host is not fully back yet, judged as if there were no drain, or None.
 
-    A cluster that is down does not wait, because it may need the member as it is.
+    If the cluster is down there is nothing to wait for, because it may need the member as it is.
     """
     cluster = reading.picture.cluster
-    # What a member reports of itself, such as a value with which it did not start, does not pass by waiting.
+    # The problems that a member reports itself, such as a setting with which it failed to start, do not end by waiting.
     members = tuple(member._replace(problems=()) for member in cluster.members)
     verdict = judge.judge(replace(reading, cluster=cluster._replace(members=members, drains={})))
     if verdict.level is judge.Level.DOWN or name == reading.last_leader:

@@ -14,7 +14,7 @@ from pgctl.rest import operations
 from pgctl.rest.operation import Operation, Q
 from pgctl.rest.operations import DRAINS_CHANGED, NamedMember
 
-_CONTENDED_FOR = 15.0
+_CONTENTION_TIMEOUT = 15.0
 """For so many seconds a write is repeated while other drains change the key."""
 
 
@@ -33,10 +33,12 @@ def send(context: CommandContext, cluster: Cluster, name: str, operation: Operat
 def remove(context: CommandContext, cluster: Cluster, name: str) -> MemberResult:
     """Removes the mark through an agent, or else in the DCS itself: all members may be down, or run Patroni again."""
     result = send(context, cluster, name, operations.END_DRAIN, NamedMember(name))
+    # A refusal by pgctl's agent must not be bypassed through the DCS.
     is_denied = result.status in (401, 403) and agent_advice.programs(cluster, result.member) != (agent_advice.PATRONI,)
     if result.outcome is RequestOutcome.DONE or is_denied or context.relayed_store is not None:
         return result
-    if isinstance(context.store(cluster.scope).change_drain(cluster, name, None, budget=context.budget()), Rejected):
+    write_outcome = context.store(cluster.scope).change_drain(cluster, name, None, budget=context.budget())
+    if isinstance(write_outcome, Rejected):
         return MemberResult(name, RequestOutcome.REFUSED, "the drains have changed", status=DRAINS_CHANGED)
     return MemberResult(name, RequestOutcome.DONE, "it was removed in the DCS")
 
@@ -46,7 +48,7 @@ def again_if_contended(seen: Observation, result: MemberResult, problem: str) ->
     if result.status != DRAINS_CHANGED:
         require_done(result, problem)
         return None
-    if wait := seen.wait("mark", "another drain has just begun or ended", _CONTENDED_FOR):
+    if wait := seen.wait("mark", "another drain has just begun or ended", _CONTENTION_TIMEOUT):
         return Again(wait)
     raise RequestRefused("other drains keep beginning or ending", hint="Try again.")
 

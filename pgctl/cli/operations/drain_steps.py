@@ -26,11 +26,11 @@ from pgctl.rest.operations import BeginDrain, Clients, EndSessions, NamedMember
 from pgctl.verdict import reboot
 from pgctl.verdict.reading import Reading
 
-_BALANCERS_WITHIN = 480.0
+_LOAD_BALANCER_TIMEOUT = 480.0
 """Seconds. The agent waits for at most twelve checks of a load balancer, which are at most 35 s apart."""
-_IDLE_FIRST = 3.0
+_IDLE_ONLY_PERIOD = 3.0
 """For so many seconds only idle sessions are ended, because a pooler replaces those without an error for its client."""
-_ASKED_EVERY = 0.5
+_REQUEST_INTERVAL = 0.5
 """Seconds between two requests to end the sessions."""
 
 
@@ -80,12 +80,12 @@ class Stage(Enum):
 class Departure(NamedTuple):
     """This records how far the clients have left. `clients` is the agent's last answer, to a request sent at `asked_at`."""
 
-    clients: Clients = Clients(0, 0, holds_address=False)
+    clients: Clients = Clients(left=0, interrupted=0, holds_address=False)
     asked_at: float | None = None
     began_at: float | None = None
     """When the agent was first asked to end the sessions."""
     grace_began_at: float | None = None
-    """When no load balancer was waited for any more. --grace counts from then."""
+    """When the last load balancer had stopped sending clients. --grace counts from then."""
     cut_pids: frozenset[int] = frozenset()
     """The backends whose connection a load balancer or the client closed during a query."""
 
@@ -115,7 +115,8 @@ class DrainStep(Step[Reached]):
         return ()
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
-        return Sources(Detail.KEYS if request.answers else Detail.GATE)
+        """A step that has sent a request is judged by the answer. One that only waits needs the whole cluster's state."""
+        return Sources(Detail.KEYS if request.answers else Detail.DCS_SERVERS)
 
 
 class Reserve(DrainStep):
@@ -138,7 +139,7 @@ class Reserve(DrainStep):
         context.hint_if_interrupted = (
             f"Run the same command again to continue, or `{seen.reading.command('undrain', self.name)}`."
         )
-        request = BeginDrain(self.name, self.options.seconds, tuple(seen.keys.drains))
+        request = BeginDrain(self.name, self.options.seconds, beside=tuple(seen.keys.drains))
         return (drain_marks.send(context, seen.keys, self.name, operations.BEGIN_DRAIN, request),)
 
     def end(self, seen: Observation, request: SentRequest) -> Again | Reached:
@@ -213,21 +214,21 @@ class AwaitRoles(DrainStep):
 
 @dataclass(frozen=True)
 class SendClientsAway(DrainStep):
-    """This step has the agent end the sessions. It is repeated until the load balancers have noticed, and none is left."""
+    """This step has the agent end the sessions. It is repeated until no load balancer sends clients, and none remain."""
 
     reaches = Stage.WITHOUT_CLIENTS
     departure: Departure
 
     def precondition(self, seen: Observation) -> Wait | None:
-        is_too_soon = self.departure.asked_at is not None and seen.now - self.departure.asked_at < _ASKED_EVERY
-        return seen.wait("clients", f"{self.name} still has clients", _ASKED_EVERY) if is_too_soon else None
+        is_too_soon = self.departure.asked_at is not None and seen.now - self.departure.asked_at < _REQUEST_INTERVAL
+        return seen.wait("clients", f"{self.name} still has clients", _REQUEST_INTERVAL) if is_too_soon else None
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         request = EndSessions(after_balancers=True)
         if self.departure.grace_began_at is not None:
             waited = seen.now - self.departure.grace_began_at
             grace = self.options.grace
-            request = EndSessions(in_use=waited >= grace, just_begun=waited >= _IDLE_FIRST, grace=grace)
+            request = EndSessions(in_use=waited >= grace, just_begun=waited >= _IDLE_ONLY_PERIOD, grace=grace)
         member = seen.picture.members[self.name].member
         return (member_operations.call(context, member, operations.END_SESSIONS, request),)
 
@@ -247,11 +248,11 @@ class SendClientsAway(DrainStep):
         if grace_began_at is None:
             awaited = f"the load balancer at {show_list(clients.balancers or ())}"
             note = f"waiting until {awaited} has noticed"
-            deadline = began_at + _BALANCERS_WITHIN
+            deadline = began_at + _LOAD_BALANCER_TIMEOUT
         elif clients.left:
             awaited = show_count(clients.left, "session")
             note = f"waiting up to {show_duration(self.options.grace)} for {awaited}"
-            deadline = grace_began_at + self.options.grace + conditions.STEP_WITHIN
+            deadline = grace_began_at + self.options.grace + conditions.STEP_TIMEOUT
         else:
             return Reached(self.reaches, warnings=list(self._warnings(departure)), departure=departure)
         if seen.now >= (seen.time_limit or deadline):

@@ -157,9 +157,9 @@ class FleetRestart:
         try:
             runner = Runner(context, Cluster(scope))
             restart = self._plan_restart(runner.wait(self._await_stable_cluster), is_dry_run=False)
-            return (
-                self._restart_members(restart, runner) if restart.members else ClusterResult(scope, RequestOutcome.ALREADY)
-            )
+            if not restart.members:
+                return ClusterResult(scope, RequestOutcome.ALREADY)
+            return self._restart_members(restart, runner)
         except StoreUnreachable as error:
             return _skipped(scope, error.with_hint)._replace(why_stop="the DCS does not answer")
         except PgctlError as error:
@@ -168,7 +168,7 @@ class FleetRestart:
             context.close()  # or the connections of all clusters would add up
 
     def _await_stable_cluster(self, seen: Observation) -> Wait | Observation:
-        """Waits out what another run causes for a moment, such as a starting server, which would get the cluster skipped.
+        """Waits while another run restarts a server or switches over, because the cluster would be skipped in that state.
 
         Returns the observation once there is nothing to wait for, or the time is up.
         """
@@ -182,7 +182,7 @@ class FleetRestart:
             member for member in cluster.members if member.state != State.RUNNING and not restarts.has_failed_start(member)
         ]
         is_recovering = has_waited and bool(not_running or fleet_restarts.outage(cluster))
-        if _in_transition(cluster) or is_recovering:
+        if _members_in_transition(cluster) or is_recovering:
             return seen.wait_at_most("start", "a server has yet to start", 2 * settings.loop_wait) or seen
         if not self._pending_members(cluster):
             return seen
@@ -207,15 +207,15 @@ class FleetRestart:
             missing = str(error)
         if missing is not None:
             detail = f"the command stopped waiting for its result: {missing}"
-            return ClusterResult(scope, RequestOutcome.UNKNOWN, detail, results, f"{scope} is not known to serve as before")
+            why_stop = f"{scope} is not known to serve as before"
+            return ClusterResult(scope, RequestOutcome.UNKNOWN, detail, members=results, why_stop=why_stop)
         if failures := [result for result in results if result.outcome not in SUCCESSFUL]:
             # The cluster as a whole was tried, so a skipped member makes it a failure.
             cluster_outcome = RequestOutcome.FAILED if failures[0].outcome is RequestOutcome.SKIPPED else failures[0].outcome
-            return ClusterResult(
-                scope, cluster_outcome, " ".join(map(member_operations.describe, failures)), results, why_stop
-            )
+            detail = " ".join(map(member_operations.describe, failures))
+            return ClusterResult(scope, cluster_outcome, detail, members=results, why_stop=why_stop)
         if why_stop is not None:
-            return ClusterResult(scope, RequestOutcome.FAILED, why_stop, results, why_stop)
+            return ClusterResult(scope, RequestOutcome.FAILED, detail=why_stop, members=results, why_stop=why_stop)
         has_restarted = any(result.outcome is RequestOutcome.DONE for result in results)
         return ClusterResult(scope, RequestOutcome.DONE if has_restarted else RequestOutcome.ALREADY, members=results)
 
@@ -242,9 +242,8 @@ class FleetRestart:
 
     def _describe_down_members(self, seen: Observation) -> str | None:
         down = {name: f"{name} {why}" for name, why in restart_forecast.unreachable_members(seen).items()}
-        down |= {
-            member.name: f"{member.name} {state_phrase(member.state)}" for member in _in_transition(current_cluster(seen))
-        }
+        for member in _members_in_transition(current_cluster(seen)):
+            down[member.name] = f"{member.name} {state_phrase(member.state)}"
         down |= restart_forecast.down_members(self._context, seen)
         return show_list([down[name] for name in sorted(down)]) if down else None
 
@@ -276,14 +275,15 @@ class FleetRestart:
         ]
 
     def _is_busy(self, cluster: Cluster) -> bool:
-        is_leader_busy = cluster.leader_member in _in_transition(cluster)
+        """Returns whether a restart or a switchover is under way, which another run may have begun."""
+        is_leader_busy = cluster.leader_member in _members_in_transition(cluster)
         return is_leader_busy or bool(restarts.restarting_members(cluster)) or self._has_switchover_under_way(cluster)
 
     def _has_switchover_under_way(self, cluster: Cluster) -> bool:
         return bool(cluster.members) and request_conflicts.under_way(cluster, self._context.local_time()) is not None
 
 
-def _in_transition(cluster: Cluster) -> list[Member]:
+def _members_in_transition(cluster: Cluster) -> list[Member]:
     return [member for member in cluster.members if member.state in restarts.IN_TRANSITION]
 
 
@@ -334,9 +334,8 @@ def _render(results: Sequence[ClusterResult]) -> CommandOutput:
     ]
     restarted_count = sum(result.outcome is RequestOutcome.DONE for result in results)
     unsuccessful_count = sum(result.outcome not in SUCCESSFUL for result in results)
-    total = f"Clusters restarted: {restarted_count}" + (
-        f", skipped or failed: {unsuccessful_count}." if unsuccessful_count else "."
-    )
+    unsuccessful_note = f", skipped or failed: {unsuccessful_count}" if unsuccessful_count else ""
+    total = f"Clusters restarted: {restarted_count}{unsuccessful_note}."
     return CommandOutput(
         (total if restarted_count or unsuccessful_count else _NOTHING_PENDING,),
         Table(("Cluster", "Result", "Detail"), tuple((result.scope, result.outcome, result.detail) for result in results)),

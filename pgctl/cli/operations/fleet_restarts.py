@@ -29,7 +29,8 @@ def outage(cluster: Cluster) -> str | None:
         return f"{cluster.leader_name} is unreachable" if cluster.leader_name else "there is no leader"
     if membership.is_leading(leader) or leader.state == State.RESTARTING:
         return None
-    return f"its leader {leader.name} {state_phrase('read-only' if leader.state == State.RUNNING else leader.state)}"
+    state = "read-only" if leader.state == State.RUNNING else leader.state
+    return f"its leader {leader.name} {state_phrase(state)}"
 
 
 def obstacle(cluster: Cluster) -> str | None:
@@ -88,7 +89,7 @@ def _suspect_changes(cluster: Cluster) -> _Changes:
 
 
 def _pending_changes(cluster: Cluster) -> _Changes:
-    """Returns the changes that wait for a restart. If a member does not name its own, they may be any configured value."""
+    """Returns the changes that wait for a restart. If a member does not name them, every configured value counts."""
     parameters_by_member = [member.pending_restart_reason for member in cluster.members if member.pending_restart]
     named_changes = _new_values(cluster, chain.from_iterable(parameters_by_member))
     if all(parameters_by_member):

@@ -16,7 +16,7 @@ JobState = tuple[RequestOutcome, str]
 """An outcome and its text. STARTED means under way. UNKNOWN means that the member has not begun, or does not answer."""
 Judge = Callable[[PeerStatus, Explanation], JobState]
 """A judge derives the state of a member's work from its status and its explanation."""
-WITHOUT_NEWS = 90.0
+NO_NEWS_TIMEOUT = 90.0
 """Seconds after which the command stops waiting for a member that does not answer or does not begin."""
 
 
@@ -40,12 +40,13 @@ def _await_any_result(judge: Judge, seen: Observation) -> Wait | dict[str, Membe
     states = {name: judge(seen.answer(name), explanation) for name, explanation in seen.explanations.items()}
     results = {name: MemberResult(name, outcome, text) for name, (outcome, text) in states.items()}
     under_way = (RequestOutcome.STARTED, RequestOutcome.UNKNOWN)
-    if ended := {name: result for name, result in results.items() if result.outcome not in under_way}:
-        return ended
+    final_results = {name: result for name, result in results.items() if result.outcome not in under_way}
+    if final_results:
+        return final_results
     notes = {name: result.text for name, result in results.items()}
     is_at_work = any(result.outcome is RequestOutcome.STARTED for result in results.values())
     reason = f"the work on {', '.join(results)} has not ended"
     is_starting = any(seen.answer(name).state == State.STARTING for name in results)
-    patience = max(WITHOUT_NEWS, seen.keys.settings.primary_start_timeout) if is_starting else WITHOUT_NEWS
+    patience = max(NO_NEWS_TIMEOUT, seen.keys.settings.primary_start_timeout) if is_starting else NO_NEWS_TIMEOUT
     wait = seen.wait("job", reason, patience, is_at_work=is_at_work, notes=notes)
     return wait or {name: result._replace(outcome=RequestOutcome.UNKNOWN) for name, result in results.items()}

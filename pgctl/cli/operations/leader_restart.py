@@ -23,9 +23,9 @@ from pgctl.model.wal import lsns
 from pgctl.primitives.errors import ExitCode, PgctlError
 from pgctl.primitives.units import show_duration, version_number
 
-_SYNCHRONOUS_WITHIN = 20.0
+_CATCH_UP_PATIENCE = 20.0
 """Seconds for a restarted standby to make progress. It reports that within a `loop_wait`, and the leader acts in another."""
-_EVENT_HISTORY_WITHIN = 5.0
+_DOWNTIME_RECORD_TIMEOUT = 5.0
 """Seconds for the new leader to record the write downtime."""
 
 
@@ -43,7 +43,8 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
             return obstacle
         leader = current_cluster(seen).member(name)
         is_new_enough = self.options.version and seen.answer(name).version >= version_number(self.options.version)
-        if is_new_enough or (self.options.pending and leader is not None and not leader.pending_restart):
+        is_no_longer_pending = self.options.pending and leader is not None and not leader.pending_restart
+        if is_new_enough or is_no_longer_pending:
             return Turn.not_needed(name)
         why = blocker(seen)
         return None if why is None else Turn(MemberResult(name, RequestOutcome.REFUSED, why))
@@ -73,10 +74,10 @@ class RestartBySwitchover(StepBySwitchover[Turn], RestartServer):
             return Again(wait)  # the procedure now chooses an ordinary restart for it
         downtime = _write_downtime(request.keys, seen.keys)
         is_final = downtime.min_s == downtime.max_s
-        if not is_final and (
-            wait := seen.wait_at_most("downtime", "the downtime is not recorded yet", _EVENT_HISTORY_WITHIN)
-        ):
-            return wait
+        if not is_final:
+            wait = seen.wait_at_most("downtime", "the downtime is not recorded yet", _DOWNTIME_RECORD_TIMEOUT)
+            if wait:
+                return wait
         return Turn.of(_restarted_as_standby(name, result, downtime.max_s), request.keys)
 
 
@@ -103,7 +104,7 @@ def _await_synchronous_standby(seen: Observation) -> Wait | None:
         for member in eligible
         if member.xlog_location
     }
-    patience = _SYNCHRONOUS_WITHIN + 2 * cluster.settings.loop_wait
+    patience = _CATCH_UP_PATIENCE + 2 * cluster.settings.loop_wait
     notes = {cluster.leader_name or "": "waiting until a standby is synchronous again"}
     return seen.wait("synchronous standby", "no standby is synchronous", patience, distances=lags, notes=notes)
 
@@ -116,7 +117,8 @@ def _write_downtime(before: Cluster, now: Cluster) -> WriteDowntime:
         for event in now.event_history.events
         if event.what == EventKind.SWITCHOVER and (event.at, event.member) not in earlier_events
     ]
-    return (new_switchovers[-1].refused if new_switchovers else None) or WriteDowntime(0, None)
+    recorded_downtime = new_switchovers[-1].refused if new_switchovers else None
+    return recorded_downtime or WriteDowntime(min_s=0, max_s=None)
 
 
 def _restarted_as_standby(name: str, result: SwitchoverResult, downtime: float | None) -> MemberResult:

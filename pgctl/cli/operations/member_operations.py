@@ -108,13 +108,13 @@ def read_picture(context: CommandContext, cluster: Cluster) -> Picture:
 
 
 def ask_cluster_after_trials(context: CommandContext, cluster: Cluster) -> dict[str, PeerStatus]:
-    """Has each member that has an API repeat its trials, and returns the statuses by name."""
+    """Asks as `ask_status_after_trials` does, of each member that has an API. Returns the statuses by name."""
     members = [member for member in cluster.members if member.api_url]
     return {status.name: status for status in ask_status_after_trials(context, members)}
 
 
 def ask_status_after_trials(context: CommandContext, members: Sequence[Member]) -> tuple[PeerStatus, ...]:
-    """Has these members repeat their trials, which test what a change of primary needs, and returns their statuses."""
+    """Returns these members' statuses after new *trials*: tests of the databases and logins that a new primary needs."""
     context.print_status("waiting for the members to try their databases")
     return context.client.after_trials(members, budget=context.budget(_TRIALS_TIMEOUT), longest=context.budget(LONGEST))
 
@@ -168,7 +168,8 @@ def send(
     By default it waits a little longer than the operation may take, so that the agent's own answer arrives.
     """
     calls = [ApiCall.for_operation(member, operation, request) for member in members]
-    budget = context.budget(timeout or (operation.within or 5.0) + 5.0)
+    operation_time = operation.within or 5.0
+    budget = context.budget(timeout or operation_time + 5.0)
     return [read_answer(answer) for answer in context.client.call_all(calls, budget=budget)]
 
 
@@ -208,7 +209,8 @@ def read_answer(answer: CallResult) -> MemberResult:
     result = MemberResult(name, RequestOutcome.DONE, text, status=status, body=body, answer=api_answers.recognize(text))
     error = failure_in(answer.response) if text else None
     if status in (401, 403):
-        setting = _SETTING_TO_CHECK.get(result.answer, "ctl.authentication" if status == 401 else "")
+        default_setting = "ctl.authentication" if status == 401 else ""
+        setting = _SETTING_TO_CHECK.get(result.answer, default_setting)
         hint = f" (check {setting} in the configuration)" if setting else ""
         return result._replace(outcome=RequestOutcome.REFUSED, text=f"{text or status}{hint}", error=None if hint else error)
     if status == 202:
@@ -260,7 +262,8 @@ def render(results: Sequence[MemberResult], *, already_printed: bool = False) ->
     value = [_as_json(result) for result in results]
     failed = [result for result in results if result.outcome not in SUCCESSFUL]
     warnings: tuple[str, ...] = ()
-    if failed and (already_printed or len(failed) < len(results)):
+    is_easily_missed = already_printed or len(failed) < len(results)
+    if failed and is_easily_missed:
         warnings = (" ".join(("the command did not succeed on every member.", *map(describe, failed))),)
     return CommandOutput(
         () if already_printed else tuple(map(describe, results)),

@@ -14,11 +14,13 @@ from pgctl.primitives.units import Instant
 def split_standbys(before: Cluster, now: Cluster) -> tuple[list[str], list[str]]:
     """Returns the names of the standbys that stream from the current leader, and of those that should but do not yet.
 
-    A member should stream if it streamed or was the leader `before`, unless it is not expected to now, as a delayed standby.
+    A member should stream if it streamed `before`, or was the leader then. Members that are not meant to stream now, such as
+    a delayed standby, are in neither list.
     """
     streamed_before = {member.name for member in before.members if is_streaming(member)}
     exempt = {member.name for member in now.members if not expectations.of_member(now, member).is_to_stream}
-    expected = sorted(filter(None, {*streamed_before, before.leader_name} - {now.leader_name, *exempt}))
+    in_service_before = {*streamed_before, before.leader_name}
+    expected = sorted(name for name in in_service_before - exempt if name and name != now.leader_name)
     timeline = now.leader_member.timeline if now.leader_member else None
     streaming = {member.name for member in now.members if is_streaming(member) and member.timeline == timeline}
     return [name for name in expected if name in streaming], [name for name in expected if name not in streaming]

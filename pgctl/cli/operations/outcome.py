@@ -2,6 +2,8 @@
 
 An agent answers when its own server runs. The standbys have yet to connect then, and commits may wait for them. So the
 command reads the cluster as `pgctl status` does, until it sees its result. What was wrong before is not waited for.
+
+In each function, `before` is the cluster before the command, and `started` names the members whose servers it has started.
 """
 
 from collections.abc import Collection, Sequence
@@ -23,9 +25,9 @@ from pgctl.primitives.errors import ExitCode
 from pgctl.verdict import availability, judge
 from pgctl.verdict.reading import Reading
 
-WITHOUT_PROGRESS = 60.0
+NO_PROGRESS_TIMEOUT = 60.0
 """The command gives up when no standby has come closer to the leader for so many seconds."""
-_REPORTED_WITHIN = 5.0
+_REPORT_TIMEOUT = 5.0
 """Seconds, in addition to twice `loop_wait`, for the members' keys in the DCS to catch up with their answers."""
 _TRANSIENT_CHECKS = frozenset({"leader", "standby", "unfit", "replay", "standby-cluster", "remote-primary"})
 """These checks have findings for a moment after a server has started."""
@@ -39,14 +41,14 @@ class ServiceResult(NamedTuple):
 
 
 def conclude(context: CommandContext, output: CommandOutput, before: Cluster, started: Collection[str] = ()) -> ExitCode:
-    """Prints a command's result and returns its exit code. A success is first confirmed."""
+    """Prints a command's result and returns its exit code. After a success it first waits until the cluster serves."""
     if output.code is ExitCode.DONE:
         output = output._replace(code=confirm(context, before, started))
     return context.print_output(output)
 
 
 def confirm(context: CommandContext, before: Cluster, started: Collection[str] = ()) -> ExitCode:
-    """Waits as `await_service` does, warns of what it has not seen, and returns the command's exit code."""
+    """Waits until the cluster serves, and returns the exit code. If the time runs out, it warns of what is missing."""
     missing = await_service(context, before, started)
     if missing is None:
         return ExitCode.DONE
@@ -73,12 +75,12 @@ def judge_service(before: Cluster, started: Collection[str], seen: Observation) 
     else:
         missing = _why_not_serving(before, seen.keys, seen.reading, started)
     if missing is not None:
-        return seen.wait("service", missing, WITHOUT_PROGRESS, distances=replay_lags(seen)) or ServiceResult(missing)
+        return seen.wait("service", missing, NO_PROGRESS_TIMEOUT, distances=replay_lags(seen)) or ServiceResult(missing)
     if wait := _await_possible_delays(before, started, seen):
         return wait
     problems = _new_problems(before, seen.keys, seen.reading, started)
-    reported_within = 2 * seen.keys.settings.loop_wait + _REPORTED_WITHIN
-    if problems and (wait := seen.wait_at_most("reports", problems[0], reported_within)):
+    report_timeout = 2 * seen.keys.settings.loop_wait + _REPORT_TIMEOUT
+    if problems and (wait := seen.wait_at_most("reports", problems[0], report_timeout)):
         return wait
     return ServiceResult(missing=None, warnings=problems)
 
@@ -89,7 +91,9 @@ def _await_possible_delays(before: Cluster, started: Collection[str], seen: Obse
     possibly_delayed = (standby.name for standby in seen.picture.standbys if standby.expected is Expected.UNKNOWN)
     names = [name for name in possibly_delayed if name in started or name in in_service]
     lags = {name: lag for name, lag in replay_lags(seen).items() if name in names}
-    return seen.wait_at_most("replay", f"{names[0]} has WAL to replay", _REPORTED_WITHIN, distances=lags) if names else None
+    if not names:
+        return None
+    return seen.wait_at_most("replay", f"{names[0]} has WAL to replay", _REPORT_TIMEOUT, distances=lags)
 
 
 def _why_not_serving(before: Cluster, now: Cluster, reading: Reading, started: Collection[str]) -> str | None:
@@ -104,12 +108,8 @@ def _why_not_serving(before: Cluster, now: Cluster, reading: Reading, started: C
     for member in now.members:
         is_awaited = member.name in started or (member.name in in_service and _has_answered(reading, member.name))
         member_picture = reading.picture.members[member.name]
-        if (
-            is_awaited
-            and member.name != now.leader_name
-            and member_picture.expected.is_to_stream
-            and not member_picture.streams
-        ):
+        should_stream = is_awaited and member.name != now.leader_name and member_picture.expected.is_to_stream
+        if should_stream and not member_picture.streams:
             errors = reading.answer_by_name[member.name].report.errors_about(error_messages.Subject.SERVER)
             reasons.append(f"{member.name} does not stream" + (f" ({errors[-1].message})" if errors else ""))
     return "; ".join(reasons) or None
@@ -163,7 +163,8 @@ def lacks_synchronous_standby(cluster: Cluster) -> bool:
     eligible = [member for member in at_allowed_site if sync_eligibility.obstacle(cluster, member) is None]
     # The leader prefers a standby that can be promoted, unless the standby's site matters more.
     site_comes_first = cluster.settings.synchronous_cross_site is not None
-    preferred = [member for member in eligible if site_comes_first or not member.tags.nofailover] or eligible
+    promotable = [member for member in eligible if not member.tags.nofailover]
+    preferred = promotable if promotable and not site_comes_first else eligible
     is_listed = cluster.sync.leads(cluster.leader.name) and any(cluster.sync.is_standby(member.name) for member in preferred)
     return bool(eligible) and not is_listed
 

@@ -37,8 +37,8 @@ class Detail(Enum):
     """The status of every member that has a key."""
     VERDICT = auto()
     """All that `pgctl status` asks of the members."""
-    GATE = auto()
-    """Also the state of the DCS's servers, which may need a member's host."""
+    DCS_SERVERS = auto()
+    """Also the state of the DCS's servers, because their quorum may depend on a member's host."""
 
 
 class Sources(NamedTuple):
@@ -192,7 +192,10 @@ class Step(ABC, Generic[R]):
         return {}
 
     def titles(self) -> tuple[str, str]:
-        """Returns what Ctrl-C reports as requested and as not begun, such as "restart of db2". Either may be empty."""
+        """Returns two phrases for the message after Ctrl-C: what this step requests, and what has not begun yet.
+
+        A phrase is like "restart of db2". Either may be empty.
+        """
         return "", ""
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
@@ -212,5 +215,8 @@ def preview(procedure: Procedure[R], seen: Observation, success: Callable[[Step[
     results: list[R] = []
     while (step := procedure(seen, results)) is not None:
         obstacle = step.precondition(seen)
-        results.append(success(step) if obstacle is None or isinstance(obstacle, Wait) else obstacle)
+        if obstacle is None or isinstance(obstacle, Wait):
+            results.append(success(step))
+        else:  # the precondition has ruled the step out, and gives its result
+            results.append(obstacle)
     return results

@@ -19,7 +19,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import show_list
 
-_RECONNECT_WITHIN = 10.0
+_RECONNECT_TIMEOUT = 10.0
 """Seconds for a standby to stream again after a restart. It reports that within another `loop_wait`."""
 
 
@@ -45,7 +45,7 @@ def unreachable_members(seen: Observation) -> dict[str, str]:
 def await_streams(seen: Observation) -> Wait | None:
     """Gives a standby time to stream again. Another host's cron job may just have restarted it, which needs no warning."""
     names = _not_streaming(seen)
-    longest = _RECONNECT_WITHIN + seen.keys.settings.loop_wait
+    longest = _RECONNECT_TIMEOUT + seen.keys.settings.loop_wait
     return seen.wait_at_most("streams", f"{names[0]} does not stream", longest) if names else None
 
 
@@ -112,8 +112,8 @@ def confirm(context: CommandContext, restart: RollingRestart, seen: Observation,
     lines = [*expected.steps, expected.writes.text]
     leader = cluster.leader_member
     standbys = [member for member in cluster.members if member != leader and member.name not in down]
-    may_switch = standbys and not options.scheduled_at and not restarts.limits_lowered_by_leader(leader)
-    if leader in restart.members and may_switch and not options.switchover:
+    is_switchover_possible = standbys and not options.scheduled_at and not restarts.limits_lowered_by_leader(leader)
+    if leader in restart.members and is_switchover_possible and not options.switchover:
         lines.append("With --switchover a standby takes over first, and writes pause only for as long as that takes.")
     question = _question(restart.members, options, cluster.leader_name)
     forecast.confirm(context, cluster, question, *lines, warnings=warnings(restart, down))
@@ -132,8 +132,9 @@ def _describe_time(options: RestartOptions) -> str:
 
 
 def _describe_conditions(options: RestartOptions) -> str:
-    pending = " if a restart is pending then" if options.pending and options.scheduled_at else ""
-    return pending + (f" if older than {options.version}" if options.version else "")
+    if_pending = " if a restart is pending then" if options.pending and options.scheduled_at else ""
+    if_older = f" if older than {options.version}" if options.version else ""
+    return if_pending + if_older
 
 
 def predict(context: CommandContext, restart: RollingRestart, seen: Observation, down: Mapping[str, str]) -> Forecast:
@@ -154,7 +155,7 @@ def predict(context: CommandContext, restart: RollingRestart, seen: Observation,
 def _build_forecast(
     restart: RollingRestart, seen: Observation, unready: Mapping[str, str], down: Mapping[str, str]
 ) -> Forecast:
-    """Returns what the procedure would do. Members in `unready` would refuse, and those in `down` are of no help."""
+    """Returns what the procedure would do. Members in `unready` would refuse, and those in `down` confirm no commits."""
     cluster = restart.before
     options = restart.options
 
@@ -170,7 +171,9 @@ def _build_forecast(
         cluster, restart.members, skipped, _describe_time(options), _describe_conditions(options), moves=options.switchover
     )
     second_restart = "will be restarted once more if a limit such as max_connections is lowered"
-    expected = expected._replace(steps=(*expected.steps, *(f"{name} {second_restart}." for name in restart.may_go_twice)))
+    expected = expected._replace(
+        steps=(*expected.steps, *(f"{name} {second_restart}." for name in restart.may_restart_twice))
+    )
     standby = _only_synchronous_candidate(cluster, restart.members, down)
     if standby is None:
         return expected

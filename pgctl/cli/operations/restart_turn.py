@@ -5,6 +5,9 @@ member, which restarts once and answers the other runs that nothing is pending.
 
 A *limit* is a parameter such as max_connections, which must not be lower on a standby than on its primary. So a standby can
 restart with a lowered limit only after the primary has, and after it has replayed that change.
+
+The `await` functions do not block. They return a `Wait` to be called again, None if the turn may go ahead, or else the
+reason why it may not (see `procedure`).
 """
 
 import math
@@ -30,8 +33,8 @@ from pgctl.rest import operations
 from pgctl.rest.client import PendingCall
 from pgctl.rest.operations import Restart
 
-_DELAY_SHOWS_WITHIN = 5.0
-"""Seconds in which a standby that is not delayed replays the WAL of its primary's restart."""
+_DELAYED_STANDBY_TIMEOUT = 5.0
+"""Seconds to wait for a standby that seems delayed. If it is not, it replays the WAL of its primary's restart by then."""
 _AWAITING_RESTART = "waiting for the end of its restart"
 
 
@@ -86,13 +89,13 @@ class Turn(NamedTuple):
     why_stop: str | None = None
     """Why no further server is restarted."""
     tried: frozenset[tuple[str, str]] = frozenset()
-    """The server was restarted while these `restarts.testable_changes` were pending."""
+    """The pending changes, as parameter and new value, that the server has tried by this restart."""
     was_leader: bool = False
-    """The server was restarted while it was the leader's."""
+    """The member was the leader when its server was restarted."""
 
     @classmethod
     def skipped(cls, name: str, why: str, *, stops: bool = False) -> "Turn":
-        return cls(MemberResult(name, RequestOutcome.SKIPPED, why), why if stops else None)
+        return cls(MemberResult(name, RequestOutcome.SKIPPED, why), why_stop=why if stops else None)
 
     @classmethod
     def not_needed(cls, name: str, status: int | None = None) -> "Turn":
@@ -112,9 +115,9 @@ class Turn(NamedTuple):
     def of(cls, result: MemberResult, before: Cluster | None = None) -> "Turn":
         """Returns the turn that ends with this result. `before` is the cluster as it was before the request."""
         if result.answer is ApiAnswer.WITHDRAWN:
-            return cls(result, f"the restart of {result.member} was withdrawn")
+            return cls(result, why_stop=f"the restart of {result.member} was withdrawn")
         if may_have_left_server_down(result):
-            return cls(result, f"{result.member} did not come up as configured")
+            return cls(result, why_stop=f"{result.member} did not come up as configured")
         member = before.member(result.member) if before else None
         if before is None or member is None or result.outcome is not RequestOutcome.DONE:
             return cls(result)
@@ -151,7 +154,8 @@ def await_others(seen: Observation, options: RestartOptions) -> Wait | str | Non
     awaited = restarts.unfinished_restarts(cluster, seen.restarted)
     if any(member.pending_restart for member in cluster.members):  # Patroni calls the second half of a restart "starting"
         awaited += [member.name for member in cluster.members if member.state in restarts.IN_TRANSITION]
-    for name in awaited:
+    if awaited:
+        name = awaited[0]
         answer = seen.answer(name)
         may_retry_forever = name not in seen.restarted or (answer.patroni and answer.state == State.STARTING)
         patience = restarts.longest_start(cluster) if may_retry_forever else options.longest_restart(cluster)
@@ -177,7 +181,8 @@ class RestartServer(Step[Turn]):
     """These standbys did not stream before the first turn, so no later turn waits for that."""
 
     def titles(self) -> tuple[str, str]:
-        return f"restart of {self.member.name}", f"restart of {', '.join(self.later)}" if self.later else ""
+        not_begun = f"restart of {', '.join(self.later)}" if self.later else ""
+        return f"restart of {self.member.name}", not_begun
 
     def withdrawal(self, seen: Observation, request: SentRequest | None) -> Sequence[str]:
         return self.member.name, "restart"
@@ -204,13 +209,13 @@ class RestartServer(Step[Turn]):
         """Waits until the members that have restarted stream again, so that no two are out of service at once."""
         had_turn = {turn.result.member for turn in self.earlier if turn.result.outcome in SUCCESSFUL}
         awaited = (had_turn | seen.restarted) - {self.member.name, *self.broken}
-        not_streaming = [
+        without_stream = [
             standby.name for standby in seen.picture.standbys if standby.name in awaited and standby.lacks_stream
         ]
-        if not not_streaming or not membership.is_leading(seen.picture.cluster.leader_member):
+        if not without_stream or not membership.is_leading(seen.picture.cluster.leader_member):
             return None
-        reason = f"{not_streaming[0]} does not stream"
-        return seen.wait("stream", reason, outcome.WITHOUT_PROGRESS, distances=outcome.replay_lags(seen)) or reason
+        reason = f"{without_stream[0]} does not stream"
+        return seen.wait("stream", reason, outcome.NO_PROGRESS_TIMEOUT, distances=outcome.replay_lags(seen)) or reason
 
     def _refuse_untried(self, seen: Observation, member: Member) -> Turn | None:
         """Keeps the primary from being the first to try a change that a standby could have tried."""
@@ -238,8 +243,10 @@ class RestartServer(Step[Turn]):
         awaits_leaders_change = bool(restarts.blocked_limits(member)) and any(turn.was_leader for turn in self.earlier)
         if awaits_leaders_change or restarts.has_to_replay(cluster, member.name) or _may_have_to_replay(seen, member):
             notes = {str(member.name): "waiting until it has replayed the leader's lowered limits"}
-            is_probably_delayed = may_be_delayed(seen, member.name)
-            longest = _DELAY_SHOWS_WITHIN if is_probably_delayed else restarts.REPLAY_WITHIN + cluster.settings.loop_wait
+            if may_be_delayed(seen, member.name):
+                longest = _DELAYED_STANDBY_TIMEOUT
+            else:
+                longest = restarts.REPLAY_WITHIN + cluster.settings.loop_wait
             if wait := seen.wait_at_most("replay", f"{member.name} has WAL to replay", longest, notes=notes):
                 return wait
         is_last_turn = member.name not in self.later
@@ -254,22 +261,24 @@ class RestartServer(Step[Turn]):
         return (runner.call_with_progress(context, self.member, operations.RESTART, self.options.request, timeout),)
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
-        return Sources(explained=(self.member,) if request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED else ())
+        is_unfinished = request.answers[0].answer is ApiAnswer.RESTART_UNFINISHED
+        return Sources(explained=(self.member,) if is_unfinished else ())
 
     def end(self, seen: Observation, request: SentRequest) -> Wait | Again | Turn:
         name = self.member.name
-        (answer,) = request.answers
-        if answer.answer is ApiAnswer.CONDITIONS_UNMET:
+        (response,) = request.answers
+        if response.answer is ApiAnswer.CONDITIONS_UNMET:
             if self.options.pending:
-                return self._verify_nothing_pending(seen, answer)
-            return Turn.not_needed(name, answer.status)
-        if answer.answer is ApiAnswer.BUSY and self.options.pending:
+                return self._verify_nothing_pending(seen, response)
+            return Turn.not_needed(name, response.status)
+        if response.answer is ApiAnswer.BUSY and self.options.pending:
             wait = seen.wait("busy", f"{name} is busy", self.options.longest_restart(seen.keys))
-            return Again(wait) if wait else Turn.of(answer)
-        result = _follow_job(seen, request) if answer.answer is ApiAnswer.RESTART_UNFINISHED else answer
+            return Again(wait) if wait else Turn.of(response)
+        result = _follow_job(seen, request) if response.answer is ApiAnswer.RESTART_UNFINISHED else response
         if isinstance(result, Wait):
             return result
-        turn = Turn.of(_with_sentence(result), restarts.with_answers(request.keys, request.before.answer_by_name))
+        cluster_before = restarts.with_answers(request.keys, request.before.answer_by_name)
+        turn = Turn.of(_with_sentence(result), cluster_before)
         return self._await_effect(seen, turn) if self.options.pending else turn
 
     def _await_effect(self, seen: Observation, turn: Turn) -> Wait | Turn:
@@ -336,17 +345,13 @@ def _may_have_to_replay(seen: Observation, standby: Member) -> bool:
     """
     leader_status = seen.since("replay").reading.answer_by_name.get(seen.keys.leader_name or "")
     standby_status = seen.answer(standby.name)
-    if (
-        leader_status is None
-        or leader_status.lsn is None
-        or leader_status.name == standby.name
-        or leader_status.report.pending_restart
-    ):
+    if leader_status is None or leader_status.lsn is None:
+        return False
+    if leader_status.name == standby.name or leader_status.report.pending_restart:
         return False
     is_behind = (standby_status.replayed or 0) < leader_status.lsn
-    return (
-        standby_status.patroni and restarts.is_serving(standby_status) and restarts.may_lower_limits(standby) and is_behind
-    )
+    serves_under_patroni = standby_status.patroni and restarts.is_serving(standby_status)
+    return serves_under_patroni and restarts.may_lower_limits(standby) and is_behind
 
 
 def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
@@ -357,7 +362,9 @@ def _follow_job(seen: Observation, request: SentRequest) -> Wait | MemberResult:
     job = member_operations.describe_job(explanation)
     if job is not None or not explanation.answered:
         note = member_operations.describe_job_step(explanation) or job or "its agent does not answer"
-        if wait := seen.wait("job", f"{name} restarts", jobs.WITHOUT_NEWS, is_at_work=job is not None, notes={name: note}):
+        if wait := seen.wait(
+            "job", f"{name} restarts", jobs.NO_NEWS_TIMEOUT, is_at_work=job is not None, notes={name: note}
+        ):
             return wait
     new_events = _restart_events(seen.keys, name) - _restart_events(request.keys, name)
     event = min(new_events, key=lambda new_event: new_event.at, default=None)

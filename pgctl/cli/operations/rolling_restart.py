@@ -1,4 +1,8 @@
-"""The procedure that restarts the servers of one cluster in turn."""
+"""This module has the `procedure` that restarts the servers of one cluster, one after another.
+
+Each member has a *turn* (`restart_turn`), usually the standbys first. A *limit* is a parameter such as max_connections,
+which a standby can lower only after its primary has. So a standby may need a second turn after the leader's.
+"""
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
@@ -17,7 +21,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.model.stored.membership import is_leading
 from pgctl.primitives.errors import ExitCode, RequestRefused, UsageError
 
-_RELOAD_WITHIN = 2.0
+_PATRONI_RELOAD_TIMEOUT = 2.0
 """Seconds for Patroni to find out whether settings that it has read need a restart."""
 _STILL_PENDING = (
     "a restart is still pending. A standby gets a lowered limit, such as max_connections, only after its primary has "
@@ -40,7 +44,7 @@ def select_members(cluster: Cluster, members: Sequence[Member], options: Restart
     ordered = restarts.restart_order(
         cluster, [member for member in members if ignores_pending or restarts.is_due(cluster, member)]
     )
-    if options.scheduled_at is not None:
+    if options.scheduled_at is not None:  # a member can have only one scheduled restart
         ordered = tuple({member.name: member for member in ordered}.values())
     selected = ordered[:1] if options.any_one else ordered
     leader = cluster.leader_member
@@ -62,7 +66,7 @@ def check_no_failure(cluster: Cluster, members: Sequence[Member], options: Resta
 
 
 class SpareNewLeader(RestartServer):
-    """This takes the place of a standby's turn if it has become the leader, because no such write downtime was announced."""
+    """This step skips a standby that has become the leader meanwhile. The user has not agreed to that write downtime."""
 
     def precondition(self, seen: Observation) -> Turn:
         name = self.member.name
@@ -94,6 +98,7 @@ class RollingRestart:
         remaining = self._turns_left(turns) or self._second_turns(seen, turns)
         if not remaining:
             return None
+        # A standby that has become the leader meanwhile goes last.
         member, *others = sorted(remaining, key=lambda candidate: self._has_become_leader(seen, candidate))
         later = [candidate.name for candidate in others]
         options = self.options
@@ -107,7 +112,7 @@ class RollingRestart:
         return step_class(member, options, turns, later, broken=self.broken)
 
     @property
-    def may_go_twice(self) -> list[str]:
+    def may_restart_twice(self) -> list[str]:
         """The standbys that `_second_turns` may yet add."""
         ends_with_leader = bool(self.members) and self.members[-1].name == self.before.leader_name
         standbys = self.members[:-1] if ends_with_leader and not self.options.scheduled_at else ()
@@ -120,7 +125,9 @@ class RollingRestart:
         return remaining
 
     def _has_become_leader(self, seen: Observation, member: Member) -> bool:
-        return self.before.leader is not None and member.name == seen.keys.leader_name != self.before.leader_name
+        is_leader = member.name == seen.keys.leader_name
+        was_standby = self.before.leader is not None and member.name != self.before.leader_name
+        return is_leader and was_standby
 
     def _may_pause_writes(self, turns: Sequence[Turn]) -> bool:
         """Returns whether one restart of a leader was announced, and is still to come."""
@@ -152,13 +159,13 @@ class RollingRestart:
                 context.print_message(member_operations.describe(turn.result))
 
         turns = runner.run(self.next_step, report, Detail.KEYS if self.options.scheduled_at else Detail.STATUSES)
-        return _verified(runner.seen, turns) if self.options.pending else [turn.result for turn in turns]
+        return _verified_results(runner.seen, turns) if self.options.pending else [turn.result for turn in turns]
 
 
 def await_late_members(seen: Observation, options: RestartOptions) -> Wait | None:
     """Waits one cycle for a member of Patroni that should go first, and may not have read the changed settings yet.
 
-    Each reads them in a cycle of its own. Until it has, it looks like one that runs with the change.
+    Each member reads the settings in its own cycle. Until then it reports no pending restart, as if it had the change.
     """
     cluster = current_cluster(seen)
     if cluster.leader_member is None or options.leader_only or options.scheduled_at or seen.restarted:
@@ -168,17 +175,17 @@ def await_late_members(seen: Observation, options: RestartOptions) -> Wait | Non
     if not late:
         return None
     reason = f"{late[0]} may not have read the settings yet"
-    return seen.wait_at_most("settings", reason, cluster.settings.loop_wait + _RELOAD_WITHIN)
+    return seen.wait_at_most("settings", reason, cluster.settings.loop_wait + _PATRONI_RELOAD_TIMEOUT)
 
 
 def _first_to_restart(cluster: Cluster, leader: Member) -> list[Member]:
     """Returns the members that must have a change before those on which it is pending."""
     standbys = [member for member in cluster.members if member.name != leader.name]
     if restarts.awaits_shared_change(cluster, leader):
-        return [] if any(map(restarts.testable_changes, standbys)) else standbys
-    return (
-        [leader] if any(restarts.blocked_limits(member) and restarts.is_due(cluster, member) for member in standbys) else []
-    )
+        has_standby_to_try_it = any(map(restarts.testable_changes, standbys))
+        return [] if has_standby_to_try_it else standbys
+    standby_awaits_leader = any(restarts.blocked_limits(member) and restarts.is_due(cluster, member) for member in standbys)
+    return [leader] if standby_awaits_leader else []
 
 
 def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
@@ -191,21 +198,22 @@ def _still_pending(seen: Observation, turns: Sequence[Turn]) -> list[Member]:
     return sorted(filter(restarts.may_lower_limits, answering), key=lambda member: member.name)
 
 
-def _verified(seen: Observation, turns: Sequence[Turn]) -> list[MemberResult]:
-    """Returns the results, with a failure for each member whose restart is still pending, unless that is for a delay."""
+def _verified_results(seen: Observation, turns: Sequence[Turn]) -> list[MemberResult]:
+    """Returns the results, with a failure for each member whose restart is still pending, except a delayed standby."""
     results = [turn.result for turn in turns]
     last_index_by_member = {result.member: index for index, result in enumerate(results)}
     for member in _still_pending(seen, turns):
         index = last_index_by_member[member.name]
         sentence = f"The server on {member.name} was restarted, but {_STILL_PENDING}."
-        failure = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING)
-        is_left_to_later_run = may_be_delayed(seen, member.name)
-        results[index] = (results[index] if is_left_to_later_run else failure)._replace(sentence=sentence)
+        if may_be_delayed(seen, member.name):  # a later run restarts it, once it has replayed the change
+            results[index] = results[index]._replace(sentence=sentence)
+        else:
+            results[index] = MemberResult(member.name, RequestOutcome.FAILED, _STILL_PENDING, sentence=sentence)
     return results
 
 
 def await_service(context: CommandContext, before: Cluster, results: Sequence[MemberResult]) -> ExitCode:
-    """Waits until the cluster serves again. One that was down does not come up by a restart of its standbys."""
+    """Waits until the cluster serves again, unless it was down before and only standbys were restarted."""
     names = {result.member for result in results if result.outcome is RequestOutcome.DONE}
     restarted = [member for member in before.members if member.name in names]
     leader = before.leader_member

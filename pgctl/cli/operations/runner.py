@@ -1,6 +1,6 @@
 """This module carries out the steps of a `procedure`: it reads the cluster, sends requests, waits, and shows progress.
 
-It also keeps the message up to date that is printed after Ctrl-C. It decides nothing.
+It also updates the message that Ctrl-C would print. It decides nothing.
 """
 
 import shlex
@@ -24,10 +24,11 @@ from pgctl.rest.client import ApiCall, PendingCall
 from pgctl.rest.operation import Operation, Q
 from pgctl.verdict.reading import Reading
 
-# A change in the DCS ends a pause at once. What only members say has to be polled, and most waits are short.
-_FIRST_PAUSE = Seconds(0.25)
-_LATER_PAUSE = Seconds(1.0)
-_SHORT_WAIT = 5.0
+# A change in the DCS is noticed at once, but the members' answers have to be polled. Most waits are short, so the runner
+# polls fast for the first seconds of a wait.
+_FAST_POLL_INTERVAL = Seconds(0.25)
+_SLOW_POLL_INTERVAL = Seconds(1.0)
+_FAST_POLL_PERIOD = 5.0
 
 
 class Runner:
@@ -59,7 +60,7 @@ class Runner:
             result = self._carry_out(chosen) if isinstance(chosen, Step) else chosen
             if isinstance(result, Again):
                 self._show_wait(result.wait)
-                self._context.clock.sleep(_FIRST_PAUSE)
+                self._context.clock.sleep(_FAST_POLL_INTERVAL)
                 continue
             self._context.withdrawal_hint = ""
             self.seen = replace(self.seen, waits={})
@@ -134,7 +135,7 @@ class Runner:
         began = context.clock.now()
         while isinstance(result := condition(self._observe(sources())), Wait):
             self._show_wait(result)
-            pause = _FIRST_PAUSE if context.clock.now() - began < _SHORT_WAIT else _LATER_PAUSE
+            pause = _FAST_POLL_INTERVAL if context.clock.now() - began < _FAST_POLL_PERIOD else _SLOW_POLL_INTERVAL
             if self.seen.store_error is None:
                 context.wait_for_change(self.seen.keys, pause)
             else:
@@ -167,7 +168,7 @@ class Runner:
         return self.seen
 
     def _ask_members(self, keys: Cluster, sources: Sources) -> Reading:
-        if sources.detail is Detail.GATE:
+        if sources.detail is Detail.DCS_SERVERS:
             return survey.ask_members(self._context, keys)
         if sources.detail is Detail.VERDICT:
             return survey.ask_members(self._context, keys, poll_dcs=dcs_poll.skip)
@@ -194,7 +195,7 @@ def call_with_progress(
 ) -> MemberResult:
     """Sends a request that takes long, and prints what the member's job waits for until the answer comes."""
     pending = context.client.begin(ApiCall.for_operation(member, operation, request), budget=context.budget(timeout))
-    while (answer := pending.answer(_LATER_PAUSE)) is None:
+    while (answer := pending.answer(_SLOW_POLL_INTERVAL)) is None:
         if not context.quiet:
             (explanation,) = member_operations.explain(context, member)
             if job_step := member_operations.describe_job_step(explanation):

@@ -18,7 +18,10 @@ _ALREADY_SCHEDULED = 409
 
 @dataclass(frozen=True)
 class ScheduleRestart(RestartServer):
-    """Each agent waits for the members that go before it, and checks the conditions when the time has come."""
+    """This step schedules one member's restart.
+
+    When the time has come, the member's agent waits for the members that go before it, and checks the conditions itself.
+    """
 
     def precondition(self, seen: Observation) -> Wait | Turn | None:
         why_stop = next((turn.why_stop for turn in self.earlier if turn.why_stop), None)
@@ -55,11 +58,13 @@ class ScheduleRestart(RestartServer):
         if answer.outcome is not RequestOutcome.SCHEDULED:
             return Turn.of(answer)
         time_text = times.to_text(self.options.scheduled_at)
-        when = f"in its turn, from {time_text} on" if self._takes_turns and len(request.answers) == 1 else f"at {time_text}"
+        waits_for_turn = self._takes_turns and len(request.answers) == 1  # a second request was sent without `in_turn`
+        when = f"in its turn, from {time_text} on" if waits_for_turn else f"at {time_text}"
         return Turn(
             answer._replace(text=f"restarts at {time_text}", sentence=f"The server on {answer.member} will restart {when}.")
         )
 
     @property
     def _takes_turns(self) -> bool:
+        """Whether the command schedules other members' restarts too."""
         return bool(self.earlier or self.later)

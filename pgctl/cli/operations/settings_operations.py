@@ -20,7 +20,7 @@ from pgctl.primitives.errors import OutcomeUnknown, PgctlError, StoreUnreachable
 from pgctl.primitives.units import show_list
 from pgctl.rest import operations
 
-_REPORT_WITHIN = 5.0
+_REPORT_TIMEOUT = 5.0
 """Seconds for an agent that has read new parameters to check them, reload its server, and report."""
 
 Restarts = Mapping[str, tuple[str, ...] | None]
@@ -63,13 +63,15 @@ def check_parameters(
     context: CommandContext, cluster: Cluster, stored: Mapping[str, object], changed: Mapping[str, object]
 ) -> ParameterCheck:
     """Asks all members what the changed parameters would do to their servers. Warns if no agent checks the new values."""
-    sections = [json_values.fields(document.get("postgresql")) for document in (stored, changed)]
-    new_values = postgresql_section.changed_parameters(*sections) | postgresql_section.changed_rules(*sections)
-    parameters = postgresql_section.parameter_patch(*sections)
-    patch = postgresql_section.changed_keys(*sections) | new_values | parameters
+    old_section = json_values.fields(stored.get("postgresql"))
+    new_section = json_values.fields(changed.get("postgresql"))
+    new_values = postgresql_section.changed_parameters(old_section, new_section)
+    new_values = new_values | postgresql_section.changed_rules(old_section, new_section)
+    parameters = postgresql_section.parameter_patch(old_section, new_section)
+    patch = postgresql_section.changed_keys(old_section, new_section) | new_values | parameters
     if not patch:
         return ParameterCheck((), {})
-    results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, {"postgresql": patch}, 5.0)
+    results = member_operations.send(context, cluster.members, operations.CHECK_SETTINGS, {"postgresql": patch}, timeout=5.0)
     checks = {result.member: check for result in results if (check := result.read(operations.CHECK_SETTINGS))}
     needs_restart = {name: check.needs_restart for name, check in checks.items()}
     restarts = {name: needs_restart.get(name) for name in sorted(target.member_names(cluster))} if parameters else {}
@@ -96,7 +98,7 @@ def await_pending_restarts(context: CommandContext, cluster: Cluster, restarts: 
         return not awaited
 
     with suppress(StoreUnreachable):
-        context.read_until(cluster.scope, context.deadline(cluster.settings.loop_wait + _REPORT_WITHIN), have_all_reported)
+        context.read_until(cluster.scope, context.deadline(cluster.settings.loop_wait + _REPORT_TIMEOUT), have_all_reported)
     if awaited:
         context.warn(f"no pending restart shows for {show_list(sorted(awaited))} yet: check `pgctl list` before you restart")
 
@@ -113,8 +115,10 @@ def _rejections(context: CommandContext, results: Sequence[MemberResult]) -> tup
     answer_count = 0
     for result in results:
         check = result.read(operations.CHECK_SETTINGS)
-        answer_count += check is not None
-        for rejection in check.rejected if check else ():
+        if check is None:
+            continue
+        answer_count += 1
+        for rejection in check.rejected:
             members_by_rejection.setdefault(rejection, []).append(result.member)
     sentences = []
     for rejection, names in members_by_rejection.items():

@@ -1,4 +1,8 @@
-"""The procedures that stop all servers of a cluster, and start them again. The primary goes first in both."""
+"""The procedures that stop all servers of a cluster, and start them again. The primary goes first in both.
+
+`pgctl stop` turns maintenance mode on, stops the primary, and then the standbys. `pgctl start` starts the primary, then the
+standbys, and turns maintenance mode off. Each chooses its next step by the results of the steps that are `done`.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -26,11 +30,11 @@ def next_stop(seen: Observation, done: Sequence[Results]) -> Step[Results] | Non
     match done:
         case []:
             return ChangeMaintenanceMode(turns_on=True)
-        case [_]:
+        case [_paused]:
             return StopServers(_primaries(seen.keys))
-        case [_, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
+        case [_paused, primaries] if member_operations.exit_code(primaries) is ExitCode.DONE:
             return StopServers(_remaining_members(seen.keys, primaries))
-        case [_, primaries, standbys] if running := _running_again(seen, (*primaries, *standbys)):
+        case [_paused, primaries, standbys] if running := _running_again(seen, (*primaries, *standbys)):
             return StopServers(running)
     return None
 
@@ -81,7 +85,7 @@ class ChangeMaintenanceMode(Step[Results]):
     def send(self, context: CommandContext, seen: Observation) -> Results:
         if seen.keys.settings.pause is not self.turns_on:
             action = "pause" if self.turns_on else "resume"
-            settings_operations.change(context, seen.keys, {"pause": self.turns_on or None}, action)
+            settings_operations.change(context, seen.keys, {"pause": True if self.turns_on else None}, action)
         return ()
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
@@ -124,7 +128,7 @@ class StopServers(Step[Results]):
     members: Sequence[Member]
 
     def send(self, context: CommandContext, seen: Observation) -> Results:
-        return member_operations.send(context, self.members, operations.STOP, DryRun(False))
+        return member_operations.send(context, self.members, operations.STOP, DryRun(dry_run=False))
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)

@@ -40,7 +40,7 @@ _ARRIVAL_POLL_INTERVAL = Seconds(0.1)
 
 
 def read_cluster(context: CommandContext, scope: str | None) -> Cluster:
-    """Reads the cluster, and adds a leader that has outlived its lock and its key in failsafe mode."""
+    """Reads the cluster. In failsafe mode a leader may continue after its lock and its key have expired; this adds it."""
     cluster = context.read_cluster(scope)
     possible_leaders = membership.possible_failsafe_leaders(cluster)
     return _with_leader(cluster, member_operations.ask_status(context, possible_leaders) if possible_leaders else ())
@@ -65,12 +65,12 @@ def check_request(
     action: str = "switchover",
     *,
     final: bool = False,
-    own_words: bool = True,
+    in_patronis_words: bool = False,
 ) -> None:
     """Raises RequestRefused with every blocker. If no agent answers, only the state in the DCS is checked.
 
-    A candidate that is still catching up is a blocker only if the check is `final`. Without `own_words`, the blockers are
-    worded as Patroni words them.
+    A candidate that is still catching up is a blocker only if the check is `final`. `in_patronis_words` is for scripts
+    that expect Patroni's messages.
     """
     any_answer = any(status.answered for status in statuses.values())
     if not any_answer:
@@ -80,7 +80,7 @@ def check_request(
     )
     if blockers:
         hints = [*_hints_about_names(cluster, request), *(blocker.hint for blocker in blockers)]
-        reasons = [blocker.own_text if own_words and blocker.own_text else blocker.text for blocker in blockers]
+        reasons = [blocker.text if in_patronis_words or not blocker.own_text else blocker.own_text for blocker in blockers]
         goal = f"{action} to {request.destination}" if request.destination else action
         raise RequestRefused(
             f"the {goal} is not possible",
@@ -150,6 +150,7 @@ class Switchover(Step[SwitchoverResult]):
     request: FailoverRequest
     operation: Operation[FailoverRequest, str] = operations.SWITCHOVER
     is_followed: bool = True
+    """Whether the step waits for the new leader. Otherwise it ends once the request has arrived."""
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult] | PendingCall:
         sent = _send(context, seen.keys, self.request, seen.reading.answer_by_name, self.operation)
@@ -258,7 +259,7 @@ def _has_arrived(request: FailoverRequest, before: Cluster, now: Cluster) -> boo
     """Whether the DCS shows this request or its result. It may show somebody else's, for which this one is refused."""
     stored_request = now.failover_request
     if stored_request is None or now.revision("failover") == before.revision("failover"):
-        return not phases.has_no_new_leader(before, now) and request.candidate in (None, now.leader_name)
+        return phases.has_new_leader(before, now) and request.candidate in (None, now.leader_name)
     is_same_kind = (stored_request.leader, stored_request.scheduled_at) == (request.leader, request.scheduled_at)
     return is_same_kind and request.candidate in (None, stored_request.candidate)
 

@@ -1,4 +1,8 @@
-"""The end condition of a switchover or failover: what it still waits for, and how it has ended. It does no I/O."""
+"""The end condition of a switchover or failover: what it still waits for, and how it has ended. It does no I/O.
+
+It compares the cluster before the request (`sent.keys`) with the latest reading (`seen.keys`); see `procedure`. A request
+ends either with a promotion, after which the standbys must *rejoin* the new leader, or because the leader *gives it up*.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -21,7 +25,7 @@ _WAIT_TEXT_BY_RULE = {
     **dict.fromkeys(("job.27", "lame.10", "paused.10"), "is waiting until the candidate has all WAL"),
 }
 """For each rule by which a leader delays a switchover, by its id, what the leader is waiting for."""
-_REASON_WITHIN = 3.0
+_REASON_TIMEOUT = 3.0
 """Seconds for the leader to say why it has given a request up."""
 _EXPLAIN_WAIT_AFTER = 1.0
 """Seconds without a new leader, after which the command asks the leader what it is waiting for."""
@@ -65,11 +69,10 @@ def follow(candidate: str | None, seen: Observation, sent: SentRequest) -> Wait 
         return _await_failure_reason(seen, sent)
     settings = before.settings
     patience = 2 * settings.ttl + 2 * max(10.0, settings.loop_wait) + holdups.longest_stop(settings)
-    is_at_work = any(
-        map(member_operations.describe_job_step, seen.explanations.values())
-    )  # the agent ends a step without progress
+    # A step of the leader's stop may take any time, because its agent itself ends one that makes no progress.
+    is_at_work = any(map(member_operations.describe_job_step, seen.explanations.values()))
     missing = phases.waiting_for(before, seen.keys)
-    reason = "there is no new leader yet" if phases.has_no_new_leader(before, seen.keys) else f"{missing} has not ended"
+    reason = f"{missing} has not ended" if phases.has_new_leader(before, seen.keys) else "there is no new leader yet"
     detail = f"the command stopped waiting for {missing}, but the request may still be carried out"
     wait = seen.wait("promotion", reason, patience, is_at_work=is_at_work)
     return wait or SwitchoverResult(ExitCode.UNKNOWN, "unknown", detail, seen.keys.leader_name)
@@ -81,10 +84,10 @@ def sources(seen: Observation, sent: SentRequest) -> Sources:
     Asking them every time would let a lost host delay each reading.
     """
     leader = seen.keys.leader_member
-    if leader is not None and phases.has_no_new_leader(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
+    if leader is not None and not phases.has_new_leader(sent.keys, seen.keys) and seen.now - sent.at > _EXPLAIN_WAIT_AFTER:
         return Sources(Detail.KEYS, explained=(leader,))
-    are_late = seen.now - seen.since(_REJOIN).at > _ASK_STANDBYS_AFTER
-    return Sources(Detail.VERDICT if are_late else Detail.KEYS)
+    seconds_since_promotion = seen.now - seen.since(_REJOIN).at
+    return Sources(Detail.VERDICT if seconds_since_promotion > _ASK_STANDBYS_AFTER else Detail.KEYS)
 
 
 def phase_sentences(seen: Observation, sent: SentRequest) -> dict[str, str]:
@@ -163,26 +166,26 @@ def _is_given_up(now: Cluster, sent: SentRequest) -> bool:
     was_stored = now.revision("failover") != sent.keys.revision("failover")
     is_closed = now.failover_request is None and (was_stored or find_refusal(sent) is not None)
     has_leader = now.leader is not None or leader_without_dcs(sent.keys, sent.before.answer_by_name) is not None
-    return is_closed and has_leader and phases.has_no_new_leader(sent.keys, now)
+    return is_closed and has_leader and not phases.has_new_leader(sent.keys, now)
 
 
 def _await_failure_reason(seen: Observation, sent: SentRequest) -> Wait | SwitchoverResult:
     """Returns the result of a request that was given up, after a short wait for the reason.
 
-    The leader answers a cycle after the DCS shows the end. If a long step has outlasted the answer, an event has the
-    reason.
+    The leader answers one cycle after the request has left the DCS. If it has answered earlier, because a step took long,
+    the reason is in the event history instead.
     """
     wait_reason = "the leader has not said why it gave the request up"
-    if not sent.answers and (wait := seen.wait_at_most("answer", wait_reason, _REASON_WITHIN)):
+    if not sent.answers and (wait := seen.wait_at_most("answer", wait_reason, _REASON_TIMEOUT)):
         return wait
     informative = (result for result in sent.answers if result.text and result.answer is not ApiAnswer.STATUS_UNKNOWN)
     answer = next(informative, None)
-    reason = (
-        describe_refusal(answer)
-        if answer is not None and is_refusal(answer)
-        else _recorded_failure_reason(sent.keys, seen.keys)
-    )
-    if not reason and (wait := seen.wait_at_most("event", wait_reason, _REASON_WITHIN)):
+    reason: str | None
+    if answer is not None and is_refusal(answer):
+        reason = describe_refusal(answer)
+    else:
+        reason = _recorded_failure_reason(sent.keys, seen.keys)
+    if not reason and (wait := seen.wait_at_most("event", wait_reason, _REASON_TIMEOUT)):
         return wait
     if not reason:
         reason = answer.text if answer else "the leader's agent gave it up; `pgctl explain` says why"

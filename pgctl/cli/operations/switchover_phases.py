@@ -1,4 +1,4 @@
-"""Tells from two readings of the DCS how far a switchover or failover has come. Pure."""
+"""Tells from two readings of the DCS how far a switchover or failover has come. It does no I/O."""
 
 from pgctl.cli.operations import monitor
 from pgctl.model.event_history import event_text
@@ -8,25 +8,24 @@ from pgctl.model.stored import membership
 from pgctl.model.stored.cluster import Cluster
 
 
-def has_no_new_leader(before: Cluster, now: Cluster) -> bool:
-    """Returns whether the leader of `before` is still the leader, or there is no leader."""
-    return now.leader_name in (None, before.leader_name)
+def has_new_leader(before: Cluster, now: Cluster) -> bool:
+    return now.leader_name not in (None, before.leader_name)
 
 
 def is_promoted(before: Cluster, now: Cluster) -> bool:
     """Returns whether another member holds the leader lock, and has been promoted."""
-    return not has_no_new_leader(before, now) and membership.is_leading(now.leader_member)
+    return has_new_leader(before, now) and membership.is_leading(now.leader_member)
 
 
 def describe_phases(before: Cluster, now: Cluster) -> tuple[str, ...]:
     """Returns a sentence for each phase that has been reached, in the order in which they happen.
 
-    A member's key lags behind the leader lock. So a phase counts as reached once a later one is, and what only the
-    members' events report is told afterwards, in the past tense.
+    A member's key lags behind the leader lock. So a phase counts as reached once a later one is. The side effects
+    that the members' events report come last, when the request has ended.
     """
     phases = _former_leader_phases(before, now)
     leader = now.leader_member
-    if not has_no_new_leader(before, now):
+    if has_new_leader(before, now):
         phases.append(f"{now.leader_name} has acquired the leader lock.")
     if leader is not None and is_promoted(before, now):
         role = "primary" if leader.role == Role.PRIMARY else "standby leader"
@@ -71,7 +70,7 @@ def _former_leader_phases(before: Cluster, now: Cluster) -> list[str]:
 
 def waiting_for(before: Cluster, now: Cluster) -> str | None:
     """Returns what has not happened yet, or None when the switchover is complete."""
-    if has_no_new_leader(before, now):
+    if not has_new_leader(before, now):
         return "another leader"
     if not is_promoted(before, now):
         return f"the promotion of {now.leader_name}"

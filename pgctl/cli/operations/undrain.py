@@ -44,12 +44,11 @@ class _RemoveMark(Step[Stage]):
 
     def precondition(self, seen: Observation) -> Wait | None:
         """Waits until the host is back, because one that still boots must get no readers, and raise no alert."""
-        hint = f"{self.undraining.name} stays drained. Try again, or end the drain at once with --no-wait."
-        return (
-            conditions.wait_for(conditions.why_still_absent, self.undraining.name, seen, hint)
-            if self.undraining.waits
-            else None
-        )
+        if not self.undraining.waits:
+            return None
+        name = self.undraining.name
+        hint = f"{name} stays drained. Try again, or end the drain at once with --no-wait."
+        return conditions.wait_for(conditions.why_still_absent, name, seen, hint)
 
     def titles(self) -> tuple[str, str]:
         return f"end of the drain of {self.undraining.name}", ""
@@ -83,9 +82,8 @@ class _CheckService(Step[Stage]):
 
     def send(self, context: CommandContext, seen: Observation) -> Sequence[MemberResult]:
         call = member_operations.get_call(seen.picture.members[self.undraining.name].member, READ_CHECK)
-        return [
-            member_operations.read_answer(answer) for answer in context.client.call_all([call], budget=context.budget(3.0))
-        ]
+        answers = context.client.call_all([call], budget=context.budget(3.0))
+        return [member_operations.read_answer(answer) for answer in answers]
 
     def sources(self, seen: Observation, request: SentRequest) -> Sources:
         return Sources(Detail.KEYS)
@@ -93,11 +91,8 @@ class _CheckService(Step[Stage]):
     def end(self, seen: Observation, request: SentRequest) -> Again | Stage:
         if request.answers[0].status == 200:
             return Stage.IN_SERVICE
-        return Again(
-            conditions.wait_or_raise(
-                seen, "reads", f"{self.undraining.name} does not pass the health check for reads", self._hint(seen)
-            )
-        )
+        missing = f"{self.undraining.name} does not pass the health check for reads"
+        return Again(conditions.wait_or_raise(seen, "reads", missing, self._hint(seen)))
 
     def _hint(self, seen: Observation) -> str:
         return f"{self.undraining.describe(seen.keys.scope)}. `pgctl status` says more."
@@ -109,9 +104,9 @@ def undrain(context: CommandContext, scope: str, name: str, *, wait: bool) -> st
     Raises PgctlError.
     """
     cluster = context.read_cluster(scope)
-    undraining = Undraining(name, name in cluster.drains, wait)
+    undraining = Undraining(name, was_drained=name in cluster.drains, waits=wait)
     runner = Runner(context, cluster)
-    runner.run(undraining.next_step, detail=Detail.GATE if wait else Detail.KEYS)
+    runner.run(undraining.next_step, detail=Detail.DCS_SERVERS if wait else Detail.KEYS)
     result = undraining.describe(scope)
     leader = runner.seen.keys.leader_name
     if not wait:

@@ -178,7 +178,7 @@ _COLOURS = (
     ("silent|crashed|stopped|[a-z]+ failed", "1;31"),
     (r" *[\d.]+ (?:MB|GB|TB)", "33"),
 )
-"""The pattern of a cell, and its colour on a terminal."""
+"""The pattern of a cell, and its ANSI colour: bold green for the leader, bold red for a failure, yellow for lag."""
 
 
 class Format(StrEnum):
@@ -229,7 +229,7 @@ def describe_change(subject: str, result: str, detail: str) -> str:
 
 
 def format_output(output: CommandOutput, output_format: Format, *, colours: bool = True) -> str:
-    """Returns the text for stdout, which is empty or ends with a newline. Users' text in it is escaped already."""
+    """Returns the text for stdout, which is empty or ends with a newline. Control characters in it are escaped."""
     if output_format is Format.TSV:
         return to_tsv(output.rows) if output.rows is not None else ""
     if output_format is Format.JSON:

@@ -247,7 +247,7 @@ def _offset_hint(moments: Sequence[datetime]) -> str:
 
 
 def _is_on_expected_side(moment: datetime, now: datetime, *, past: bool) -> bool:
-    """Whether the moment is over if a time in the past is expected, and still to come otherwise."""
+    """Whether the moment lies in the past if `past` is set, and in the future otherwise."""
     return moment <= now if past else moment > now
 
 
@@ -262,16 +262,13 @@ def _resolve_day(parts: _Parts, zone: Zone, now: datetime, *, past: bool) -> dat
         if not _falls_on(day, parts.weekday):
             raise UsageError(f"{day} is a {day:%A}, not a {parts.weekday}")
         return day
+
+    def has_suitable_moment(day: date) -> bool:
+        moments = zone.nearest_moments(datetime.combine(day, parts.clock))
+        return any(_is_on_expected_side(moment, now, past=past) for moment in moments)
+
     days = (today + timedelta(days=-count if past else count) for count in range(9))  # more than a week has every weekday
-    return next(
-        day
-        for day in days
-        if _falls_on(day, parts.weekday)
-        if any(
-            _is_on_expected_side(moment, now, past=past)
-            for moment in zone.nearest_moments(datetime.combine(day, parts.clock))
-        )
-    )
+    return next(day for day in days if _falls_on(day, parts.weekday) and has_suitable_moment(day))
 
 
 def _falls_on(day: date, weekday: str | None) -> bool:

@@ -1,4 +1,8 @@
-"""The table of members in every format. `list` and `topology` show it, and other commands before a confirmation."""
+"""The table of members in every format. `list` and `topology` show it, and other commands before a confirmation.
+
+A `Picture`, which is what the DCS and the members' answers say of a cluster, becomes a `MemberRow` for each member. Each
+`Column` then makes a row's cell for the drawn table, for TSV, and for JSON and YAML.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
@@ -179,7 +183,7 @@ COLUMNS = (
 )
 """The columns are patronictl's, and scripts read them by title. Add a value here, or to `FIELDS` for JSON and YAML only."""
 _SHORT_HEADINGS = {"Pending restart": "Restart", "Pending restart reason": "Reason", "Scheduled restart": "Scheduled"}
-_SPARE_COLUMNS = (
+_OPTIONAL_COLUMNS = (
     ("Receive LSN", "Receive Lag"),  # the other lag is never less
     ("Replay LSN",),
     ("Pending restart reason",),
@@ -234,7 +238,7 @@ def table(title: str, rows: Sequence[MemberRow], *, extended: bool = False) -> T
     cells = tuple(tuple(_drawn_cell(column, row) for column in columns) for row in _with_host_labels(rows))
     right = frozenset(index for index, column in enumerate(columns) if column.align_right)
     headings = tuple(column.heading or column.title for column in columns)
-    return Table(headings, cells, right, title, NarrowLayout() if extended else _narrow(columns, rows))
+    return Table(headings, cells, right, title, NarrowLayout() if extended else _narrow_layout(columns, rows))
 
 
 def _drawn_cell(column: Column, row: MemberRow) -> str:
@@ -247,14 +251,14 @@ def _tsv_cell(column: Column, row: MemberRow) -> str:
     return str(column.tsv(row) if column.tsv else column.value(row))
 
 
-def _narrow(columns: Sequence[Column], rows: Sequence[MemberRow]) -> NarrowLayout:
+def _narrow_layout(columns: Sequence[Column], rows: Sequence[MemberRow]) -> NarrowLayout:
     """Returns how these columns adapt to a narrow terminal."""
     titles = [column.title for column in columns]
-    spare = (tuple(titles.index(title) for title in group if title in titles) for group in _SPARE_COLUMNS)
+    optional_columns = (tuple(titles.index(title) for title in group if title in titles) for group in _OPTIONAL_COLUMNS)
     headings = tuple(_SHORT_HEADINGS.get(column.title, column.heading or column.title) for column in columns)
     footnotes = tuple((titles.index("Pending restart reason"), line) for line in _pending_restart_lines(rows))
     footnotes += tuple((titles.index("Scheduled restart"), line) for line in _scheduled_restart_lines(rows))
-    return NarrowLayout(headings, tuple(spare), footnotes=footnotes)
+    return NarrowLayout(headings, tuple(optional_columns), footnotes=footnotes)
 
 
 def _scheduled_restart_lines(rows: Sequence[MemberRow]) -> list[str]:
@@ -355,7 +359,9 @@ def wal_position(lsn: Lsn | None, leader_lsn: Lsn, lag: int | None = None) -> Wa
     """
     if not lsn:
         return WalPosition()
-    return WalPosition(lsn, lsns.lag(leader_lsn, lsn) if lag is None and leader_lsn else lag)
+    if lag is None and leader_lsn:
+        lag = lsns.lag(leader_lsn, lsn)
+    return WalPosition(lsn, lag)
 
 
 def receive_lag(cluster: Cluster, standby: MemberPicture) -> int:
@@ -385,7 +391,10 @@ def as_tree(rows: Sequence[MemberRow]) -> tuple[MemberRow, ...]:
 
 
 def title(cluster: Cluster) -> str:
-    identifier = "uninitialized" if cluster.initialize is None else cluster.initialize or "initializing"
+    if cluster.initialize is None:
+        identifier = "uninitialized"
+    else:
+        identifier = cluster.initialize or "initializing"
     return f" Cluster: {cluster.scope} ({identifier}) "
 
 
@@ -455,7 +464,10 @@ def footer(cluster: Cluster) -> tuple[str, ...]:
 
 
 def rollback_state(cluster: Cluster) -> str | None:
-    """Describes whether a live upgrade can be rolled back. Returns None if there is nothing to report."""
+    """Describes whether a live upgrade can be rolled back. Returns None if there is nothing to report.
+
+    The *keeper* is the member that stays on the former major version, and follows the new primary for a rollback.
+    """
     plan = cluster.upgrade
     why = f": {plan.fault}" if plan.fault else ""
     keeps = f"{plan.keeper} keeps PostgreSQL {plan.former}"

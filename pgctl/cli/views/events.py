@@ -60,6 +60,7 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
     changes = _leader_change_events(event_history)
     timelines_with_event = {event.timeline for event in changes if not event.standby_cluster}
     for line, timeline in history.promotions:
+        # A promotion without an event belongs before the first change to its own or a later timeline.
         position = next((index for index, event in enumerate(changes) if (event.timeline or 0) >= timeline), len(changes))
         # A point-in-time recovery opens a timeline of its own, which has no leader and ends with the promotion.
         is_of_recovery = not line.leader and position < len(changes) and bool(changes[position].restored_to)
@@ -69,7 +70,10 @@ def leader_changes(history: History, event_history: EventHistory) -> list[Event]
 
 
 def _leader_change_events(event_history: EventHistory) -> list[Event]:
-    """Returns the events that changed the leader, the oldest first. Those of a standby cluster get their kind here."""
+    """Returns the events that changed the leader, the oldest first.
+
+    In a standby cluster, the kind of such an event is derived from the request that caused it, if there was one.
+    """
     changes: list[Event] = []
     for event in sorted(event_history.events, key=time_of):
         if event.standby_cluster and event.source not in ("", event.target):

@@ -35,7 +35,8 @@ def rows(cluster: Cluster, since: datetime | None, *, events: bool) -> Iterator[
         return
     # Patroni writes no events, so its promotions come from /history.
     promotions = [(at, event) for at, event in changes_with_times if _is_from_history(event)]
-    for at, event in (*promotions, *((time_of(event), event) for event in event_history.events)):
+    recorded_events = [(time_of(event), event) for event in event_history.events]
+    for at, event in (*promotions, *recorded_events):
         if since is None or at >= since:
             text = _describe_promotion(event) if _is_from_history(event) else event_text.describe(event_history, event)
             document = {**event_text.document(event_history, event), "text": text}

@@ -92,12 +92,13 @@ def render(rows: Sequence[ClusterRow], timestamp: str = "") -> CommandOutput:
     """Returns the output. `timestamp` is its first line."""
     columns = dict(_COLUMNS)
     narrow = _NARROW
+    problem_column = len(_COLUMNS) - 1  # it is wrapped to make space for the columns that are added here
     if any(row.pending_restart for row in rows):
         columns["Pending restart"] = lambda row: len(row.pending_restart or ()) or ""
-        narrow = narrow._replace(headings=(*_COLUMNS, "Restart"), wrapped_column=len(_COLUMNS) - 1)
+        narrow = narrow._replace(headings=(*_COLUMNS, "Restart"), wrapped_column=problem_column)
     if any(row.drained for row in rows):
         columns["Drained"] = lambda row: ", ".join(row.drained or ())
-        narrow = narrow._replace(headings=(*(narrow.headings or _COLUMNS), "Drained"), wrapped_column=len(_COLUMNS) - 1)
+        narrow = narrow._replace(headings=(*(narrow.headings or _COLUMNS), "Drained"), wrapped_column=problem_column)
     cells = tuple(tuple(str(show(row)) for show in columns.values()) for row in rows)
     table = Table(tuple(columns), cells, _RIGHT_ALIGNED, " All clusters ", narrow)
     published_fields = tuple(name for name in ClusterRow._fields if name != "leads")

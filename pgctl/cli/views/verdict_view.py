@@ -20,7 +20,7 @@ _NAGIOS_STATES = ("OK", "WARNING", "CRITICAL", "UNKNOWN")
 
 
 class MemberLine(NamedTuple):
-    """One member's line, with the fields of JSON and YAML. The lag is that of replay: None if unknown, or the leader."""
+    """One member's line, with the fields of JSON and YAML. The replay lag is None for the leader, or if unknown."""
 
     name: str
     role: str
@@ -94,13 +94,13 @@ def _exit_code(reading: Reading, verdict: Verdict) -> ExitCode:
     return ExitCode.DONE if verdict.level is Level.HEALTHY else ExitCode.FAILED
 
 
-def _table(lines: Iterable[MemberLine], site_of: Mapping[str, str]) -> Table:
+def _table(lines: Iterable[MemberLine], site_by_member: Mapping[str, str]) -> Table:
     """Returns the table of members. It begins with their sites if any member has one."""
     headings = ("Member", "Role", "State", "Lag")
     rows = {line.name: (line.name, line.role, line.state, _lag(line)) for line in lines}
-    if not site_of:
+    if not site_by_member:
         return Table(headings, tuple(rows.values()), right=frozenset({3}))
-    with_sites = tuple((escape(site_of.get(name, "")), *row) for name, row in rows.items())
+    with_sites = tuple((escape(site_by_member.get(name, "")), *row) for name, row in rows.items())
     return Table(("Site", *headings), with_sites, right=frozenset({4}))
 
 

@@ -72,7 +72,7 @@ def read(context: CommandContext, scope: str, error: StoreUnreachable) -> Readin
 def _with_timing(context: CommandContext, cluster: Cluster) -> Cluster:
     """Adds the settings that say how old a member's answer may be."""
     config = json_values.mapping(json_values.load(fetch_from_local_agent(context, cluster.scope, schema.CONFIG) or ""))
-    stored = settings_document.read(config)[0]
+    stored, _ = settings_document.read(config)
     settings = cluster.settings._replace(ttl=stored.ttl, loop_wait=stored.loop_wait, retry_timeout=stored.retry_timeout)
     return cluster._replace(settings=settings)
 

@@ -43,7 +43,7 @@ def test_a_host_is_found_in_all_clusters_although_it_is_down(prod):
 
 
 def test_an_access_file_prefers_an_agent_that_passes_on_the_drains(prod, monkeypatch):
-    monkeypatch.setattr("pgctl.cli.relayed_store._NEWER_WITHIN", 30)
+    monkeypatch.setattr("pgctl.cli.relayed_store._NEWER_AGENT_TIMEOUT", 30)
     marks = {"drains": {"value": "{}", "revision": 1}}
     prod.agent("a").answers["GET", "/dcs"] = (200, {"scope": "prod", "keys": {}})
     prod.agent("b").answers["GET", "/dcs"] = (200, {"scope": "prod", "keys": marks, "has_drains": True})

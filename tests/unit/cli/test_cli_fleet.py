@@ -420,7 +420,7 @@ def test_a_stopped_server_of_pgctl_is_no_failed_start(pending):
 
 def test_a_standby_that_does_not_stream_again_stops_the_run(pending, monkeypatch):
     first = pending[0]
-    monkeypatch.setattr(outcome, "WITHOUT_PROGRESS", 0.0)
+    monkeypatch.setattr(outcome, "NO_PROGRESS_TIMEOUT", 0.0)
     first.agent("b").answers["POST", "/restart"] = lambda _: (
         first.member("b", replication_state="in archive recovery") or (200, "")
     )

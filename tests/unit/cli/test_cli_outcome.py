@@ -10,7 +10,7 @@ from tests.unit.cli.fake_cluster import BUDGET, OPTIME
 
 @pytest.fixture
 def impatient(monkeypatch):
-    monkeypatch.setattr(outcome, "WITHOUT_PROGRESS", 0.0)
+    monkeypatch.setattr(outcome, "NO_PROGRESS_TIMEOUT", 0.0)
 
 
 def on_request(prod, name, path, effect):

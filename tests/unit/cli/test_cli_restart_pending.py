@@ -281,7 +281,7 @@ def test_no_member_restarts_until_the_one_before_it_streams_again(all_pending, w
 
 
 def test_a_change_with_which_a_standby_does_not_stream_reaches_no_other_server(all_pending, monkeypatch):
-    monkeypatch.setattr(outcome, "WITHOUT_PROGRESS", 0.0)
+    monkeypatch.setattr(outcome, "NO_PROGRESS_TIMEOUT", 0.0)
     order = record_order(all_pending)
     all_pending.agent("b").answers["POST", "/restart"] = lambda _: all_pending.member("b", replication_state=None) or DONE
     result = all_pending.run(*CRON)

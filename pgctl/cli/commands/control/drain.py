@@ -138,7 +138,8 @@ def _act_on_each(
                 raise
             context.warn(f"{member.scope}: {error.with_hint}")
             rows.append((*member, "outcome unknown" if error.exit_code is ExitCode.UNKNOWN else "failed", str(error)))
-            code = code or error.exit_code
+            if code is ExitCode.DONE:  # the first failure gives the exit code
+                code = error.exit_code
         else:
             context.print_message(sentence)
             rows.append((*member, success_result, sentence))

@@ -77,7 +77,7 @@ def new_errors(before: Mapping[str, object], after: Mapping[str, object]) -> tup
 
 
 def _errors_that_block_writes(cluster: Cluster, changed: Mapping[str, object]) -> tuple[str, ...]:
-    """Returns an error if with the changed settings no standby is in a site from which it could be synchronous.
+    """Returns an error if the changed settings about sites would leave no standby that may be synchronous.
 
     In strict synchronous mode that blocks all writes. It is no error if the present settings have the same effect.
     """
@@ -90,7 +90,7 @@ def _errors_that_block_writes(cluster: Cluster, changed: Mapping[str, object]) -
 
 
 def diff(before: Mapping[str, object], after: Mapping[str, object]) -> str:
-    """Returns a unified diff of both as YAML with sorted keys. It is empty when they are equal."""
+    """Returns a unified diff of the settings, as YAML with sorted keys. It is empty if nothing has changed."""
 
     def yaml_lines(config: Mapping[str, object]) -> list[str]:
         return formats.to_yaml(config, sort=True).splitlines(keepends=True) if config else []
@@ -149,7 +149,8 @@ def edit_config(context: CommandContext, cluster: str | None, quiet: bool, force
     pending. A warning names the members that have not done so in time. The command restarts nothing, and does not wait
     until the other changes are in effect.
     """
-    edits |= {name: _read_document(context, edits[name]) if edits[name] else None for name in ("replace", "apply")}
+    for option in ("replace", "apply"):  # each names a file, whose settings take the place of its name
+        edits[option] = _read_document(context, edits[option]) if edits[option] else None
     context.require_dcs()
     current = context.read_cluster(cluster)
     if current.config is None and edits["replace"] is None:
@@ -197,7 +198,7 @@ def apply_edits(
     """Applies the edits in this order: replace, apply, set, parameters. Raises ConfigError, UsageError."""
     changed = dict(stored if replace is None else replace)
     if apply:
-        changed = merge.patch_settings(changed, apply)[0]
+        changed, _ = merge.patch_settings(changed, apply)
     for assignment in assignments:
         changed = assign(changed, assignment)
     for assignment in parameters:

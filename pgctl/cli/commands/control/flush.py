@@ -47,9 +47,8 @@ def flush(context: CommandContext, words: tuple[str, ...], role: str, force: boo
         request_kind = "reinitialization"
         context.sent_requests.append("withdrawal of the reinitialization")
         members = target.select_members(cluster, names, role)
-        results = list(
-            map(_interpret_answer, member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None))
-        )
+        answers = member_operations.send(context, members, operations.CANCEL_REINITIALIZE, None)
+        results = [_interpret_answer(answer) for answer in answers]
     return context.print_output(member_operations.render([_with_sentence(result, request_kind) for result in results]))
 
 
@@ -114,7 +113,10 @@ def _result_without_schedule(context: CommandContext, member: Member, answer: Me
 
 
 def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResult:
-    """Cancels the switchover through an agent, or in the DCS itself if no agent can."""
+    """Cancels the switchover through an agent, or in the DCS itself if no agent can.
+
+    In a pair of clusters, the switchover may also be one to the *partner*, which is the cluster at the other site.
+    """
     scope = cluster.scope
     pair = cluster.settings.pair
     if pair is not None and pair.step is Step.HANDED_OVER and cluster.failover_request is None:
@@ -129,7 +131,8 @@ def _cancel_switchover(context: CommandContext, cluster: Cluster) -> MemberResul
     is_under_way = is_to_partner or request_conflicts.under_way(cluster, context.local_time()) is not None
     context.sent_requests.append(f"cancelling of the switchover of {scope}")
     answer = member_operations.send_to_any(context, cluster, operations.CANCEL_SWITCHOVER, None)
-    # Patroni and earlier releases know only of scheduled requests, and delete one without regard to its progress.
+    # Patroni and earlier releases know only of scheduled requests. If the switchover is under way, they either delete the
+    # request without regard to its progress (200), or do not find it (404).
     if answer is not None:
         is_deleted_unconfirmed = is_under_way and answer.status == 200 and answer.answer is not ApiAnswer.WITHDRAWN
         is_overlooked = is_under_way and answer.status == 404

@@ -37,20 +37,16 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     etcd_options = context.own_etcd
     etcd_hosts = own_hosts.etcd_hosts()
     # The last word may name a host that runs only etcd, and so is not a member of the cluster.
-    named_etcd_members = etcd_hosts.names(context, etcd_options) & set(words[-1:]) if etcd_options else set()
+    named_etcd_members: set[str] = set()
+    if etcd_options:
+        named_etcd_members = etcd_hosts.names(context, etcd_options) & set(words[-1:])
     cluster, names = target.read_target(context, words, lambda cluster: known_names(cluster, words) | named_etcd_members)
-    names_only_etcd_members = bool(names) and named_etcd_members.issuperset(names)
-    if etcd_options and names_only_etcd_members and named_etcd_members.isdisjoint(known_names(cluster, words)):
+    is_etcd_member = bool(names) and named_etcd_members.issuperset(names)
+    if etcd_options and is_etcd_member and named_etcd_members.isdisjoint(known_names(cluster, words)):
         return _remove_from_etcd(context, etcd_options, names[0], force)
     names = tuple(dict.fromkeys(names))
     check_names(cluster, names)
-    if signs_by_member := signs_of_life(cluster, names, _ask_all_for_status(context, cluster)):
-        program = agent_advice.describe_units(cluster, min(signs_by_member))
-        raise RequestRefused(
-            f"{', '.join(signs_by_member)} cannot be forgotten while it runs",
-            detail="; ".join(signs_by_member.values()),
-            hint=f"Stop {program} on its host, and its server, to remove it permanently.",
-        )
+    _refuse_running_members(context, cluster, names)
     listed = ", ".join(names)
     if not force:
         forecast.confirm(context, cluster, f"The WAL that {listed} lacks will not be kept any longer. Forget {listed}?")
@@ -64,6 +60,18 @@ def forget(context: CommandContext, words: tuple[str, ...], force: bool) -> Exit
     for name in followers(cluster, names):
         context.warn(f"{name} is configured to replicate from a member that is forgotten: correct its tag replicatefrom")
     return code
+
+
+def _refuse_running_members(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
+    """Raises RequestRefused if the agent or the server of one of these members still runs."""
+    signs_by_member = signs_of_life(cluster, names, _ask_all_for_status(context, cluster))
+    if signs_by_member:
+        units = agent_advice.describe_units(cluster, min(signs_by_member))
+        raise RequestRefused(
+            f"{', '.join(signs_by_member)} cannot be forgotten while it runs",
+            detail="; ".join(signs_by_member.values()),
+            hint=f"Stop {units} on its host, and its server, to remove it permanently.",
+        )
 
 
 def run(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> list[MemberResult]:
@@ -148,15 +156,14 @@ def _await_expiry_of_keys(context: CommandContext, cluster: Cluster, names: Sequ
     Raises RequestRefused if a key stays.
     """
 
-    def names_with_key(cluster: Cluster) -> str:
-        return ", ".join(name for name in names if cluster.member(name) is not None)
+    def names_with_key(cluster: Cluster) -> list[str]:
+        return [name for name in names if cluster.member(name) is not None]
 
-    if remaining := names_with_key(cluster):
+    if remaining := ", ".join(names_with_key(cluster)):
         context.print_message(f"waiting for the lease of {remaining} to end, {cluster.settings.ttl:.0f} s at most")
         deadline = context.deadline(cluster.settings.ttl + _KEY_EXPIRY_MARGIN)
-        remaining = names_with_key(
-            context.read_until(cluster.scope, deadline, lambda latest: not names_with_key(latest), 1.0)
-        )
+        cluster = context.read_until(cluster.scope, deadline, lambda latest: not names_with_key(latest), longest=1.0)
+        remaining = ", ".join(names_with_key(cluster))
     if remaining:
         raise RequestRefused(
             f"nothing was forgotten: {remaining} is unreachable, and its key is still in the DCS",

@@ -1,4 +1,8 @@
-"""`pgctl reinit`: replace a member's data by a new clone."""
+"""`pgctl reinit`: replace a member's data by a new clone.
+
+The command first asks each member for its *plan*, which says what would happen to the present data. It shows that to the
+user, sends the requests as one step of a `procedure`, and with --wait follows the clones until the members stream.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -133,7 +137,7 @@ def reinit(
     results = Runner(context, cluster).take(Reinitialization(members, body, plans))
     if wait:
         return context.print_output(member_operations.render(_await_clones(context, cluster, members, results, before)))
-    return context.print_output(member_operations.render([_word_as_started(result) for result in results]))
+    return context.print_output(member_operations.render([_with_started_sentence(result) for result in results]))
 
 
 def _announce_or_confirm(
@@ -146,7 +150,8 @@ def _announce_or_confirm(
         for member in members
     }
     if body.force:
-        context.print_message(*(steps[name] for name in (*plans.data_go_first, *sorted(plans.set_aside))), *risks)
+        with_unusual_plan = (*plans.data_go_first, *sorted(plans.set_aside))
+        context.print_message(*(steps[name] for name in with_unusual_plan), *risks)
     else:
         listed = ", ".join(member.name for member in members)
         forecast.confirm(context, cluster, f"Reinitialize {listed}?", *steps.values(), *risks)
@@ -254,7 +259,7 @@ def explain_result(result: MemberResult) -> MemberResult:
     return result
 
 
-def _word_as_started(result: MemberResult) -> MemberResult:
+def _with_started_sentence(result: MemberResult) -> MemberResult:
     """Reports to people that the clone has only started, as it may still fail. For programs the request is `done`."""
     sentence = f"The reinitialization of {result.member} has started. With --wait the command reports how it ends."
     return result.with_sentence_if(RequestOutcome.DONE, sentence)
@@ -283,8 +288,9 @@ def judge_progress(before: StateBefore, status: PeerStatus, explanation: Explana
     if status.patroni and status.state == State.STARTING:  # Patroni also reports this while it retries a failing start
         return RequestOutcome.UNKNOWN, status.state
     if status.state != "running":
-        has_failed = failure and status.state != "creating replica"
-        return (RequestOutcome.FAILED, failure) if has_failed else (RequestOutcome.STARTED, status.state)
+        if failure and status.state != "creating replica":
+            return RequestOutcome.FAILED, failure
+        return RequestOutcome.STARTED, status.state
     if status.report.postmaster_start_time != before.status.report.postmaster_start_time:
         return RequestOutcome.DONE, "is reinitialized"
     if failure:  # such as a source that does not answer: then nothing is removed

@@ -1,4 +1,8 @@
-"""`pgctl restart`: restart servers one after another, the standbys' first and the leader's last."""
+"""`pgctl restart`: restart servers one after another, the standbys' first and the leader's last.
+
+This module checks the options, plans the restart and asks the user. `rolling_restart` carries it out in one cluster, and
+`fleet_restart` in many.
+"""
 
 import sys
 from collections.abc import Collection, Sequence
@@ -81,13 +85,19 @@ def restart(
         if restart_options.pending and runner.seen.restarted and not dry_run:  # somebody else has restarted servers
             return outcome.confirm(context, plan.before, runner.seen.restarted)
         return ExitCode.DONE if restart_options.pending else ExitCode.FAILED
+    return _forecast_and_restart(context, plan, runner, dry_run=dry_run)
+
+
+def _forecast_and_restart(context: CommandContext, plan: RollingRestart, runner: Runner, *, dry_run: bool) -> ExitCode:
+    """Says what the restart will do, and asks. Unless it is a dry run, it then restarts, and waits until commits work."""
+    scheduled_at = plan.options.scheduled_at
     down_members = {} if scheduled_at else restart_forecast.down_members(context, runner.seen)
     if dry_run:
         permission.check(context, plan.members, schema.RESTART)
         context.warn(*restart_forecast.warnings(plan, down_members))
         expected = restart_forecast.predict(context, plan, runner.seen, down_members)
-        return context.print_output(forecast.render(cluster.scope, expected))
-    if restart_options.force or context.quiet:
+        return context.print_output(forecast.render(plan.before.scope, expected))
+    if plan.options.force or context.quiet:
         context.warn(*restart_forecast.warnings(plan, down_members))
     else:
         restart_forecast.confirm(context, plan, runner.seen, down_members)
@@ -123,8 +133,9 @@ def _plan(
             return obstacle
         raise RequestRefused(f"nothing is restarted: {obstacle}", hint="`pgctl status` says more.")
     would_mail_warnings = is_unattended and plan.members and restart_options.scheduled_at is None
-    wait = restart_forecast.await_streams(seen) if would_mail_warnings else None
-    return wait or rolling_restart.await_late_members(seen, restart_options) or plan
+    if would_mail_warnings and (wait := restart_forecast.await_streams(seen)):
+        return wait
+    return rolling_restart.await_late_members(seen, restart_options) or plan
 
 
 def _restart_fleet(

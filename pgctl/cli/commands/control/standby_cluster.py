@@ -1,4 +1,8 @@
-"""`pgctl demote-cluster` and `pgctl promote-cluster`: a whole cluster follows a remote primary, or no longer does."""
+"""`pgctl demote-cluster` and `pgctl promote-cluster`: a whole cluster follows a remote primary, or no longer does.
+
+Both commands change the setting `standby_cluster`, and wait for the agents. A cluster that is one of a *pair*, which pgctl
+has linked across two sites, is left to that feature (`other_site`).
+"""
 
 from collections.abc import Mapping
 from functools import partial
@@ -33,6 +37,10 @@ class RoleChange(NamedTuple):
     """That role, as messages spell it."""
     section: Mapping[str, object] | None = None
     """The new value of the setting `standby_cluster`. It is None for a promotion."""
+
+    @property
+    def is_promotion(self) -> bool:
+        return self.section is None
 
     def is_complete(self, leader: Member) -> bool:
         return leader.role == self.leader_role and leader.state == State.RUNNING
@@ -94,19 +102,18 @@ def run(
 ) -> ExitCode:
     """Checks that the change is possible and needed, asks for confirmation, and carries it out. Raises PgctlError."""
     cluster = context.read_cluster(name)
-    is_promotion = change.section is None
     if (pair := cluster.settings.pair) is not None:
-        if is_promotion:
+        if change.is_promotion:
             return other_site.roles().promote(context, cluster, dry_run=dry_run, force=force)
         hint = f"Use `pgctl switchover --to-cluster {pair.partner}`."
         raise RequestRefused(f"no demotion of {cluster.scope}", detail=f"it is paired with {pair.partner}", hint=hint)
     new_settings, _ = settings_document.read({"standby_cluster": change.section})
     if new_settings.standby_cluster == cluster.settings.standby_cluster:
-        if is_promotion and not dry_run:  # an earlier run may have been interrupted
+        if change.is_promotion and not dry_run:  # an earlier run may have been interrupted
             other_site.remote().finish(context, cluster)
         return context.print_output(render(cluster, change, "already so", ""))
     check_possible(cluster, change)
-    checks_remote_primary = is_promotion and not context.is_patronictl and not force
+    checks_remote_primary = change.is_promotion and not context.is_patronictl and not force
     no_loss_sentence = None
     if checks_remote_primary:
         no_loss_sentence = other_site.remote().check(context, cluster, allow_hazard=allow_hazard)
@@ -132,7 +139,7 @@ def _carry_out(context: CommandContext, cluster: Cluster, change: RoleChange) ->
     if missing is not None:
         detail = f"after {seconds} still missing: {missing}; `pgctl explain` says why, and it may still happen"
         return context.print_output(render(latest, change, "unknown", detail, ExitCode.UNKNOWN))
-    if change.section is None:  # a promotion
+    if change.is_promotion:
         other_site.remote().finish(context, latest)
     detail = f"{latest.leader_name} is the {change.leader_title} after {seconds}"
     output = render(latest, change, "done", f"{detail}, {remark}" if remark else detail)
@@ -143,7 +150,7 @@ def check_possible(cluster: Cluster, change: RoleChange) -> None:
     """Raises RequestRefused if the cluster already follows another primary, has no leader, or is paused."""
     refusal = f"no {change.action} of {cluster.scope}"
     present_section = cluster.settings.standby_cluster
-    if change.section is not None and present_section is not None:
+    if not change.is_promotion and present_section is not None:
         listed = ", ".join(f"{key} {value}" for key, value in present_section._asdict().items() if value)
         raise RequestRefused(
             refusal,
@@ -183,7 +190,7 @@ def _await_change(context: CommandContext, cluster: Cluster, change: RoleChange)
     phases = partial(describe_phases, cluster, change)
     waiting_for = partial(find_missing, cluster, change)
     cluster_monitor = ClusterMonitor(context, cluster, context.clock.now(), phases, waiting_for)
-    stop_timeout = _STOP_TIMEOUT if change.section is not None else 0
+    stop_timeout = 0 if change.is_promotion else _STOP_TIMEOUT
     deadline = context.deadline(2 * cluster.settings.ttl + 30 + stop_timeout)
     while True:
         latest = cluster_monitor.read()
@@ -217,7 +224,7 @@ def find_missing(before: Cluster, change: RoleChange, latest: Cluster) -> str | 
 
 
 def render(cluster: Cluster, change: RoleChange, result: str, detail: str, code: ExitCode = ExitCode.DONE) -> CommandOutput:
-    present_role = "it is not a standby cluster" if change.section is None else "it follows that primary already"
+    present_role = "it is not a standby cluster" if change.is_promotion else "it follows that primary already"
     line = formats.describe_change(f"{change.action} of {cluster.scope}", result, detail or present_role)
     value = {
         "cluster": cluster.scope,

@@ -43,10 +43,10 @@ def stop(context: CommandContext, cluster: str | None, force: bool) -> ExitCode:
         context.warn(f"{current.scope} is in maintenance mode. {context.hint_if_interrupted}")
     unreachable = membership.silent_members(runner.seen.keys)
     results += [MemberResult(name, RequestOutcome.UNREACHABLE, "its server may still run") for name in unreachable]
-    worded = [
+    results_with_sentences = [
         result.with_sentence_if(RequestOutcome.DONE, f"The server on {result.member} was stopped.") for result in results
     ]
-    return context.print_output(member_operations.render(worded))
+    return context.print_output(member_operations.render(results_with_sentences))
 
 
 @options.command("start")
@@ -83,7 +83,7 @@ def _check_can_stop(context: CommandContext, cluster: Cluster) -> None:
         raise RequestRefused("an upgrade is under way", hint="Finish or cancel it first: pgctl upgrade.")
     if unready := forecast.find_unready_members(context, cluster.members):
         raise RequestRefused("nothing was stopped", detail="; ".join(f"{name} {why}" for name, why in unready.items()))
-    answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(True), timeout=10.0)
+    answers = member_operations.send(context, cluster.members, operations.STOP, DryRun(dry_run=True), timeout=10.0)
     if refused := [answer for answer in answers if answer.outcome not in SUCCESSFUL]:
         hint = "Members that run Patroni or an earlier pgctl cannot: use `pgctl pause`, and then pg_ctl on each host."
         raise RequestRefused(

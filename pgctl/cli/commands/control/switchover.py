@@ -1,4 +1,9 @@
-"""`pgctl switchover` and `pgctl failover`: make another member the leader."""
+"""`pgctl switchover` and `pgctl failover`: make another member the leader.
+
+A *hazard* is something on the candidate, such as a missing locale or library, that would do harm after its promotion.
+Members find their hazards by *trials*, in which they try their databases. A hazard stops a switchover unless the user
+allows it. In a failover it is only a warning.
+"""
 
 from collections.abc import Mapping
 
@@ -131,14 +136,17 @@ def _request(
     if dry_run:
         permission.check_leader(context, cluster, schema.FAILOVER if action == "failover" else schema.SWITCHOVER)
     refuses_hazards = request.switchover and not request.allow_hazard
-    read_statuses = member_operations.ask_cluster_after_trials if refuses_hazards else member_operations.ask_cluster
-    statuses = read_statuses(context, cluster)
+    if refuses_hazards:
+        statuses = member_operations.ask_cluster_after_trials(context, cluster)
+    else:
+        statuses = member_operations.ask_cluster(context, cluster)
+
     # A scheduled switchover to a site gets its candidate only when it is due. Its forecast is for the present best one.
     request_if_due_now = sites.with_candidate(cluster, request, statuses)
     if request.scheduled_at is None:
         request = request_if_due_now
     switchover_operations.check_request(
-        cluster, request, statuses, context.local_time(), action, own_words=not context.is_patronictl
+        cluster, request, statuses, context.local_time(), action, in_patronis_words=context.is_patronictl
     )
     hazards = failover_checks.hazard_warnings(cluster, request_if_due_now, statuses)
     if hazards and not context.is_patronictl and refuses_hazards:
@@ -150,9 +158,9 @@ def _request(
         context.print_message(f"{site_note}. At present that would be {request_if_due_now.candidate}.")
     if dry_run:
         switchover_operations.rehearse(context, cluster, request, action)
-        return context.print_output(
-            forecast.render(cluster.scope, of_switchover(cluster, request_if_due_now, statuses, action))
-        )
+        expected = of_switchover(cluster, request_if_due_now, statuses, action)
+        return context.print_output(forecast.render(cluster.scope, expected))
+
     time_suffix = f" at {times.to_text(request.scheduled_at)}" if request.scheduled_at else ""
     if not force:
         expected = of_switchover(cluster, request_if_due_now, statuses, action)

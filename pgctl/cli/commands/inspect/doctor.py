@@ -58,9 +58,13 @@ def render(reading: Reading, findings: Sequence[Finding]) -> CommandOutput:
 
 def describe_finding(finding: Finding) -> tuple[str, ...]:
     """Returns the lines of one finding for people: the problem, any quoted cause, the evidence, the risk and the fix."""
+    quoted_cause = []
+    for index, line in enumerate(finding.cause_lines):
+        label = "said:" if index == 0 else ""
+        quoted_cause.append(f"  {label:<5} {line}")
     return (
         f"{finding.severity}: {finding.problem}",
-        *(f"  {'said:' if index == 0 else '':<5} {line}" for index, line in enumerate(finding.cause_lines)),
+        *quoted_cause,
         f"  seen: {finding.evidence}",
         f"  risk: {finding.risk}",
         f"  do:   {finding.remedy}",
@@ -69,7 +73,7 @@ def describe_finding(finding: Finding) -> tuple[str, ...]:
 
 
 def _unchecked_conditions(verdict: Verdict) -> list[str]:
-    """Returns a warning for each condition that the forecast of a failover assumes."""
+    """Returns a warning for each condition that the forecast of a failover relies on, and that could not be checked."""
     return [
         f'not checked for "{condition.promise}", because {why}: that {condition.claim}'
         for condition, _, why in promises.unchecked_assumptions(verdict.conditions)

@@ -1,4 +1,8 @@
-"""`pgctl dsn`: print a connection string for libpq, or for an application's driver."""
+"""`pgctl dsn`: print a connection string for libpq, or for an application's driver.
+
+A cluster from `pgctl setup` may have *proxies* on its hosts that lead to the primary, a transaction *pooler* behind them,
+and a *virtual address* that one of the proxies holds. In a *pair* of clusters, the string also names the other site.
+"""
 
 import sys
 from collections.abc import Sequence
@@ -107,7 +111,7 @@ def dsn(
 
 
 def _kubernetes_service(context: CommandContext, cluster: Cluster, role: str | None) -> tuple[str, int] | None:
-    """Returns the host and port of the Service for this role, if there is one. A Pod's address ends with the Pod."""
+    """Returns the host and port of the Service for this role, if there is one. Unlike a Pod's, its address lasts."""
     service_role = _SERVICES.get(role or "leader")
     return context.store(cluster.scope).services(budget=context.budget()).get(service_role) if service_role else None
 
@@ -139,8 +143,8 @@ def _print_for_driver(
     if destination.pooled:
         remarks += pooler_advice.remarks(driver, resets=cluster.settings.pooler_reset is Consent.ON)
     remarks += connection_strings.remarks(driver, destination)
-    names_servers = not service and not destination.proxied
-    if names_servers and not destination.short_timeouts:
+    connects_to_servers_directly = not service and not destination.proxied
+    if connects_to_servers_directly and not destination.short_timeouts:
         remarks.append(_SHORT_TIMEOUTS_ADVICE)
     has_stable_name = service or driver_options.host
     if not has_stable_name and (expiry := expiry_remark(cluster, destination)):
@@ -154,7 +158,8 @@ def find_destination(
 ) -> Destination:
     """Returns where a client connects to reach the primary, or a standby if it only reads. Raises PgctlError.
 
-    That is the proxies, or `host` in their place. Without proxies, at either site of a pair, it is the servers themselves.
+    The client connects to the proxies, or to `host` in their place. If the cluster has no proxies, or its partner in a pair
+    has none, the client connects to the servers themselves.
     """
     proxy = cluster.settings.proxy
     tls = _has_tls(cluster)
@@ -193,7 +198,8 @@ def _primary_site_first(
 
 
 def _has_tls(cluster: Cluster) -> bool:
-    return json_values.flag(json_values.fields(cluster.settings.postgresql.get("parameters")).get("ssl"))
+    parameters = json_values.fields(cluster.settings.postgresql.get("parameters"))
+    return json_values.flag(parameters.get("ssl"))
 
 
 def expiry_remark(cluster: Cluster, destination: Destination) -> str | None:

@@ -106,11 +106,13 @@ def _render_leader_changes(
     changes = events_view.leader_changes(history, event_history)
     if summary:
         times_of_rows = [leader_change.time_of(event) for event in changes]
-        output = events_view.summary(changes[_first_row_to_show(times_of_rows, since, limit) :], event_history)
+        first_row = _first_row_to_show(times_of_rows, since, limit)
+        output = events_view.summary(changes[first_row:], event_history)
     else:
         start_by_timeline = {event.timeline: leader_change.time_of(event) for event in reversed(changes)}
         times_of_rows = [start_by_timeline.get(timeline, _UNKNOWN_TIME) for _, timeline in history.promotions]
-        output = render(history.promotions[_first_row_to_show(times_of_rows, since, limit) :], event_history)
+        first_row = _first_row_to_show(times_of_rows, since, limit)
+        output = render(history.promotions[first_row:], event_history)
     if output.value or since is None or not times_of_rows:
         return output
     earlier = show_count(len(times_of_rows), "earlier change")
@@ -118,7 +120,7 @@ def _render_leader_changes(
 
 
 def _first_row_to_show(row_times: Sequence[datetime], since: datetime | None, limit: int | None) -> int:
-    """Returns the index from which on the rows are shown: those from `since` on, and of them only the newest `limit`.
+    """Returns the index of the first row to show. Rows before `since` are left out, and at most `limit` rows are shown.
 
     A row without a time is shown if an earlier one is.
     """
@@ -131,7 +133,7 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
 
     LSNs are X/Y for people, and else in bytes. The column for lost WAL is there only if some was lost.
     """
-    right = frozenset({0, 1})
+    right_aligned = frozenset({0, 1})
     loss_by_timeline = {
         event.timeline: event.lost for event in event_history.events if event.what in LEADER_CHANGES and event.lost
     }
@@ -154,5 +156,7 @@ def render(promotions: Sequence[tuple[HistoryLine, int]], event_history: EventHi
         pretty_rows.append(tuple(pretty_row))
         tsv_rows.append(tuple(tsv_row))
         value.append(fields)
-    table = Table(columns, tuple(pretty_rows), right, narrow=NarrowLayout(optional_columns=((1,),), wrapped_column=2))
-    return CommandOutput((table if promotions else events_view.NO_CHANGE,), Table(columns, tuple(tsv_rows), right), value)
+    narrow = NarrowLayout(optional_columns=((1,),), wrapped_column=2)
+    table = Table(columns, tuple(pretty_rows), right_aligned, narrow=narrow)
+    tsv_table = Table(columns, tuple(tsv_rows), right_aligned)
+    return CommandOutput((table if promotions else events_view.NO_CHANGE,), tsv_table, value)

@@ -69,7 +69,7 @@ def show(
     extended: bool = False,
     tree: bool = False,
 ) -> tuple[ExitCode, Cluster | None]:
-    """Shows the clusters, and returns the exit code and the first cluster.
+    """Shows the clusters. Returns the exit code, and the first cluster, whose changes a watch waits for.
 
     With an `interval` it also shows the latest events, if the terminal has room for them.
     """
@@ -134,7 +134,10 @@ def _show_all(context: CommandContext, patterns: Sequence[str], timestamp: bool,
 
     rows = namespace.in_order(_rows_from_members(context, patterns) if check else _rows_from_dcs(context, patterns))
     context.print_output(namespace.render(rows, _timestamp_line(context) if timestamp else ""))
-    return _report_problems([f"{row.cluster}: {problem}" for row in rows for problem in row.problems] if check else ()), None
+    if not check:
+        return ExitCode.DONE, None
+    problems = [f"{row.cluster}: {problem}" for row in rows for problem in row.problems]
+    return _report_problems(problems), None
 
 
 def _rows_from_dcs(context: CommandContext, patterns: Sequence[str]) -> "Iterator[ClusterRow]":

@@ -35,7 +35,8 @@ def may_reboot(context: CommandContext, cluster: str | None, member_argument: st
     scope = context.scope(cluster)
     name = member or _local_member_name(context, scope)
     reading = survey.read(context, scope)
-    known_names = sorted({*reading.answer_by_name, *(server.place for server in reading.dcs_servers.servers)})
+    dcs_hosts = (server.place for server in reading.dcs_servers.servers)  # such a host need not run PostgreSQL
+    known_names = sorted({*reading.answer_by_name, *dcs_hosts})
     if reading.cluster is not None and name not in known_names:
         raise PgctlError(f"{name} is not a member of {scope}", hint=f"Members are {', '.join(known_names)}.")
     if reading.cluster is not None and reading.cluster.settings.pair is not None:
@@ -64,7 +65,7 @@ def _render(scope: str, name: str, reasons: Sequence[str], unchecked: Sequence[s
 
 
 def _local_member_name(context: CommandContext, scope: str) -> str:
-    document = load.ctl_document(load.ctl_path(context.options.config_file))[0]
+    document, _source, _problems = load.ctl_document(load.ctl_path(context.options.config_file))
     if not document.get("name") or document.get("scope") != scope:
         raise UsageError(f"the configuration here names no member of {scope}", hint="Name one with --member.")
     return str(document["name"])

@@ -44,7 +44,8 @@ def show_config(context: CommandContext, cluster: str | None, effective: bool, o
         config = cluster_documents.read_config(without_store.fetch_from_local_agent(context, scope, schema.CONFIG) or "")
         if config is None:
             raise
-        last_known = Cluster(scope, settings=settings_document.read(config)[0], config=config)
+        settings, _ = settings_document.read(config)
+        last_known = Cluster(scope, settings=settings, config=config)
         context.print_text(render(select_settings(last_known, effective), Format(output_format)))
         return without_store.report_error(context, error)
     context.warn(*context.store(scope).notes)

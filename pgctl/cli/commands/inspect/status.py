@@ -48,7 +48,7 @@ def status(
 
 
 def _show(context: CommandContext, cluster: str | None, *, once: bool) -> tuple[ExitCode, Cluster | None]:
-    """Prints the verdict on one cluster. In a watch `once` is false, and the members do not repeat their trials."""
+    """Prints the verdict on one cluster. In a watch `once` is false, and the members do not try their databases again."""
     reading = survey.read(context, context.scope(cluster), trials=once, is_routine=True)
     return context.print_output(verdict_view.render(reading, judge.judge(reading))), reading.cluster
 
