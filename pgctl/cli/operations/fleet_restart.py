@@ -11,7 +11,7 @@ from pgctl.cli import fleet, target
 from pgctl.cli.context import CommandContext
 from pgctl.cli.doctor import survey
 from pgctl.cli.operations import (
-    fleet_restarts,
+    fleet_restart_checks,
     leader_restart,
     member_operations,
     outcome,
@@ -83,7 +83,7 @@ class FleetRestart:
                 self._skipped_results.append(_skipped(cluster.scope, entry.malformed[0]))
             elif self._pending_members(cluster) or self._is_busy(cluster):
                 self._due_clusters.append(cluster)
-            elif why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
+            elif why := restarts.blocker(cluster) or fleet_restart_checks.outage(cluster):
                 self._skipped_results.append(_skipped(cluster.scope, why))
 
     # --- beforehand ---
@@ -181,7 +181,7 @@ class FleetRestart:
         not_running = [
             member for member in cluster.members if member.state != State.RUNNING and not restarts.has_failed_start(member)
         ]
-        is_recovering = has_waited and bool(not_running or fleet_restarts.outage(cluster))
+        is_recovering = has_waited and bool(not_running or fleet_restart_checks.outage(cluster))
         if _members_in_transition(cluster) or is_recovering:
             return seen.wait_at_most("start", "a server has yet to start", 2 * settings.loop_wait) or seen
         if not self._pending_members(cluster):
@@ -225,13 +225,17 @@ class FleetRestart:
         """Returns the rolling restart of the cluster's pending members. Raises RequestRefused if it must be skipped."""
         cluster = current_cluster(seen)
         self._note_failures(cluster)
-        if why := restarts.blocker(cluster) or fleet_restarts.outage(cluster):
+        if why := restarts.blocker(cluster) or fleet_restart_checks.outage(cluster):
             raise RequestRefused(why)
         restart = RollingRestart.of(seen, self._pending_members(cluster), self._options)
         members = restart.members
         if not members:
             return restart
-        if why := fleet_restarts.obstacle(cluster) or self._why_held_back(cluster) or self._describe_down_members(seen):
+        if (
+            why := fleet_restart_checks.obstacle(cluster)
+            or self._why_held_back(cluster)
+            or self._describe_down_members(seen)
+        ):
             raise RequestRefused(why)
         permission.check(self._context, members, schema.RESTART)
         # In a real run the switchover is checked at its turn, once the restarted standbys have caught up.
@@ -253,16 +257,16 @@ class FleetRestart:
         The other cluster is read again first, because its server may be up by now.
         """
         for scope, failed_cluster in tuple(self._failed_clusters.items()):
-            if scope != cluster.scope and fleet_restarts.why_held_back(cluster, failed_cluster):
+            if scope != cluster.scope and fleet_restart_checks.why_held_back(cluster, failed_cluster):
                 keys = self._context.store(scope).read(budget=self._context.budget(), event_history=False)
                 reread_cluster = member_operations.read_picture(self._context, keys).cluster
                 self._note_failures(reread_cluster)
-                if why := fleet_restarts.why_held_back(cluster, reread_cluster):
+                if why := fleet_restart_checks.why_held_back(cluster, reread_cluster):
                     return why
         return None
 
     def _note_failures(self, cluster: Cluster) -> None:
-        if fleet_restarts.failed_members(cluster):
+        if fleet_restart_checks.failed_members(cluster):
             self._failed_clusters[cluster.scope] = cluster
         else:
             self._failed_clusters.pop(cluster.scope, None)
