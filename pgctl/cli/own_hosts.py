@@ -36,7 +36,7 @@ def etcd_hosts() -> EtcdHosts:
 
 def forget_proxies(context: CommandContext, cluster: Cluster, names: Sequence[str]) -> None:
     """Takes these hosts out of the proxies of all others. Raises PgctlError."""
-    features.load_setup("proxies").forget(context, cluster, names)
+    features.load_setup("proxies").forget_hosts(context, cluster, names)
 
 
 def proxy_faults(postgres: PostgresSection, cluster: Cluster, name: str) -> Iterator[Finding]:
