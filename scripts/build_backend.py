@@ -1,6 +1,6 @@
 """The build backend: setuptools, run on a copy of the sources into which the version of this build is written.
 
-A later commit gets a later version, so that pip, apt and dnf replace an earlier build. docs/reference/versions.md has the
+A later commit gets a later version, so that pip, apt and dnf replace an earlier build. docs/internals/testing.md has the
 forms. They hold the time of the commit, because a shallow clone or an archive cannot count commits.
 
 As a program it prints the version. With a directory as its argument it also makes the copy there.
