@@ -21,6 +21,10 @@ _KEY_URGENT_WITHIN = 3 * 86400
 
 A user delegation signature lasts a week at most, and one that is renewed in time must not degrade the cluster.
 """
+_OTHER_KIND = ""
+"""The kind of a problem that has no entry in `_REMEDIES`, and so gets the default remedy."""
+_PARTNER_PROMOTED = ("pair-promoted", "")
+"""Identifies the finding that the paired cluster was promoted: the name of its check, and "" for any member."""
 _DEFAULT_REMEDY = "take a backup with `pgctl backup now {scope}{second}`"
 _REMEDIES = {
     "archiving": "fix the repository, and archiving resumes. The server's log says why it fails. Check it with `{listing}`",
@@ -48,12 +52,13 @@ def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
     evidence = f"{cluster.leader_name} reports this" if cluster.leader_name else "the last leader has reported this"
     leader = cluster.leader_member
     for index, text in enumerate(leader.archive_problems if leader is not None else ()):
-        # A failing archiver is the leader's first problem, and no backup helps until it is fixed.
-        # The value is None if the leader does not report the state of its archiver.
-        is_archiver_failure = _archiver_fails(cluster, reading) if index == 0 else False
+        # The leader lists a failing archiver before its other problems, so only the first can be about the archiver.
+        # That one needs a remedy of its own, because no backup helps until archiving works again.
+        is_first_problem = index == 0
+        is_archiver_failure = _archiver_fails(cluster, reading) if is_first_problem else False
         if repository.location_in_use(cluster.settings):
-            may_be_archiver_failure = is_archiver_failure is not False
-            kind = "archiving" if may_be_archiver_failure else ""
+            is_archiver_state_unknown = is_archiver_failure is None
+            kind = "archiving" if is_archiver_failure or is_archiver_state_unknown else _OTHER_KIND
             yield _finding(Problem(kind, text), evidence, cluster)
         else:
             yield Finding(text, evidence, _unmanaged_archive_remedy(cluster, reading, is_archiver_failure))
@@ -63,8 +68,9 @@ def backup_problems(cluster: Cluster, reading: Reading) -> Iterator[Finding]:
 
 def _finding(problem: Problem, evidence: str, cluster: Cluster) -> Finding:
     # If the paired cluster was promoted, this problem is only a consequence. Taking the repository back would fix nothing.
-    follows = (("pair-promoted", ""),) if cluster.backup.of(problem.ordinal).partner_term else ()
-    return Finding(problem.text, evidence, _remedy(problem, cluster), follows=follows)
+    is_partner_promoted = bool(cluster.backup.of(problem.ordinal).partner_term)
+    causes = (_PARTNER_PROMOTED,) if is_partner_promoted else ()
+    return Finding(problem.text, evidence, _remedy(problem, cluster), follows=causes)
 
 
 def repository_remedy(cluster: Cluster, ordinal: Ordinal) -> str:
@@ -91,16 +97,18 @@ def _unmanaged_archive_remedy(cluster: Cluster, reading: Reading, archiver_fails
 
 
 def _remedy(problem: Problem, cluster: Cluster) -> str:
+    """Returns the fix. A repository that another cluster owns, or that is unusable, comes first, whatever the problem."""
     scope = shlex.quote(cluster.scope)
     is_second = problem.ordinal is Ordinal.SECOND
-    remedy = (
-        _SECOND_LAGS_REMEDY if is_second and problem.kind == "archiving" else _REMEDIES.get(problem.kind, _DEFAULT_REMEDY)
-    )
     state = cluster.backup.of(problem.ordinal)
     if state.displaced_by:
         remedy = _PARTNER_OWNS_REMEDY if state.partner_term else _DISPLACED_REMEDY
     elif state.repository_error or problem.kind == "repository":
         remedy = _UNUSABLE_REMEDY
+    elif is_second and problem.kind == "archiving":
+        remedy = _SECOND_LAGS_REMEDY
+    else:
+        remedy = _REMEDIES.get(problem.kind, _DEFAULT_REMEDY)
     second = " --second" if is_second else ""
     return remedy.format(
         scope=scope, second=second, listing=f"pgctl backup list {scope}", location=shlex.quote(state.repository)

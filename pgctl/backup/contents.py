@@ -37,6 +37,7 @@ _ERROR_PREFIX = r"ERROR: \[\d+\]: |\[\w+Error\] "
 _UNDECRYPTED = "unable to load info file.*(Format|Crypto|Checksum)Error"
 """Matches what pgBackRest prints if the passphrase is wrong."""
 _DAMAGED = "unable to flush|cipher header|zst error|actual checksum|unexpected eof|missing file .*/backup/"
+"""Matches what pgBackRest prints if a file of a backup is cut short, corrupt or missing."""
 _CAUSES = (
     (_UNDECRYPTED, "the passphrase is wrong", ""),
     (r"with 40[13] \(|unable to get authentication token", "the server refuses the key",
@@ -127,6 +128,7 @@ def read_archives(ask: AskPgBackRest) -> tuple[Archive, ...]:
     lines = ask([SHORT_IO_TIMEOUT, "--output=json", "info"], ANSWER_WITHIN)
     if re.search(_UNDECRYPTED, "".join(lines), re.DOTALL):  # it quotes the undecrypted bytes, so this may be no JSON
         raise WrongPassphrase("the passphrase is wrong")
+    # The JSON is one line among log lines: a list with an item for each stanza.
     stanzas = next((value for line in lines if isinstance(value := json_values.load(line), list)), None)
     if stanzas is None:
         raise error_from_output(lines)
@@ -135,6 +137,7 @@ def read_archives(ask: AskPgBackRest) -> tuple[Archive, ...]:
         for repo in json_values.rows(stanza.get("repo")):
             status = json_values.fields(repo.get("status"))
             if status.get("code") == _STATUS_UNREADABLE:
+                # The message begins with the type of the error, such as `[FileOpenError]`. It is rewritten as a log line.
                 without_first_word = re.sub(r"^[^ ]* ", "", str(status.get("message")))
                 raise error_from_output([f"ERROR: [099]: {without_first_word}"])
         if stanza.get("name") != STANZA:
@@ -259,11 +262,13 @@ def read_restorable(
 
     That restore begins with the last backup before the time `to`, or with the backup `label`. The end of the WAL and the
     newest holes are never taken from cached listings, as more segments may have arrived since. Each listing may reveal a
-    hole, which changes what must be listed, so this repeats until nothing is left to list. `last_archived` is as in
-    `continuity.check`.
+    hole, which changes what must be listed, so this repeats until nothing is left to list.
+
+    `last_archived` is a segment that the server is known to have archived. It reveals a hole at the very end of the WAL.
     """
     backups = [stored.backup for stored in archive.stored_backups]
     while True:
+        # A directory that was never listed is unread, and `files` assumes that it is complete.
         unread = inventory.unread
         files = inventory.files
         restorable = continuity.check(backups, history, files, archive.segment_size, last_archived)
@@ -271,7 +276,8 @@ def read_restorable(
         to_confirm += [period.last for period in restorable.periods[-1:]]
         first_directory, last_directory = map(directory_of, _segments_to_replay(archive, restorable, to, label))
         unread_to_replay = [name for name in unread if first_directory <= name <= last_directory]
-        if not inventory.read([*map(directory_of, to_confirm), *unread_to_replay]):
+        has_listed_more = inventory.read([*map(directory_of, to_confirm), *unread_to_replay])
+        if not has_listed_more:
             break
     # A backup that begins in or before this directory is unconfirmed, because some of the WAL after it was never listed.
     newest_unread = max((name for name in unread if name < first_directory), default="")

@@ -66,6 +66,7 @@ def _follow_history(wal: Wal, end: Lsn, archived: WalFiles) -> Continuation:
             is_complete = any(first_missing in run for run in former_wal.runs(archived))
             names.append(former_wal.name(first_missing) + ("" if is_complete else ".partial"))
             break
+    # If the archive has no segment after the first missing one, its WAL simply ends there, and nothing is omitted.
     if max(present, default=0) <= first_missing:
         return Continuation(wal, tuple(names))
     omission = f"The WAL up to {wal.name(max(present))} was left, because no repository has {wal.name(first_missing)}."

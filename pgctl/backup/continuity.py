@@ -66,6 +66,7 @@ class Continuity(NamedTuple):
         Parallel uploads finish out of order, so such a hole is expected to close.
         """
         hole = self.periods[-1].hole if self.periods else None
+        # A missing history file is not among the uploads of segments, so that hole stays.
         if hole is None or hole.first <= segment or hole.first.endswith(".history"):
             return self
         periods = (*self.periods[:-1], self.periods[-1]._replace(hole=None))
@@ -116,6 +117,7 @@ class Wal(NamedTuple):
             numbers = range(start, start + len(run))
             is_wholly_in_history = self.timeline(numbers[0]) == timeline and self.timeline(numbers[-1]) == timeline
             if not is_wholly_in_history:  # keep only the segments that recovery reads from this timeline
+                # `self.timeline` never decreases along the WAL, so those segments are one slice, found by bisection.
                 first_index = bisect_left(numbers, timeline, key=self.timeline)
                 numbers = numbers[first_index : bisect_right(numbers, timeline, key=self.timeline)]
             if numbers:
@@ -124,6 +126,7 @@ class Wal(NamedTuple):
     def needed_by(self, backup: Backup) -> range:
         """Returns the numbers of the segments without which the backup is not consistent."""
         last = max(0, backup.end_lsn - 1) // self.segment_size
+        # A start_lsn of 0 means that the backup includes its WAL, or that its start is unknown.
         first = min(backup.start_lsn // self.segment_size, last) if backup.start_lsn else last
         return range(first, last + 1)
 
@@ -153,6 +156,9 @@ def check(
 
     `last_archived` is a segment that the server had archived before the files were listed. Without it, missing segments at
     the very end cannot be told from those yet to come.
+
+    It first finds the gaps among the archived segments. Then it finds for each backup the first place at which a recovery
+    from it stops. A backup is usable if that place lies after the WAL that makes it consistent.
     """
     history = timelines.with_ordered_switches(history)
     wal = Wal(history, segment_size)
@@ -162,6 +168,7 @@ def check(
         return Continuity()
     present = list(wal.runs(files))
     needed = [wal.needed_by(backup) for backup in in_history]
+    # The archive should have every segment from the start of the oldest backup to the last one that is known to exist.
     first_number = min(numbers[0] for numbers in needed)
     run_ends = [numbers[-1] for numbers in (*present, *needed)]
     last_number = max(run_ends + wal.numbers([last_archived]))

@@ -112,6 +112,7 @@ def _is_same_value(one: object, other: object) -> bool:
 def _is_portable(name: str, value: object, memory: int) -> bool:
     """Returns whether a server is sure to start with this parameter on another host, which has `memory` bytes."""
     if name == "shared_buffers":
+        # It may take at most half of the memory. A value that cannot be parsed, or unknown memory, leaves it out.
         size = re.fullmatch(r"(\d+) *([kMGT]?B|)", str(value).strip())
         return size is not None and int(size[1]) * _BYTES[size[2]] <= memory / 2
     requires_huge_pages = name == "huge_pages" and parse_bool(str(value))

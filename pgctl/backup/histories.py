@@ -7,6 +7,9 @@ by mistake. It is followed only if no archived WAL is lost by that. Otherwise th
 
 The operator must also choose if a former owner has archived WAL after it was replaced. A rebuild takes the repository over
 in the belief that the former owner is lost, and such WAL disproves that.
+
+A *history* is a timeline with its ancestors. A *rebuild* is the restore of a lost cluster on new hosts. A *rival* is another
+history that may be the service's, and has archived WAL which the newest history lacks.
 """
 
 import re
@@ -67,6 +70,8 @@ class Histories:
         if to is not None:
             history = self._history_serving_at(history, to.timestamp())
         archived = self.archived_part(history)
+        # If the service's last timeline has no archived WAL, recovery stays on its parent, and replays WAL that the service
+        # has abandoned. That does no harm if the target lies before the last timeline began.
         ends_before_last_timeline = to is not None and to.timestamp() < self._began_at(history)
         if self.needs_first_segment(history) and not ends_before_last_timeline:
             raise AmbiguousHistory(
@@ -97,7 +102,8 @@ class Histories:
         if last_segment is None:
             return False
         wal = Wal(timelines.with_ordered_switches(history), self._archive.segment_size)
-        return not wal.numbers([last_segment])
+        is_replayed_along_history = bool(wal.numbers([last_segment]))
+        return not is_replayed_along_history
 
     def needs_first_segment(self, history: TimelineHistory) -> bool:
         """Returns whether the last timeline has no archived WAL yet, so that recovery would replay abandoned WAL instead."""
@@ -137,6 +143,7 @@ class Histories:
     def _service_history(self) -> TimelineHistory:
         """Returns the newest history, unless another one may be the service's as well. Raises AmbiguousHistory then."""
         record = self.last_record
+        # `record.highest` was the archive's highest timeline when the record was written, so any above it began later.
         unrecorded = [self.history(number) for number in self._last_segments if record is None or number > record.highest]
         recorded = [self.history(record.timeline)] if record is not None else []
         oldest_first = recorded + unrecorded
@@ -187,10 +194,13 @@ class Histories:
         has_backup = any(catalog.is_in_history(stored.backup, other) for stored in self._archive.stored_backups)
         if not has_backup or not self.loses_wal(other, history):
             return False
+        # The successor is the first timeline of `history` with a higher number than `other`.
         successor = next(ancestor for ancestor in timelines.lineage(history) if ancestor.timeline > other.timeline)
         is_ancestor = timelines.fork_point(history, other.timeline) is not None
+        # The two are separate branches, and no point-in-time recovery shows that `other` was abandoned on purpose.
         if not is_ancestor and not _is_recovery(successor):
             return True
+        # Otherwise `other` was replaced, and is a rival only if it went on archiving afterwards.
         replaced_at = self._began_at(successor)
         other_ended_at = self._last_archived_at(other)
         # Late uploads are tolerated for a short time, but not after the last WAL of `history`.
@@ -206,6 +216,8 @@ class Histories:
         lineage = timelines.lineage(history)
         if not any(_is_recovery(ancestor) and self._began_at(ancestor) > moment for ancestor in lineage):
             return history
+        # First collect the timelines that may have served: the ancestors, the recorded ones, and those from before the first
+        # record. Of these, the last to begin by `moment` was serving then.
         service_timelines = {ancestor.timeline for ancestor in lineage} | {record.timeline for record in self._records}
         first_recorded = self._records[0].timeline if self._records else history.timeline
         candidates = [
@@ -215,8 +227,9 @@ class Histories:
         ]
         candidates.sort(key=self._began_at)
         serving = next((other for other in reversed(candidates) if self._began_at(other) <= moment), lineage[0])
+        # Then follow its failovers after `moment`. Where it has two children, an ancestor of `history` is preferred.
         ancestors_first = sorted(candidates, key=lambda other: other not in lineage)
-        for later in ancestors_first:  # follow the failovers after `moment`
+        for later in ancestors_first:
             parent = later.switches[-1].timeline if later.switches else None
             if parent == serving.timeline and self._began_at(later) > moment and not _is_recovery(later):
                 serving = later

@@ -67,6 +67,7 @@ class Inventory:
         for name, bits in cache.copy().items():
             if name not in self.directories or not bits:  # it has expired, or its first segment was on its way
                 cache.pop(name, None)
+        # `ends` has the last segment of each timeline. The directories in which the cache ended may have grown since.
         cached_ends = WalFiles(directories=cache.copy()).ends
         self.read(map(directory_of, cached_ends[-_GROWING_TIMELINES:]))
         while self.read(self._last_directories()):  # the last directory may turn out to be empty
@@ -91,7 +92,7 @@ class Inventory:
     def read(self, directories: Iterable[str]) -> bool:
         """Lists those of the directories that exist and that this inventory has not listed.
 
-        Returns whether it listed any.
+        The listings are added to `files` and to the cache. Returns whether it listed any.
         """
         to_list = sorted(self.directories.intersection(directories).difference(self._fresh))
         for start in range(0, len(to_list), _PARALLEL_LISTINGS):
@@ -99,6 +100,7 @@ class Inventory:
         return bool(to_list)
 
     def _read_together(self, first: str, *others: str) -> None:
+        """Lists the directories in parallel: the first in this thread, and each other one in a thread of its own."""
         calls = [Call(partial(self.read_again, name), "listing") for name in others]
         self.read_again(first)
         for call in calls:

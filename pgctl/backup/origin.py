@@ -144,6 +144,7 @@ def bootstrap_method(plan: RestorePlan, directory: PurePath, data_dir: PurePath,
         shlex.join(restore),
         shlex.join(["cd", str(data_dir)]),
         *([f"touch {outside_links.COPY_MARK}"] if copy else []),
+        # pgBackRest has prepared a standby, but this recovery is to end with a promotion.
         "rm standby.signal",
         "sed -i -E '/^(restore_command|recovery_target_timeline) /d' postgresql.auto.conf",  # they would override ours
         save_former_settings,

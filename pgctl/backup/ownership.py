@@ -7,6 +7,9 @@ primary adds a record to the archive for each of its timelines. The last record 
 A record is a file whose name says everything, so one listing reads them all. Records are only added, because pgBackRest has
 no lock across hosts. If two clusters add the same number at once, both read the same order afterwards. The one that is
 entitled to succeed the other then adds a further record, and the other one stops.
+
+A cluster that finds another owner, and may not succeed it, is *displaced*. The *term* of a pair grows with each promotion of
+one of its two clusters.
 """
 
 import re
@@ -80,10 +83,14 @@ def state_after_claim(
     # A requested take-over applies to the configured repository, and not to one that the cluster is moving away from.
     takes_over = state.take_over and digest == state.configuration
     as_owner = state._replace(take_over=state.take_over and not takes_over, displaced_by="")
+    # Nobody owns the repository yet.
     if last_record is None:
         return as_owner._replace(owner=state.owner or new_id)
+    # The last record is this cluster's, or that of the owner which this cluster is just succeeding.
     if last_record.owner in (state.owner, state.former_owner) and not takes_over:
         return as_owner
+    # This cluster succeeds the recorded owner if an operator says so, or if it was promoted after its partner, or if it
+    # is that very cluster and has lost its owner id with the DCS.
     promoted_in_pair = draft.pair != "" and draft.pair == last_record.pair and draft.term > last_record.term
     lost_its_dcs = not state.owner and not state.displaced_by and draft.cluster == last_record.cluster
     if takes_over or promoted_in_pair or (lost_its_dcs and draft.timeline >= last_record.timeline):

@@ -163,6 +163,7 @@ def render_files(
     for command, defaults in _command_defaults(repository, global_options).items():
         sections[f"global:{command}"] = {key: value for key, value in defaults.items() if key not in global_options}
     sections[STANZA] = server
+    # The read-only mark is a stop file of pgBackRest, which refuses to run while its lock-path has one.
     if read_only:  # a stop file in the usual lock-path would also keep WAL from being fetched
         sections[f"{STANZA}:archive-push"] = {"lock-path": (directory / backups.READ_ONLY_MARK).parent}
     text = "# Written by pgctl-agent, which replaces it. Change it with `pgctl backup enable`.\n"

@@ -19,7 +19,7 @@ from pgctl.model.stored.cluster import Cluster
 from pgctl.primitives.units import Backoff, show_duration
 
 _FIRST_SUNDAY = 3 * 86400
-"""Seconds since 1970. The scheduled times are multiples of an interval after it, plus `backup_offset`."""
+"""Seconds since 1970. Runs are scheduled at multiples of their interval after this midnight, plus `backup_offset`."""
 _BACKOFF = Backoff(60.0, 3600.0)
 _STUCK_AFTER = 3600
 """Seconds without progress after which a run is reported as stuck."""
@@ -53,6 +53,8 @@ def due_backup_kind(state: RepositoryState, settings: Settings, now: float) -> s
     The caller is not taking a backup, so one in `state.running` was interrupted, and is repeated.
     """
     requested_kind = strongest_kind(state.requested, state.running.kind if state.running else "")
+    # A requested backup begins in any case. Others wait for a usable repository, and for a pause after a failure. The pause
+    # is ignored if the failure seems to lie in the future, as after a change of the clock.
     failed = state.last_attempt if state.last_attempt is not None and state.last_attempt.error else None
     is_backing_off = failed is not None and 0 <= now - failed.ended < _BACKOFF.after(failed.failures)
     is_repository_usable = bool(state.checked_at) and not state.repository_error
@@ -65,6 +67,7 @@ def due_backup_kind(state: RepositoryState, settings: Settings, now: float) -> s
     needs_incremental = (
         state.hole or state.restore_set or _is_due(last_backup.started, settings.backup_incremental_interval, settings, now)
     )
+    # A failed backup is repeated. One backup of the strongest kind satisfies all three reasons.
     return strongest_kind(requested_kind, failed.kind if failed else "", INCREMENTAL if needs_incremental else "")
 
 
@@ -116,6 +119,7 @@ def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float
     """
     testers = restore_testers(cluster)
     settings = cluster.settings
+    # A member that has declined the test, as for lack of disk space, tries again only once all testers have declined.
     leaves_it_to_others = member in state.declined and not _all_declined(state, testers)
     if state.last_backup is None or member not in testers or leaves_it_to_others:
         return state
@@ -130,7 +134,8 @@ def begin_test(state: RepositoryState, cluster: Cluster, member: str, now: float
         and not state.repository_error
         and (last_test is None or has_new_backup_after_failure or _is_due(last_test.started, interval, settings, now))
     )
-    if not (state.test_requested or state.testing or is_scheduled):
+    has_abandoned_test = state.testing is not None  # the claim is this member's own, or that of a former tester
+    if not (state.test_requested or has_abandoned_test or is_scheduled):
         return state
     run = Run(RESTORE_TEST, member, now, label=state.last_backup.label, number=state.runs + 1)
     return state._replace(testing=run, test_requested=False, runs=state.runs + 1)
@@ -209,6 +214,8 @@ def with_contents(state: RepositoryState, contents: Contents, waiting: Collectio
     holes = [hole for hole in restorable.holes if hole.first not in waiting]
     # A hole is open until a backup has been taken after it. Then it is only one of the old `gaps`.
     open_hole = holes[-1] if holes and restorable.current is None else None
+    # `unconfirmed` are the backups whose WAL was not all listed. Only for those are the earlier findings needed, and only if
+    # they are about the same data. An empty state stands for no earlier findings.
     earlier_state = state if contents.unconfirmed and state.identifier == archive.identifier else RepositoryState()
     # A backup counts if all of its WAL was listed now, or if an earlier check has found it restorable.
     confirmed_end_times = (
@@ -240,6 +247,7 @@ def _was_tested_backup_deleted(state: RepositoryState, archive: Archive) -> bool
 
 def without_repository(state: RepositoryState) -> RepositoryState:
     """Returns the state of a cluster that has stopped using the repository, without what was read there."""
+    # What stays is the count of runs, the digests of the keys, the ownership, and the highest timeline.
     kept_fields = ("runs", "configuration", "proposed", "owner", "former_owner", "take_over", "highest_timeline")
     return RepositoryState(**{name: getattr(state, name) for name in kept_fields}) if state.repository else state
 

@@ -57,6 +57,7 @@ def find_running_member(
     All members that `service` lists are asked in parallel, except those with an API URL in `excluded_urls`.
     """
     candidates = [candidate for candidate in _candidates(service) if candidate.address.api_url not in excluded_urls]
+    # A member may take three waits: for its agent, for the connection to PostgreSQL, and for the answer there.
     deadline = clock.now() + 3 * _ANSWER_WITHIN
     calls = [Call(partial(_probe_member, candidate, service, identifiers), "member") for candidate in candidates]
     signs = (call.result() for call in calls if call.ended.wait(max(0.0, deadline - clock.now())))
@@ -124,7 +125,7 @@ def _has_certificate_of_ca(address: tuple[str, int], ca_certificate: str) -> boo
     """Returns whether a PostgreSQL server there has a certificate of this CA. No session is opened."""
     with suppress(OSError, UnicodeError, PgctlError), socket.create_connection(address, _ANSWER_WITHIN) as plain:
         plain.sendall(presented.SSL_REQUEST)
-        if plain.recv(1) == b"S":
+        if plain.recv(1) == b"S":  # the server agrees to TLS; the handshake then verifies its certificate
             with Tls(cacert_text=ca_certificate, check_host=False).context().wrap_socket(plain):
                 return True
     return False

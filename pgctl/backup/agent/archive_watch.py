@@ -33,10 +33,11 @@ class ArchiveCompleter:
 
     def __init__(self) -> None:
         self._timeline = 0
+        """The timeline of the backlog for which attempts are counted; 0 without a backlog."""
         self._attempts = 0
         self._next_attempt_at = 0.0
         self._next_history_check_at = 0.0
-        self._history_archived = (0, "")
+        self._history_archived = (0, "")  # none yet
         """The timeline whose history file is known to be archived, and the archive_command that did it."""
 
     def run_as_primary(self, instance: Instance) -> bool:
@@ -50,6 +51,7 @@ class ArchiveCompleter:
             self._attempts = 0
             self._next_attempt_at = 0.0
         archive_holes.unblock_archiver(instance, backlog)
+        # The backlog lists the inherited segments. Its timeline is 0 if there is none, and `missing` names a known hole.
         has_backlog = bool(backlog.timeline)
         if has_backlog and self._begin_attempt_if_due(instance):
             is_first_attempt = self._attempts == 1 and not backlog.missing
@@ -83,6 +85,7 @@ class ArchiveCompleter:
 
         With `archive_mode = always` the server's own archiver does this.
         """
+        # After a promotion the history file is to be checked at once.
         self._next_history_check_at = 0.0
         names = archive_holes.unarchived_as_primary(instance)
         is_due = (
@@ -125,6 +128,7 @@ def _complete_archive(services: SharedServices, completer: ArchiveCompleter) -> 
     if (instance.data_dir / "standby.signal").exists():
         has_backlog = completer.run_as_standby(instance)
         return NEVER if not has_backlog and view.server.phase is Phase.STANDBY else None
+    # Only a primary that holds the leader lock may add to the archive.
     if not services.lease.read().held:
         return None
     has_backlog = completer.run_as_primary(instance)

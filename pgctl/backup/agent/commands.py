@@ -35,6 +35,7 @@ def check_recovery(change: ChangeRequest[Target]) -> None:
 
 
 def check_handover(change: ChangeRequest[FailoverRequest]) -> TimeLimit:
+    """Refuses a recovery target in the future. Returns how long the request may wait: two cycles, or at least 20 s."""
     _require_past(datetime.fromisoformat(change.body.restored_to), change.wall)
     return TimeLimit(2 * max(10.0, change.snapshot.view.settings.loop_wait))
 
@@ -61,6 +62,7 @@ def hand_over(executor: CommandExecutor, command: Command[FailoverRequest], _vie
     name = request.candidate or ""
     if (blocker := handover_blocker(cluster, executor.name)) is not None:
         return Reply(409, blocker)
+    # This raises if the present data could not be kept aside.
     executor.check_set_aside()
     if command.operation is operations.CHECK_HANDOVER:
         return Reply(200, "nothing is in the way")

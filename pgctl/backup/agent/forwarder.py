@@ -88,13 +88,14 @@ class Forwarder:
         except ServerError as error:
             self._forwarding = None
             self._caught_up = False
+            # The copy was cancelled because the agent stops or the WAL source has changed, which is no failure.
             if self._handle.services.tasks.stopped() or self._wal_source(self._handle.view()) != wal_source:
                 return
             self._report_lag(str(error))
             raise
         self._complete_at = now
         self._caught_up = True
-        self._publish_error("")
+        self._publish_error("")  # clears an earlier one
 
     def _forward(self, view: View, now: float) -> None:
         """Copies all complete segments, after comparing the two repositories if that is due. Raises ServerError."""
@@ -120,6 +121,7 @@ class Forwarder:
         return contents.read_inventory(tool.ask, archive, cache)
 
     def _report_lag(self, reason: str) -> None:
+        """Logs and publishes the lag if it has lasted long enough, and was not reported just before."""
         now = self._clock.now()
         if now - self._complete_at > _BEHIND_AFTER and now - self._reported_at > _REPORT_EVERY:
             self._reported_at = now

@@ -1,7 +1,9 @@
 """Records the primary's timeline in the repository, and keeps this cluster from writing to one that another owns.
 
-`ownership` explains the owner and its records. To *claim* a repository is to check the owner, and to add such a record. A
-member that must not write has the repository marked *read-only*, which makes its archive_command fail.
+One cluster *owns* a repository. For each timeline its primary adds a *record*: a file whose name has the owner and the
+timeline (see `ownership`). To *claim* a repository is to check the owner, and to add such a record. A cluster that finds
+another owner is *displaced*. A member that must not write has the repository marked *read-only*, which makes its
+archive_command fail.
 """
 
 import logging
@@ -48,6 +50,7 @@ def is_claim_current(
     """Returns whether the archive's file `names` show that `claim` has nothing to do, which saves a second listing."""
     state = handle.state(view)
     history = view.server.history
+    # A requested take-over, a displaced cluster and a read-only mark are all for `claim` to resolve.
     if history is None or state.take_over or state.displaced_by or tool.is_read_only():
         return False
     draft = ownership.draft_record(view.cluster, history.timeline, histories.highest_timeline(names))
@@ -103,6 +106,7 @@ def _history_files_to_repair(
     """
     present = histories.timelines_with_history_file(names)
     missing = plain_restore.missing_histories(archive, history, present)
+    # There is nothing to compare if the file is absent, or if the timeline has no ancestors and so needs no file.
     if history.timeline not in present or not history.switches:
         return missing
     with suppress(ServerError):  # a damaged one is replaced too
@@ -124,6 +128,7 @@ def describe_other_owner(
         return None
     their_history = archive_histories.history(last_record.timeline)
     is_continued = their_history in timelines.lineage(history) and not archive_histories.loses_wal(their_history, history)
+    # This cluster does not continue the owner's history, or was displaced already. Then no sign of life is needed.
     if not is_continued or state.displaced_by:
         return archive_histories.describe(their_history)
     their_service = service.last_known([archive], tool.repository.passphrase)
@@ -150,6 +155,7 @@ def must_await_claim(view: ReadView, ordinal: Ordinal) -> bool | None:
     """
     if view.server.phase is not Phase.STANDBY or ordinal not in repository.configured_locations(view.settings.postgresql):
         return None
+    # A standby that holds the leader lock is being promoted, and `claim` is about to set or remove its mark.
     if view.settings.standby_cluster is None:
         return None if view.leads else bool(view.cluster.backup.of(ordinal).displaced_by)
     pair = view.settings.pair

@@ -43,6 +43,7 @@ def replay_repositories(steps: Steps, job: ReplayRepositories) -> str:
     reconfigure = partial(_change_restore_command, steps)
 
     def is_partner_timeline(timeline: int) -> bool:
+        # Each cluster of a pair may open only its own timeline numbers, so all others are the partner's.
         return not job.pair.may_open(timeline)
 
     return catch_up.run(steps.server, job.conf, ordinals, is_partner_timeline, reconfigure)
@@ -62,7 +63,8 @@ def _change_restore_command(steps: Steps, conf: ServerConfig) -> None:
 def recover_in_place(steps: Steps, job: Recover) -> str:
     """Replaces this member's data with a backup, recovers it to the target, and starts it as a standby.
 
-    Without `job.line` the backup is restored already, and an interrupted replay continues.
+    `job.line` is the cluster's timeline history. If it is None, the backup is restored already, and an interrupted replay
+    continues.
     """
     used_source = None
     if (history := job.line) is not None:
@@ -91,6 +93,7 @@ def recover_beside_primary(steps: Steps, job: RecoverBeside) -> str:
 
     used_source = _restore_from_any_archive(steps, job, job.line or TimelineHistory(1), run_restore)
     server.checkpoint(deadline=steps.after(PROMOTE_WITHIN))
+    # Until here the job has left the running server alone. From now on it has the server and its data to itself.
     steps.take(Owns.DATA)
     steps.tell_state(State.RESTARTING)
     with steps.poolers_paused():

@@ -81,7 +81,8 @@ def read_backups(server: Server, cancelled: Cancelled, source: Source | None = N
     outside the loop. Raises ServerError, also if no archive is configured.
     """
     instance = replace(server.configured(), cancelled=cancelled)
-    if source is not None and source.lags:  # the server's state reports only on the first repository
+    is_second_repository = source is not None and source.lags
+    if is_second_repository:  # the time of the last backup is noted only for the first one
         _, backups = base_backup.read_backups(instance, source)
         return BackupList(str(source), backups)
     try:
@@ -89,6 +90,7 @@ def read_backups(server: Server, cancelled: Cancelled, source: Source | None = N
     except ServerError as error:
         server.note_last_backup(LastBackup(fault=str(error)) if base_backup.has_archive(instance.options) else None)
         raise
+    # A backup with an unknown system identifier, which is empty, counts as this cluster's.
     end_times = [backup.ended for backup in backups if backup.identifier in ("", controldata.identifier(server.instance))]
     server.note_last_backup(LastBackup(max(end_times, default=None)))
     return BackupList(str(source), backups)

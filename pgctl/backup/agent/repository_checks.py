@@ -2,7 +2,10 @@
 
 The primary reads the backups and the WAL. A standby checks only that it could use the repository. A *symptom* is a sign that
 the last check may no longer hold, such as a failing archiver, and makes the next check come sooner. Between two checks the
-primary lists old WAL directories (see `survey`).
+primary lists the old WAL directories one by one, to notice lost files. That slow listing is the *survey*.
+
+The *keys* are the repository's options and secrets. The DCS has their digest in `RepositoryState.configuration`. To *claim*
+the repository is to make sure that this cluster owns it, and to record the primary's timeline there.
 """
 
 import logging
@@ -137,6 +140,7 @@ def _read_repository(handle: RepositoryHandle, view: ReadView, instance: Instanc
         history_record.claim(handle, tool, archive)
         inventory = handle.survey.read(tool.ask, findings.key_digest, archive)
     if Histories(tool.ask, archive, inventory).needs_first_segment(history):
+        # Until the new timeline has a segment in the archive, a restore would replay abandoned WAL.
         pgbackrest.switch_wal(instance)
 
     findings.contents = contents.read_restorable(inventory, archive, history, last_archived)
@@ -156,6 +160,7 @@ def _await_reload(instance: Instance) -> Archiver:
     deadline = instance.after(_RELOAD_WITHIN)
     while True:
         archiver = pgbackrest.read_archiver(instance)
+        # Waiting does not help if archive_mode is not on, because only a restart changes that.
         if not archiver.error or archiver.mode != "on" or instance.clock.now() >= deadline or instance.cancelled():
             return archiver
         instance.clock.sleep(Seconds(0.25))
@@ -196,7 +201,11 @@ class RepositoryChecker:
         """The symptoms at the beginning of the last check."""
 
     def tick(self) -> float | None:
-        """Does what is due. Returns the seconds until the next tick, if more work is waiting."""
+        """Does what is due. Returns the seconds until the next tick, if more work is waiting.
+
+        There are three steps. The leader clears the state of a repository that was turned off. A member that lacks the
+        current keys asks the others for them. Then the repository is checked, if that is due.
+        """
         handle = self._handle
         view = handle.view()
         now = handle.services.clock.now()
@@ -230,13 +239,13 @@ class RepositoryChecker:
     def _start_afresh_if_changed(self, view: ReadView, key_digest: str, now: float, *, as_primary: bool) -> None:
         """Makes a check due at once if the keys have changed, or the role, or what the primary records in the repository."""
         state = self._handle.state(view)
-        draft = ownership.draft_record(view.cluster, view.server.timeline or 0, 0)
+        draft = ownership.draft_record(view.cluster, view.server.timeline or 0, highest=0)
         to_record = (view.server.system_identifier, draft, state.take_over) if as_primary else None
         checked_for = (key_digest, state.configuration, to_record)
         if checked_for != self._checked_for:
             self._checked_for = checked_for
             self._changed_at = now
-            self._checked_at = -_CHECK_EVERY
+            self._checked_at = -_CHECK_EVERY  # so long ago that a check is due
             self._handle.survey.forget()
 
     def _check_if_due(self, view: ReadView, now: float, *, as_primary: bool) -> float | None:

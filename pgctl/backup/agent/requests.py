@@ -149,7 +149,8 @@ def _temporary_tool(instance: Instance, proposed: Repository) -> Iterator[PgBack
 def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> HostCheck:
     """Checks that this member can read and write the repository, and reports the state of its archiver.
 
-    The leader is checked first, and leaves a mark there. By that mark the others know that they reach the same repository.
+    The leader is checked first, and writes an empty file or stanza there, the *mark*. The other members must see that mark,
+    which proves that they reach the same repository. Each then writes a mark of its own, to prove that it can write.
     """
     instance = tool.instance
     proposed = tool.repository
@@ -169,6 +170,7 @@ def check_host(tool: PgBackRest, view: ReadView, state: RepositoryState) -> Host
         hint = "All members need the same repository: a bucket, or a directory that each of them mounts."
         raise ServerError(f"{proposed.location} is not the same as on the leader", hint=hint)
     probe.write_mark(tool, mark if view.leads else f"{mark}-{view.me}")
+    # The repository is usable. A stopped server has no archiver to report on.
     if not view.server.running:
         return HostCheck()
     archiver = pgbackrest.read_archiver(instance)

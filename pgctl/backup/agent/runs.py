@@ -2,6 +2,9 @@
 
 A *run* is a backup or a restore test. One that is *cut short*, as by a switchover or a stopping agent, has not failed, and
 is repeated.
+
+A member *claims a run* by writing its name into the repository's state in the DCS. The primary *claims the repository* by
+making sure that this cluster owns it. The *service copy* is the repository's copy of the cluster's settings and secrets.
 """
 
 import logging
@@ -59,6 +62,7 @@ class Runner:
         state = handle.state(view)
         now = self._wall_time()
         with suppress(StoreUnreachable, OutcomeUnknown):  # the next tick tries again
+            # The functions of `schedule` are pure, and return the state unchanged if there is nothing to do.
             has_stale_test_claim = schedule.release_test(state, view.me) != state
             if has_stale_test_claim:
                 state = handle.update(lambda stored: schedule.release_test(stored, view.me))
@@ -132,12 +136,14 @@ class Runner:
                 self._archiver_errors = 0
                 return True
         self._archiver_errors += 1
+        # The pause is 0 s after the first error, and grows by a second with each further one.
         self._archiver_check_due_at = now + min(self._archiver_errors - 1, repository_checks.CHECK_SOON)
         return False
 
     def _back_up(self, view: ReadView) -> None:
         handle = self._handle
         run = handle.update(lambda state: schedule.begin_backup(state, view.settings, view.me, self._wall_time())).running
+        # By the latest state in the DCS no backup is due any more.
         if run is None:
             return
         monitor = _RunMonitor(handle, run, lambda latest_view: latest_view.server.phase in (Phase.PRIMARY, Phase.HUNG))
@@ -201,8 +207,10 @@ class Runner:
         self._clean_up()
 
         def change(state: RepositoryState) -> RepositoryState:
+            # A test that was cut short is repeated. One that met a new tablespace is repeated after a backup that has it.
             if was_cut_short or isinstance(failure, replay.NewTablespace):
                 return schedule.postpone_test(state, run, backup="" if was_cut_short else INCREMENTAL)
+            # The fault lies with this member rather than with the backup, so another member is to run the test.
             if failure is not None and (isinstance(failure, replay.RestoreTestDeclined) or view.me in state.member_errors):
                 return schedule.decline_test(state, run, schedule.restore_testers(cluster))
             return schedule.end_test(state, run)

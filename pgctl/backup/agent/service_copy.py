@@ -1,6 +1,6 @@
 """Keeps the repository's copy of the *service* current: the cluster's settings, its CA and its passwords.
 
-`backup.service` explains how the repository stores it.
+The repository stores it encrypted (*sealed*), as a pgBackRest annotation of the newest backup. See `backup.service`.
 """
 
 import logging
@@ -48,6 +48,7 @@ class ServiceCopy:
         self.error = ""
 
     def refresh(self, cluster: Cluster, ordinal: Ordinal) -> None:
+        """Stores the service if it has changed. A failure is retried later, and the second in a row sets `error`."""
         configuration = self._read_configuration()
         state = cluster.backup.of(ordinal)
         if cluster.config is None:

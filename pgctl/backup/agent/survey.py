@@ -78,7 +78,8 @@ class Survey:
             self._plan = []
             return True
         self._listed_at[directory] = now
-        was_last_unread = due_at == -math.inf and not inventory.unread
+        was_never_listed = due_at == -math.inf
+        was_last_unread = was_never_listed and not inventory.unread  # now a check can confirm the oldest backups too
         return differs or was_last_unread
 
     def _make_plan(self, inventory: Inventory, archive: Archive, now: float) -> None:

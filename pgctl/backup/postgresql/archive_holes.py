@@ -1,10 +1,13 @@
-"""Closes the holes that a change of the primary leaves in the WAL archive. `archive_backlog` says how they come about.
+"""Closes the holes that a change of the primary leaves in the WAL archive. A hole is a segment that nobody has archived.
 
 The *held* segments are those that a promoted server has received from its former primary, and keeps until they are known to
 be archived. The agent runs archive_command for them itself: many commands refuse a file that the archive has, and
 PostgreSQL's archiver would then try that file forever, and archive nothing else. Where a restore_command can read the
 archive, only what is missing is archived. Without one, every segment is tried, oldest first, and the refusals before the
 first success count as duplicates.
+
+The *backlog* is the stored list of the held segments (see `archive_backlog`). A file's `.ready` mark in archive_status asks
+the archiver to archive it, and its `.done` mark lets PostgreSQL recycle it.
 """
 
 import logging
@@ -80,6 +83,8 @@ def fill(instance: Instance, backlog: Backlog, *, is_first_attempt: bool) -> Bac
 
     A hole remains if a held segment cannot be archived, or if the archive lacks `backlog.before`: the newest inherited
     segment that is no longer in pg_wal.
+
+    The result has the segments that are still held, and in `missing` the newest segment of the hole, if there is one.
     """
     if not status_file(instance, continuity.history_name(backlog.timeline), "done").exists():
         return backlog  # the archiver begins with this file, so the archive is unreachable, and a refusal would mean nothing
@@ -89,19 +94,25 @@ def fill(instance: Instance, backlog: Backlog, *, is_first_attempt: bool) -> Bac
         tolerates_failure = is_first_attempt and bool(fetcher.command)
         can_read_archive = bool(fetcher.command) and fetcher.history(backlog.timeline) is not None
         if can_read_archive:
+            # The archive can be asked, so only what it lacks is archived. If it has one of the held segments, the former
+            # primary had come that far, and so had archived the earlier WAL too.
             unarchived = _find_unarchived(fetcher, held)
             has_earlier_wal = len(unarchived) < len(held) or not backlog.before or _is_archived(fetcher, backlog.before)
             remaining = [name for name in unarchived if not _archive_and_verify(fetcher, name)]
             before = "" if has_earlier_wal else backlog.before
         elif backlog.missing or tolerates_failure:
+            # The archive cannot be asked, and a hole is known already or the archive may be readable next time. So no
+            # refusal is taken for a duplicate, and each refused segment stays held.
             remaining = [name for name in held if not _try_archiving(instance, name)]
             before = backlog.before
         else:
+            # The archive cannot be asked, so the answers of archive_command are the only evidence.
             refused = [name for name in held if not _try_archiving(instance, name)]
-            # The refusals before the first success are taken for duplicates. They have the same index in both lists.
+            # The refusals before the first success are taken for duplicates. Only they have the same index in both lists.
             remaining = [name for index, name in enumerate(refused) if name != held[index]]
             before = ""
     if not archive_command(instance):  # an archive_library, which only the archiver can call
+        # The `.ready` segments are now queued for the archiver, and must not be marked as done below.
         held = [name for name in held if not status_file(instance, name, "ready").exists()]
     missing = remaining[-1] if remaining else before
     if missing and not tolerates_failure and _has_backup_after(instance, missing):  # the hole no longer matters
@@ -193,6 +204,7 @@ def archive_history(instance: Instance, timeline: int) -> bool:
     _mark_done(instance, name)  # so that a `.ready` beside it is known as the agent's, if that is killed
     with archived_wal.fetching(instance, archived_wal.restore_command(instance)) as fetcher:
         is_archived = bool(fetcher.command) and fetcher.history(timeline) is not None
+        # Without a restore_command the archive could not be asked, so a refusal counts as a duplicate.
         return is_archived or _try_archiving(instance, name) or not fetcher.command
 
 

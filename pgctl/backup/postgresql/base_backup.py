@@ -75,6 +75,7 @@ def has_archive(options: Options) -> bool:
     try:
         return sources.first_configured(options) is not None
     except ServerError:
+        # Something is configured, although it is invalid.
         return True
 
 
@@ -189,6 +190,7 @@ def _check_wal(fetcher: Fetcher, source: Source, backup: Backup, history: Timeli
     instance = fetcher.instance
 
     def archive_newest() -> None:
+        # The leader's newest WAL is of no use if the target lies on an earlier, abandoned history.
         if goal.leader is not None and history.timeline >= goal.current_history.timeline:
             instance.progress("waiting for the leader to archive its newest WAL")
             if source.lags:
@@ -268,6 +270,7 @@ def _await_archiving(instance: Instance, leader: Upstream, to: datetime) -> None
             if instance.cancelled() or instance.clock.now() > deadline - 1:  # another query would run into the deadline
                 break
             instance.clock.sleep(_POLL_INTERVAL)
+    # The wait was in vain. That does no harm if the archiver was still working after the target.
     if last_archived_at is None or last_archived_at < to:
         raise ServerError(
             f"{leader.name} does not archive its WAL up to the recovery target",

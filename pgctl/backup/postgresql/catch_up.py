@@ -162,7 +162,7 @@ def _replay(instance: Instance, to_replay: Continuation, tools: list[PgBackRest]
 def _fetch_from_any(tools: list[PgBackRest], path: Path) -> ServerError | None:
     """Fetches a file from the first repository that has it. Returns the last error if all fail.
 
-    One that fails goes to the end of the list, so that it is not awaited again.
+    It reorders `tools`: a repository that fails goes to the end, so that the next file does not wait for it again.
     """
     failure = None
     for _ in range(len(tools)):

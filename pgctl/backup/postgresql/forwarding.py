@@ -29,7 +29,7 @@ from pgctl.primitives.errors import ServerError, explained
 log = logging.getLogger(__name__)
 
 ReadInventory = Callable[[Ordinal, PgBackRest, Archive], Inventory]
-"""Begins a reading of one of the repositories. Raises ServerError."""
+"""Returns a new inventory of the WAL files in one of the repositories. Raises ServerError."""
 
 
 def _wal_of_history(instance: Instance, history: TimelineHistory) -> Wal:
@@ -41,6 +41,7 @@ def local_files(instance: Instance, history: TimelineHistory) -> set[str]:
     with explained(f'could not read "{instance.wal_dir}"'):
         with_archive_status = [name.rpartition(".")[0] for name in os.listdir(instance.wal_dir / "archive_status")]
     wal = _wal_of_history(instance, history)
+    # A segment is complete if it has a file in archive_status, or was inherited from the former primary.
     complete = map(wal.name, wal.numbers([*with_archive_status, *archive_holes.pending_segments(instance)]))
     histories = map(continuity.history_name, (history.timeline, *(switch.timeline for switch in history.switches)))
     return {name for name in (*histories, *complete) if (instance.wal_dir / name).exists()}
@@ -67,19 +68,24 @@ def read_lacking(second: Inventory, first: Inventory | None, local: WalFiles, ol
 
     It lists only the directories in which the two repositories seem to differ, and those of `local` that were never listed.
     Each listing may change the result, so it repeats until nothing is left to list. A hole in another directory is filled
-    after a check or the survey has found it. Raises ServerError if the second repository cannot be read.
+    once the agent's periodic listings have found it. Raises ServerError if the second repository cannot be read.
+
+    An `Inventory` assumes that a directory is complete until it has listed it. `Inventory.read` lists directories, adds
+    their contents to `Inventory.files`, and returns whether any of them was new to it.
     """
     second.read(second.unread.intersection(local.directories))
     while True:
         available = local if first is None else local | first.files
         lacking = (available - second.files).since(oldest)
         try:
-            if first is not None and first.read(lacking.directories):
+            has_listed_more_of_first = first is not None and first.read(lacking.directories)
+            if has_listed_more_of_first:
                 continue
-        except ServerError:  # its checks report that
+        except ServerError:  # go on with pg_wal alone; the periodic check of the first repository reports the error
             first = None
             continue
-        if not second.read(lacking.directories):
+        has_listed_more_of_second = second.read(lacking.directories)
+        if not has_listed_more_of_second:
             return lacking
 
 
@@ -94,7 +100,11 @@ class Forwarding:
     """
 
     def __init__(self, second: PgBackRest, history: TimelineHistory, identifier: str, read_inventory: ReadInventory) -> None:
-        """Compares the repositories, and queues what the second one lacks. Raises ServerError."""
+        """Compares the repositories, and queues what the second one lacks. Raises ServerError.
+
+        It reads three places: the second repository, pg_wal, and the first repository. It queues each file that the second
+        repository needs and lacks, and that one of the other two places has.
+        """
         self._second = second
         self._instance = second.instance
         self._history = history
@@ -103,24 +113,29 @@ class Forwarding:
         archive = second.read_current()
         if archive.identifier != identifier:
             raise ServerError("the repository is not yet prepared for these data")
-        in_second = read_inventory(Ordinal.SECOND, second, archive)
-        self._oldest_at_start = self._read_oldest_local()
-        """The number of the first segment in pg_wal at the time of the comparison."""
-        # In this order, a segment that is archived and recycled meanwhile is in at least one of the two lists.
+        second_inventory = read_inventory(Ordinal.SECOND, second, archive)
+        self._oldest_local_at_start = self._read_oldest_local()
+        """The number of the first segment in pg_wal at the time of the comparison; 0 if there was none."""
+        # pg_wal is read before the first repository, so a segment that moves there meanwhile is seen in one of them.
         local = WalFiles.of(local_files(self._instance, history))
-        oldest = oldest_needed(archive, in_second.files, local)
+        oldest = oldest_needed(archive, second_inventory.files, local)
         self._first: PgBackRest | None = None
         """The first repository, while it can be read."""
-        in_first = self._read_first(identifier, read_inventory)
+        first_inventory = self._read_first(identifier, read_inventory)
         # `oldest` is empty while no segment is complete. Then only the history files are queued.
-        lacking = read_lacking(in_second, in_first, local, oldest) if oldest else local - in_second.files
+        lacking = (
+            read_lacking(second_inventory, first_inventory, local, oldest) if oldest else local - second_inventory.files
+        )
         self._queue = in_wal_order(lacking)
-        available = (local | in_first.files) if in_first and oldest else local
+        available = (local | first_inventory.files) if first_inventory and oldest else local
         self._newest_number = max((run[-1] for run in self._wal.runs(available)), default=None)
-        """The number of the last segment that was queued, or found to be stored."""
+        """The number of the last segment that was queued, or found to be stored; None while no segment is complete."""
 
     def _read_first(self, identifier: str, read_inventory: ReadInventory) -> Inventory | None:
-        """Returns what the first repository has of these data; None if it cannot be read, which the checks report."""
+        """Returns what the first repository has of these data; None if it cannot be read, which the checks report.
+
+        If it can be read, this also sets `self._first`, from which files are fetched later.
+        """
         with suppress(ServerError):
             first = PgBackRest.of(self._instance, Ordinal.FIRST)
             archive = first.read_current()
@@ -154,7 +169,7 @@ class Forwarding:
 
     def _read_recycled(self) -> Sequence[int]:
         """Returns the segments that have left pg_wal since the comparison. Raises ServerError."""
-        return range(self._oldest_at_start, self._read_oldest_local()) if self._oldest_at_start else ()
+        return range(self._oldest_local_at_start, self._read_oldest_local()) if self._oldest_local_at_start else ()
 
     def _read_oldest_local(self) -> int:
         """Returns the number of the first segment in pg_wal, or 0 if it has none of this history. Raises ServerError."""

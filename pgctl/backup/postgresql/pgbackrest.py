@@ -1,4 +1,8 @@
-"""Runs this member's pgBackRest, writes its files beside the data directory, and reads the state of the archiver."""
+"""Runs this member's pgBackRest, writes its files beside the data directory, and reads the state of the archiver.
+
+The *keys* are a repository's options and secrets. A member whose cluster does not own the repository has a *read-only mark*,
+a file that makes pgBackRest's archive-push fail.
+"""
 
 import math
 import os

@@ -1,6 +1,6 @@
 """Point-in-time recovery: replaces the data with the last base backup before the target, and replays archived WAL up to it.
 
-Recovery runs to its end while clients cannot connect (`restored`); then the server starts as a standby. If it paused at its
+Recovery runs to its end while clients cannot connect; then the server starts as a standby. If it paused at its
 target instead, it would hold the locks of the transactions open at that moment. The lock of a DROP TABLE to be undone would
 make that table unreadable. So the data get a new timeline, whose number the caller has claimed. That timeline is archived
 only if this member is promoted. The server is a primary for a moment at the end of the recovery, while the cluster still
@@ -48,6 +48,7 @@ def restore(instance: Instance, plan: Restore, reason: str, permission: Permissi
     data_dir = instance.data_dir
     with files.writing(data_dir), ExitStack() as cleanup:
         cleanup.callback(discard_unfinished_restore, data_dir)
+        # The backup is restored into `staged`, a subdirectory of the data directory, and moved up when it is complete.
         staged = staging.prepare(data_dir, tablespaces=[], major=0)
         staged.mkdir(mode=0o700)
         tablespaces.put_aside(data_dir)
@@ -80,7 +81,7 @@ def discard_unfinished_restore(data_dir: Path) -> None:
 
 
 def _has_room_for_both(data_dir: Path, backup: Backup) -> bool:
-    """Returns whether the backup fits on the disk beside the present data, with a margin."""
+    """Returns whether the backup fits on the disk beside the present data, with 10% to spare. A size of 0 is unknown."""
     disk = files.disk_space(data_dir)
     return disk is not None and backup.size > 0 and disk.free - clone_plan.reserved_bytes(disk.total) > 1.1 * backup.size
 

@@ -80,6 +80,7 @@ def _replay(
     scratch = tool.scratch
     target_lsn = listing.start_lsn_of(last_segment)
     timeline = int(last_segment[:8], 16)
+    # A target within the backup cannot be reached. Recovery then stops as soon as the data are consistent.
     if target_lsn > backup.end_lsn:
         recovery_target = {"recovery_target_lsn": lsns.show(Lsn(target_lsn))}
     else:
@@ -167,6 +168,7 @@ def run_restore_test(tool: PgBackRest, read_history: Callable[[], TimelineHistor
         )
     tool.make_scratch()
     total, _, free = shutil.disk_usage(tool.scratch)
+    # The test needs space for the backup and for the WAL that it replays, and leaves a reserve for the member's server.
     reserve = min(total // 10, 5 * _GB)
     for_wal = min(backup.size, _GB)
     needed_bytes = backup.size + for_wal + reserve
@@ -279,6 +281,7 @@ def clone(instance: Instance, source: Upstream | None) -> None:
 
     It tries the second repository if the first cannot serve. Raises ServerError; the next method is then tried.
     """
+    # A restore puts tablespaces where the leader has them, so it cannot honour pg_basebackup's tablespace-mapping.
     if source is None or source.remote or "tablespace-mapping" in str(instance.options.section.get("basebackup")):
         raise ServerError("only a member of this cluster, with tablespaces where the leader has them, is restored")
     repositories = sources.own_repositories(instance.options, instance.data_dir)

@@ -67,6 +67,7 @@ class TargetSearch:
                 self.last_time = time
                 self.last_length = int(length)
             elif kind != "PREPARE":
+                # Only a commit or an abort ends the search, as it does in PostgreSQL's own recovery.
                 self.first_later_lsn = position
 
     @property
@@ -82,6 +83,9 @@ def check(
 
     Raises ServerError if a segment is missing or damaged, or if the WAL ends before `to`. `archive_newest` is called once,
     when a segment is missing.
+
+    It fetches and scans a few segments at a time, until it has seen a transaction that ended after `to`, and has all the
+    segments that make the backup consistent. `archive_newest` has the leader archive its newest WAL.
     """
     search = TargetSearch(to)
     needed = wal.needed_by(backup)  # the backup is consistent only after these segments
@@ -97,12 +101,14 @@ def check(
                 _segment_path(fetcher, wal, number).unlink()
             first_on_disk = next_segment - 1
         is_consistent = next_segment >= needed.stop
+        # A missing or bad segment matters only if it is still needed. Otherwise the loop goes on, or ends by itself.
         if not problem or (search.first_later_lsn and is_consistent):
             continue
         if not has_asked_leader:
             archive_newest()
             has_asked_leader = True
         elif search.has_reached_target and is_consistent:
+            # No later transaction is archived, but the last one ended exactly at the target, so nothing is missing.
             break
         else:
             raise _target_unreachable(problem, search, consistent=is_consistent)
@@ -163,6 +169,7 @@ def _scan_segments(fetcher: Fetcher, wal: Wal, numbers: range, search: TargetSea
         return
     positions = re.findall(r"\b[0-9A-F]{1,8}/[0-9A-F]{1,8}\b", errors)
     damaged_segment = lsns.parse(positions[-1]) // wal.segment_size if positions else numbers.start
+    # Damage is harmless only after the target has been passed, and after the WAL that makes the backup consistent.
     if not search.first_later_lsn or damaged_segment < needed.stop:
         raise _target_unreachable(
             f"the WAL in the archive is damaged, in or after {wal.name(damaged_segment)}",

@@ -29,6 +29,7 @@ class WalWait:
         self._clock = clock
         self._read_inventory = read_inventory
         self._awaited_segment = ""
+        """The segment that the backup waits for; empty while it does not wait."""
         self._newest_archived = ""
         self._progressed_at = 0.0
         self._read_at = 0.0
@@ -52,6 +53,7 @@ class WalWait:
 
     def _note_progress(self, inventory: Inventory) -> None:
         """Ends the wait if the awaited segment has arrived, and counts any newer segment before it as progress."""
+        # The first 8 digits of a name are its timeline. Segments of later timelines, or after the awaited one, do not count.
         archive_end = max((name for name in inventory.files.ends if name[:8] <= self._awaited_segment[:8]), default="")
         newest_archived = min(archive_end, self._awaited_segment)
         if newest_archived == self._awaited_segment and inventory.read_time(newest_archived):

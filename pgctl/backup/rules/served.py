@@ -68,6 +68,7 @@ def history_at_target(
     timeline is archived only as the first segment of the next. `history_of` reads a history file.
     """
     current = history_of(goal.current_history.timeline) or goal.current_history
+    # A backup also proves that its timeline served when it ended.
     served = [
         *goal.served,
         *(ServedTimeline(backup.timeline, backup.ended) for backup in backups if catalog.is_in_history(backup, current)),
@@ -78,6 +79,8 @@ def history_at_target(
     has_no_recovery_since = _truncate_at_recovery(current, timeline_at_target) == current
     if has_no_recovery_since:
         return current
+    # A recovery has abandoned the timeline that served at the target. Cut the history of each later timeline at that
+    # recovery, and take the one that reaches furthest.
     later_timelines = sorted(
         {entry.timeline for entry in goal.served if timeline_at_target <= entry.timeline < current.timeline}
     )

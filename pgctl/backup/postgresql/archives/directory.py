@@ -81,6 +81,7 @@ class Directory(Source):
         for tar_file in sorted(backup_dir.glob("*.tar*")):
             if not (result := run(["tar", *_decompress_options(tar_file), "-tf", str(tar_file)])).ok:
                 return f"{tar_file.name}: {result.quote or result.status}"
+        # The backup is not in plain format, so the test of its tar files above is all that is done.
         if not (backup_dir / "global").is_dir():
             return "" if any(backup_dir.glob("base.tar*")) else "it holds no data directory"
         with self._reading():
@@ -122,6 +123,7 @@ def _read_backup(backup_dir: Path) -> Iterator[Backup]:
         return
     timeline, _, end = ranges[-1]
     includes_wal = any(backup_dir.glob("pg_wal.tar*")) or any(backup_dir.glob(_SEGMENTS_GLOB))
+    # A start of 0 says that the backup needs no archived WAL to become consistent.
     start = Lsn(0) if includes_wal else min(lsns.parse(begin) for _, begin, _ in ranges)
     size = sum(map(int, _SIZE.findall(text))) if chain == (backup_dir,) else incremental.size(chain)
     # From PostgreSQL 17 on the manifest has the system identifier.

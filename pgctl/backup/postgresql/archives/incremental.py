@@ -38,12 +38,14 @@ def chain(backup_dir: Path, manifest: str) -> tuple[Path, ...]:
         is_full = not _BASE_POSITION.search(label)
         if is_full or start.groups() not in by_start:
             by_start[start.groups()] = path
+    # Walk back to the full backup. Each incremental one names the position at which its predecessor started.
     backup_dirs: tuple[Path, ...] = (backup_dir,)
     while base_position := _BASE_POSITION.search(_read_backup_label(backup_dirs[0])):
         earlier = by_start.get(base_position.groups())
         if earlier is None or earlier in backup_dirs:
             return ()
         backup_dirs = (earlier, *backup_dirs)
+    # An incremental backup whose label names no predecessor is a tar file, or is damaged.
     return backup_dirs if len(backup_dirs) > 1 else ()
 
 

@@ -72,6 +72,7 @@ def _split_options(words: list[str], subcommands: Collection[str], flags: Collec
         if not word.startswith("-"):
             arguments.append(word)
             continue
+        # An option takes the next word as its value, unless it has one, is a flag, is last, or the subcommand follows.
         precedes_subcommand = bool(words) and words[0] in subcommands and not arguments
         if "=" in word or word.lstrip("-") in flags or not words or precedes_subcommand:
             options.append(word)
