@@ -57,9 +57,11 @@ class CycleResult:
 def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     """Runs one cycle to its end. `initial_view` holds what the agent knows before it reads anything."""
     view = yield from _read_cluster_and_server(initial_view)
+    # A DCS that went back to an older state may have lost a promotion. The view of the cluster is corrected for that.
     view = outdated_dcs.with_lost_promotion(view)
     view = replace(view, memory=update_memory.update(view, rulebook.observers))
     view = foreign_timeline.ineligible_if_foreign(view)
+    # If the leader lock has vanished before its lease can have ended, a failover must wait. So the time is noted.
     if early_loss.has_lock_just_vanished(view):
         now = yield ReadClock()
         view = replace(view, memory=view.memory.put(early_loss.record_vanished_lock(view, now)))
@@ -72,6 +74,7 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
     decision = decide.decide(view, rulebook)
     for index, effect in enumerate(decision.effects):
         answer: Answer = yield effect
+        # The next step of synchronous replication depends on the outcome of each write of `/sync`.
         if isinstance(effect, WriteSync):
             decision = replace(decision, memory=next_step.note_write(decision.memory, effect.revision, answer))
         if answer.outcome is not EffectOutcome.APPLIED:
@@ -82,6 +85,7 @@ def cycle(initial_view: View, rulebook: Rulebook) -> Cycle:
 
 def _read_cluster_and_server(view: View) -> _Reading:
     """Reads the DCS and the server, which every cycle needs."""
+    # A leader that hands over in failsafe mode must not be held up for long by a DCS that does not answer.
     cluster: Cluster | Unreadable = yield ReadCluster(hurried=view.lease.held and view.recall(HandoverReport).is_under_way)
     server: ServerState = yield ReadServer()
     if view.running is not None and not view.busy:

@@ -49,6 +49,7 @@ def decide(view: View, rulebook: Rulebook) -> Decision:
     """Returns the decision for a view. The view's memory must be up to date (`update_memory`)."""
     rule, passed_over = rules.match(rulebook.rows_for(view), view)
     plan = rule.then(view)
+    # A plan is held back if it could lose data, or would accept writes while the cluster at a second site may do so.
     if objection := _first_objection(view, plan):
         rule = WITHHOLDING
         plan = data.withhold(view, objection)
@@ -129,9 +130,10 @@ def _next_cycle_at(view: View, plan: Plan) -> Instant:
     if _starts_job(plan):
         waits.append(CYCLE_AFTER_JOB_START)
     # If the lease is not renewed, a cycle must run as soon as it has only the time left that an orderly stop needs.
+    # The fence stops a primary one `margin` before its lease ends, and an orderly stop begins one margin earlier.
     must_stop_in = view.lease.seconds_left(view.now) - 2 * view.margin
     if must_stop_in > 0:
-        waits.append(must_stop_in + 0.01)
+        waits.append(must_stop_in + 0.01)  # just after that moment, so that the cycle finds the stop due
     return Instant(view.now + min(waits))
 
 
@@ -142,6 +144,7 @@ def _with_origin(effect: Request[Answer], rule_id: str, request: MemberRequest |
     """
     if not isinstance(effect, StartJob):
         return effect
+    # The id 0 means that no client has requested the job.
     request_id = request.id if request is not None and isinstance(effect.job, request.fulfilled_by) else 0
     return replace(effect, job=replace(effect.job, rule=rule_id, request_id=request_id))
 

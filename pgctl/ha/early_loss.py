@@ -112,6 +112,7 @@ def _answers_or_has_stopped(view: ReadView, former_leader: str) -> bool:
     if answer.unserved:
         # Its host is up, but no agent listens. If its server had stopped, the host would have closed the WAL stream.
         return view.server.replication_state != "streaming"
+    # Either is an answer from its agent, which knows the state of its server.
     return answer.reachable or answer.has_probed
 
 

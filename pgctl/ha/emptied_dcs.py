@@ -6,9 +6,10 @@ data. These *kept names* apply until a leader has written `/status` again.
 
 Invariant. With synchronous replication a member is elected only with the vote of every member in its kept names.
 
-The copy may be old, so being named in it proves nothing. But the leader that it names has every commit that this leader
-acknowledged, and the next leader was one of the other named members. If any of them is ahead, that member goes first, and
-in turn needs the votes of the members in its own, later copy.
+The copy may be old, so being named in it proves nothing. But the leader in the copy has every commit that it acknowledged
+itself, and its successor was one of the other members in the copy. If any of those members is ahead, it goes first, and in
+turn needs the votes of the members in its own, later copy. A member *votes* for a candidate by reporting that it has no
+more WAL than the candidate.
 """
 
 from pgctl.ha.types.view import ReadView
@@ -22,7 +23,7 @@ def names_to_keep(view: ReadView) -> KeptNames | None:
     members = (cluster.sync.leader or "", *cluster.sync.standbys) if cluster.synchronous else ()
     slots = view.settings.slots.keys() & {*status.slots, *status.lost_slots}
     names = KeptNames(tuple(sorted(members)), tuple(sorted(slots)))
-    dcs_is_empty = not status.optime
+    dcs_is_empty = not status.optime  # no leader has written its WAL position into `/status`
     has_names_to_write_or_clear = any(names) or any(view.server.kept_names)
     return names if has_names_to_write_or_clear and not dcs_is_empty else None
 

@@ -102,6 +102,7 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
     leader = view.cluster.leader_name
     if leader is None:
         return "there is no leader, so no other member is known to have its commits"
+    # After pg_resetwal on the leader this data may be the only copy. Only a requested clone that keeps it may proceed.
     sets_data_aside = isinstance(job, Rebuild) and job.requested and job.only_copy
     if divergence.upstream_was_reset(view) and not sets_data_aside:
         return divergence.AFTER_RESET
@@ -111,6 +112,7 @@ def _why_keep_data(view: ReadView, job: Rebuild | Rewind) -> str | None:
 
     copies_from_leader = job.source is not None and (job.source.name == leader or job.source.remote)
     if _is_listed_in_sync(view):
+        # A listed member keeps its data, except in strict mode if the leader has no other standby to list instead.
         # Another replica method may restore an old backup, which lacks WAL that this member has confirmed.
         copies_live_data = isinstance(job, Rewind) or job.conf.create_replica_methods == _BASE_BACKUP
         keeps_confirmed_wal = copies_from_leader and copies_live_data
@@ -185,7 +187,7 @@ def _why_keep_replaced_data(view: View) -> str | None:
     replaced = server.replaced_data
     if replaced is None or not server.queried or server.restored_to:
         return "the clone is not known to be consistent"
-    if replaced.wal_end is None:
+    if replaced.wal_end is None:  # no position was recorded that the clone must reach (`wal_to_replace`)
         return None
     same_history = server.history is not None and timelines.can_follow(server.history, *replaced.wal_end)
     has_caught_up = same_history and not lacks_replaced_wal(view)

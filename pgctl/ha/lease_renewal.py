@@ -4,12 +4,15 @@ Invariant. A leader's lease is renewed only while its loop works. Renewals stop 
 leader loses the leader lock within two. A follower's lease carries only its member key, and is always renewed. This module
 decides when to renew; the driver records the result.
 
-A renewal is due every quarter of the TTL, so three may be missed. An unanswered one is repeated: at once after a timeout,
-else in a moment.
+With most kinds of DCS a renewal is due every quarter of the TTL, so three may be missed. An unanswered renewal is repeated:
+at once after a timeout, else in a moment.
 
 Some kinds of DCS confirm a renewal only by a read (`after_readings`). To save that read, the renewal is made right after a
-cycle, which has just read the DCS. If no cycle ends in time, it is made a little later all the same. With the usual settings
-that is one renewal per `loop_wait`.
+cycle, which has just read the DCS. With the usual settings that is one renewal per `loop_wait`. If no cycle ends in time, a
+timer makes the renewal all the same, after at most half of the lease.
+
+The *fence* is the process that stops a primary whose lease ends. It does so one *margin*, which is 1 to 5 seconds, before
+that end. The agent begins an orderly shutdown two margins before the end.
 """
 
 from collections.abc import Generator
@@ -84,9 +87,9 @@ def renewal_interval(status: LeaseStatus) -> float:
     if not status.after_readings:
         share_of_lease = 1 / 4
     elif status.leading:
-        share_of_lease = 9 / 20
+        share_of_lease = 9 / 20  # this outlasts a `loop_wait` of 4 s with a TTL of 10 s, so that the cycle comes first
     else:
-        share_of_lease = 1 / 2
+        share_of_lease = 1 / 2  # only a follower's member key is at stake
     usual_interval = status.duration / 4 - status.round_trip
     # A postponed renewal must leave time for two attempts, each with two requests.
     postponed_interval = status.duration * share_of_lease - 4 * status.round_trip
@@ -101,6 +104,8 @@ def is_due_after_cycle(status: LeaseStatus, at_last_renewal: LeaseStatus) -> boo
     """
     if status.leading and status.term != at_last_renewal.term:
         return True
+    # A cycle that follows soon after a renewal causes no other. A follower's limit is a little under the usual `loop_wait`,
+    # a third of the TTL, so that each regular cycle renews its lease.
     min_interval = status.duration * (1 / 4 if status.leading else 3 / 10)
     return status.after_readings and status.now - at_last_renewal.now >= min_interval
 
@@ -113,12 +118,14 @@ def retry_interval(ttl: float) -> float:
 def renewal_timeout(status: LeaseStatus, margin: float) -> Seconds:
     """Returns the seconds that one renewal may take.
 
-    The timeout shrinks near the end of a leader's lease, so that the fence keeps hearing from the agent. An unanswered
-    renewal leaves time for another one before the primary's shutdown, which begins two margins before the end.
+    A leader's renewal gets half of the time until the primary's shutdown, so that an unanswered renewal leaves time for a
+    second one. The timeout is at most a fifth of the lease, and within that limit at least half of the fence's `margin`.
     """
     longest = max(MIN_INTERVAL, status.duration / 5)
     if not status.leading or status.now >= status.deadline:
         return Seconds(longest)
+    # A slow DCS gets three times as long as the last renewal took. But that stays just below one margin, because near the
+    # end of the lease the fence must keep getting the agent's heartbeat, which is written between renewals.
     needed_by_slow_dcs = min(3 * status.round_trip, 0.9 * margin)
     shortest = max(margin / 2, needed_by_slow_dcs)
     time_until_shutdown = status.deadline - status.now - 2 * margin

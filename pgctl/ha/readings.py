@@ -2,6 +2,11 @@
 
 Each public function returns a *question*, which is a request for a reading that the cycle then yields. It returns None if
 this view does not need the answer. The *electorate* are the other members that an election asks (`failover.candidates`).
+
+An *upstream* is the server that a standby streams from. The *remote primary* is the upstream of a standby cluster's leader.
+A leader *gives way* if it releases the leader lock because its own server fails. `Situation` names the state of this
+member: LAME is a leader whose server is down, CUT cannot read the DCS, RACE has no leader, and in a paused cluster the
+leader is PAUSED and the other members are RESTING.
 """
 
 from dataclasses import replace
@@ -52,26 +57,34 @@ def peers(view: View) -> AskPeers | None:
 
 
 def _choose_peers(view: View) -> AskPeers | None:
-    """Returns whom to ask in an election, before a handover, or when the leader's server is in trouble."""
+    """Returns whom to ask in an election, before a handover, or when the leader's server is in trouble.
+
+    The first case that applies decides. The `optional` members get only `grace` seconds more than the others. With
+    `current` each member queries its server, instead of answering with the WAL position from its last cycle.
+    """
     situation_now = situation(view)
     if not was_read(view):
+        # Without the DCS, only the other members can tell a standby that an election needs its vote.
         return vote.members_to_ask(view) if situation_now is Situation.CUT else None
     if _is_candidate_in_election(view, situation_now):
         return _election_question(view)
-    if serving.must_act_on_failure(view):
+    if serving.must_act_on_failure(view):  # the server runs but serves no clients, so a failover may be due
         return AskPeers(candidates.electorate(view))
     if _has_stopped_to_hand_over(view, situation_now):
         return switchover.members_to_ask(view)
     restarts_in_pause = situation_now in (Situation.PAUSED, Situation.RESTING) and job_facts.restart_requested(view)
     is_about_to_start = situation_now is Situation.LAME or restarts_in_pause
     if is_about_to_start and own_data.may_have_lost_wal(view):
+        # The former primary's data may be stale. Before it starts, the others must show whether they have more WAL.
         return AskPeers(candidates.electorate(view), current=True)
-    if crash_recovery.time_until_failover_is_quicker(view) == 0:
+    failover_beats_crash_recovery = crash_recovery.time_until_failover_is_quicker(view) == 0
+    if failover_beats_crash_recovery:
         # If the crash recovery is short, even the WAL that a standby has got since its last cycle may decide.
         is_close_call = not crash_recovery.has_much_to_recover(view)
         return AskPeers(candidates.electorate(view), optional=_members_outside_sync(view), current=is_close_call)
     request = view.cluster.failover_request
     if situation_now in (Situation.LEAD, Situation.STANDBY_LEAD, Situation.PAUSED) and request is not None:
+        # Once a switchover or failover is due, the leader must know who can take over.
         return AskPeers(candidates.electorate(view)) if failover_requests.seconds_until_due(view) == 0 else None
     return AskPeers(candidates.electorate(view)) if _may_have_to_give_way(view, situation_now) else None
 
@@ -100,6 +113,7 @@ def _election_question(view: ReadView) -> AskPeers:
     former_leader_key = view.cluster.member(former_leader) if former_leader else None
     # A former leader may be gone if its member key is missing, or still says primary. Otherwise it may be recovering.
     may_recover = former_leader_key is not None and not membership.is_leading(former_leader_key)
+    # Its answer can also end a wait for its primary to stop: after the DCS has lost its lock, or after a pause.
     may_write = (
         vacancy.former_leader_may_write(view)
         or vacancy.former_leader_may_be_unfenced(view)
@@ -147,10 +161,12 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     if view.leads:
         return _remote_history(view, situation_now)
     if situation_now is Situation.RESTING and view.cluster.leader is None:
+        # In a pause a primary may return without the leader lock, so the standby compares itself with its last upstream.
         former_upstream = reset_guard.upstream_without_lock(view)
         return None if former_upstream is None else ReadUpstreamHistory(former_upstream, view.server.replay_lsn)
     upstream = upstreams.leader_upstream(view)
     leader = view.cluster.leader_member
+    # Only a server that has the role of a leader shows which timeline the cluster continues on.
     if upstream is None or leader is None or leader.role not in (Role.PRIMARY, Role.PROMOTED, Role.STANDBY_LEADER):
         return None
     may_be_reinitialized = situation_now in (Situation.DOWN, Situation.FOLLOW, Situation.RESTING, Situation.RESTORED)
@@ -160,6 +176,7 @@ def upstream_history(view: View) -> ReadUpstreamHistory | None:
     is_recovering = situation_now is Situation.FOLLOW and _recovers_as_standby(view)
     if awaits_reinit or awaits_start or is_recovering or situation_now is Situation.DOWN:
         return ReadUpstreamHistory(upstream)
+    # A running standby that replays the leader's stream has not diverged, so only one without that stream asks.
     is_standby = situation_now in (Situation.FOLLOW, Situation.RESTING) and view.server.phase is Phase.STANDBY
     lacks_stream = is_standby and not _replays_stream(view, leader.timeline)
     return ReadUpstreamHistory(upstream, view.server.replay_lsn) if lacks_stream else None
@@ -192,7 +209,7 @@ def missing_wal(view: View) -> FindMissingWal | None:
     if not follows or may_have_diverged or view.host.tags.nostream:
         return None
     if leader is not None and _recovers_as_standby(view):
-        return FindMissingWal(leader, Lsn(0))
+        return FindMissingWal(leader, Lsn(0))  # 0 stands for the unknown position of a standby that is starting
     if leader is None or lsn is None or view.since(view.recall(Progress).stalled_since) < STALLED_FOR:
         return None
     return FindMissingWal(leader, lsn)
@@ -213,7 +230,8 @@ def _recovers_as_standby(view: ReadView) -> bool:
 def leader_sync_names(view: View) -> ReadLeaderSyncNames | None:
     """Returns the question for the leader's synchronous_standby_names, if this standby is to be reinitialized.
 
-    The leader may be about to list a standby in `/sync` as long as that streams.
+    The leader may be about to list a standby in `/sync` as long as that standby streams. It first adds the name to
+    synchronous_standby_names, and a standby that is named there must not give up its data.
     """
     if not was_read(view) or not view.settings.synchronous or not job_facts.reinit_requested(view):
         return None
@@ -223,7 +241,10 @@ def leader_sync_names(view: View) -> ReadLeaderSyncNames | None:
 
 
 def activity(view: View) -> ReadActivity | None:
-    """Returns the question what a stop would interrupt, if this leader would switch over to the preferred member now."""
+    """Returns the question whether a stop of the primary would interrupt a backup or a long transaction.
+
+    It is asked only if nothing else keeps this leader from switching over to the member tagged `preferred_leader`.
+    """
     would_switch_over = was_read(view) and situation(view) is Situation.LEAD and preferred.why_not_now(view) is None
     return ReadActivity() if would_switch_over else None
 

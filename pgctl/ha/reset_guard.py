@@ -33,7 +33,7 @@ def standby_conf(view: View) -> ServerConfig:
 
 
 def upstream_without_lock(view: ReadView) -> Upstream | None:
-    """Returns the server to compare with in a pause that has no leader. None is compared during an election."""
+    """Returns the server to compare with in a pause that has no leader. Returns None during an election."""
     is_needed = _has_no_stream(view) and not failover_requests.is_due(view)
     return upstreams.observe(view).upstream if is_needed else None
 
@@ -46,8 +46,11 @@ def _must_wait(view: ReadView, upstream: Upstream) -> bool:
     if not _has_no_stream(view) or was_compared or upstream_is_a_standby:
         return False
     if view.server.detached:
+        # The standby has no upstream now. It gets one only under a leader that is not being repaired, and has not failed
+        # to answer.
         upstream_did_not_answer = view.upstream_history_read  # its history was asked for, and there is none
         return upstream_did_not_answer or leader is None or _operator_may_be_at_work(view)
+    # The standby still has its upstream. It keeps it if a requested switchover or failover is due.
     return _operator_may_be_at_work(view) and not failover_requests.is_due(view)
 
 
@@ -62,6 +65,7 @@ def _operator_may_be_at_work(view: ReadView) -> bool:
     if view.settings.pause:
         return True
     if view.cluster.leader is None:
+        # An election would have ended within a TTL, unless a leader continues without the lock, in failsafe mode.
         return vacancy.duration(view) > view.settings.ttl and not failsafe.is_any_member_bound(view)
     leader = view.cluster.leader_member
     return leader is not None and leader.state in (State.STOPPED, State.START_FAILED)

@@ -77,6 +77,7 @@ def observe(view: View) -> Retries:
 def _after_success(retries: Retries, ended: JobState) -> Retries:
     """Returns the counts without the failures that this job has made up for."""
     retries = retries._replace(last_failure="", retry_at=Instant(0), not_begun=0)
+    # A stop, or a job that left the server alone, does not show that the server can start.
     if ended.owns is not Owns.NOTHING and not isinstance(ended.job, Stop):
         retries = retries._replace(start_failures=0)
     if isinstance(ended.job, Rewind):
@@ -89,9 +90,9 @@ def _after_success(retries: Retries, ended: JobState) -> Retries:
 def _after_failure(view: View, retries: Retries, ended: JobState) -> Retries:
     """Returns the counts with this failure, and the time of the next attempt."""
     job = ended.job
-    if ended.withdrawn:
+    if ended.withdrawn:  # an operator has taken the request back, which is no failure
         return retries
-    if not job.backs_off:
+    if not job.backs_off:  # a failure of this kind of job says nothing against the server, and delays no other job
         return retries._replace(last_failure=ended.message)
     if ended.not_begun:
         return _after_failure_to_begin(view, retries, ended)

@@ -44,6 +44,8 @@ def observe(view: View) -> Clearance:
     clearance = view.recall(Clearance)
     leader = view.cluster.leader_member if view.cluster is not None else None
     shows_primary = leader is not None and leader.role == Role.PRIMARY and leader.state == State.RUNNING
+    # The leader's member key is evidence once it has outlasted a TTL, or at once if this agent has seen it begin to show a
+    # primary. Either way it is not left over from before a power cut.
     if view.cluster is None:
         keys_count_from = None
     elif shows_primary:
@@ -67,7 +69,7 @@ def partner_contact(view: View) -> Contact:
 def cleared_at(view: View) -> Instant | None:
     """Returns the time of the last evidence, be it this member's own or another's."""
     pair = view.settings.pair
-    if pair is not None and not pair.partner_may_be_promoted:
+    if pair is not None and not pair.partner_may_be_promoted:  # such a cluster needs no evidence
         return view.now
     evidence_times = (view.recall(Clearance).at, partner_contact(view).vouched_at)
     return max((time for time in evidence_times if time is not None), default=None)
@@ -149,10 +151,12 @@ def may_have_abandoned_commits(view: View) -> bool:
     control = view.server.control
     timeline_on_disk = control.last_timeline if control is not None else 0
     timeline = view.server.timeline or timeline_on_disk
-    if 0 < timeline <= pair.abandoned_timeline:
+    if 0 < timeline <= pair.abandoned_timeline:  # 0 means that the timeline is unknown
         return True
     if pair.is_primary:
         return False
     if pair.term.forced:
+        # The partner was promoted in an emergency. The timelines up to then count, and any with one of this cluster's
+        # numbers: the two clusters open alternate ones.
         return timeline <= pair.term.timeline or pair.may_open(timeline)
-    return 0 < timeline == pair.term.timeline
+    return 0 < timeline == pair.term.timeline  # the timeline that a planned switch has handed over

@@ -51,6 +51,7 @@ def observe(view: View) -> Vacancy:
     if cluster.leader is not None:
         return Vacancy(former_leader=cluster.leader.name, known_members=cluster.members, paused_at=vacancy.paused_at)
     if last_cluster is not None and last_cluster.leader is not None:
+        # The leader key has just vanished. If the leader's WAL position in `/status` went with it, all keys were lost.
         keys_lost = last_cluster.status.optime and not cluster.status.optime
         vacancy = vacancy._replace(former_lease_until=Instant(view.now + last_cluster.settings.ttl) if keys_lost else None)
     awaiting_since = None if cluster.settings.pause else vacancy.awaiting_since
@@ -67,7 +68,7 @@ def former_leader_may_write(view: View) -> bool:
     vacancy = view.recall(Vacancy)
     lease_end = vacancy.former_lease_until
     former_leader = vacancy.former_leader
-    if view.lost_promotion:
+    if view.lost_promotion:  # this names the member whose promotion the DCS has lost
         lease_end = Instant(view.began(vacancy.since) + view.settings.ttl)
         former_leader = view.lost_promotion
     if lease_end is None or view.now >= lease_end or former_leader == view.me:

@@ -111,6 +111,7 @@ def wait_for_operator(view: ReadView) -> Plan:
     if divergence.upstream_was_reset(view):
         message = _choice_after_reset(view)
     view_with_message = replace(view, memory=view.memory._replace(needs_operator=message))
+    # A standby that only lacks WAL, or is held back after pg_resetwal, still has its configuration kept up to date.
     needs_conf = view.missing_wal or divergence.upstream_was_reset(view)
     plan = reconcile.standby_routine(view_with_message) if needs_conf else reconcile.publish_only(view_with_message)
     return replace(plan, wake_in=waiting.SOON, wake_on_members=True, reason=why, alarm=True)

@@ -92,6 +92,7 @@ def report_promise(view: ReadView) -> Plan:
     leader = view.promise.ping.name if view.promise is not None and view.promise.ping is not None else ""
     time_left = failsafe.promise_left(view)
     if time_left:
+        # Without a leader's name, this member is bound by what it may have promised before its host started.
         reason = f"{leader or 'before this start'}, for {show_duration(time_left)} more"
     else:
         reason = f"{', '.join(bound_peers)} says so"

@@ -125,6 +125,7 @@ def close_failover_request(view: ReadView) -> Plan:
 def lead(view: ReadView) -> Plan:
     """Keeps the cluster's keys and the primary in order, and wakes when a scheduled request is due."""
     plan = reconcile.leader_routine(view)
+    # Both 0 (no request is still to become due) and None (no wish of the plan) mean no earlier cycle.
     waits = [wait for wait in (failover_requests.seconds_until_due(view), plan.wake_in) if wait]
     return replace(plan, wake_in=min(waits, default=None))
 

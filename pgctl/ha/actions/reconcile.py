@@ -133,6 +133,8 @@ def leader_routine(view: ReadView) -> Plan:
         *report_effects,
         *checkpoint,
     )
+    # A change is expected if a standby is about to connect, if synchronous replication has a further step to take, now
+    # (`pending`) or after some time (`awaits`), or if the first checkpoint after a promotion has not ended.
     expects_standby = (synchronous and sync_candidates.expected(view)) or view.recall(OwnEvents).is_measuring_commit_wait
     expects_change = sync_step.pending or sync_step.awaits or expects_standby or first_checkpoint.is_outstanding(view)
     # Commits wait for a lost synchronous standby, so it must be noticed quickly: by probes if all is calm, else by cycles.
@@ -257,13 +259,14 @@ def write_history(view: ReadView) -> Effects:
     stored_history = view.cluster.history
     timeline = view.server.timeline
     server_history = view.server.history
-    if not timeline or timeline == 1:
+    if not timeline or timeline == 1:  # the first timeline has no history
         return ()
     is_current = stored_history.timeline == timeline and (
         server_history is None or timelines.agree(server_history, stored_history.timeline_history)
     )
     if is_current:
         return ()
+    # Before a promotion a member claims the number of its timeline in `/promotion`. It is 0 if none was ever claimed.
     numbers_were_skipped = 0 < view.cluster.timeline_claim.timeline < timeline
     history_write = WriteHistory(timeline, stored_history, view.settings.max_timelines_history)
     if numbers_were_skipped:

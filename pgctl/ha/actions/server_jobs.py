@@ -50,6 +50,7 @@ def stop_fast(view: View) -> Plan:
     With so little of the lease left that the fence is due to kill the server, the stop is in immediate mode. That happens
     when a pause ends and the lease was not renewed. The fence is armed only now, and may need a second to notice.
     """
+    # The fence stops the server one `margin` before the lease ends, and kills what is left at a third of that margin.
     has_time_for_shutdown = view.lease.seconds_left(view.now) > view.margin / 3
     mode = StopMode.FAST if has_time_for_shutdown else StopMode.IMMEDIATE
     return start_job(view, Stop(mode=mode, timeout=view.margin), keep_fence=True)
@@ -115,6 +116,7 @@ def restart_as(view: View, *, primary: bool, at_once: bool = False) -> Plan:
     requested_timeout = request.timeout if isinstance(request, RestartRequest) else None
     conf = upstreams.primary_conf(view) if primary else reset_guard.standby_conf(view)
     timeout = requested_timeout or start_job_timeout(view)
+    # A timeout that an operator has set is `firm`: it also ends a shutdown checkpoint that still makes progress.
     operator_set_timeout = bool(requested_timeout or (primary and view.settings.primary_stop_timeout))
     sync_standbys = view.cluster.sync.standbys if primary and not requested_timeout and was_read(view) else ()
     job = Restart(

@@ -22,6 +22,7 @@ from pgctl.primitives.units import show_bytes
 def yield_to_substitutes(view: ReadView) -> Plan:
     """Names the members with newer data in `/sync`, once the server here has replayed all WAL that it has."""
     plan = follow_soon(view)
+    # The replay counts as complete once the WAL position has stood still for a few seconds.
     has_replayed_all = view.since(view.recall(Progress).stalled_since) >= candidates.RIVAL_GRACE
     return reconcile.extend_plan(plan, lead.name_candidates(view, takeover.substitutes(view))) if has_replayed_all else plan
 

@@ -63,7 +63,10 @@ def stop_superseded(view: View) -> Plan:
 
 
 def keep_closed(view: View, withheld_plan: Plan, objection: str) -> Plan:
-    """Waits in place of a plan that would open the server for writes. News from the partner starts a cycle."""
+    """Waits in place of a plan that would open the server for writes. News from the partner starts a cycle.
+
+    The *partner* is the cluster at the other site. If the plan acquires the leader lock, that part is still carried out.
+    """
     if harmless_effects := superseded.without_opening_for_writes(withheld_plan.effects):
         return replace(withheld_plan, effects=harmless_effects, wake_in=0.0, reason=objection)
     view_with_message = replace(

@@ -38,6 +38,7 @@ def step_aside(view: ReadView) -> Plan:
     candidate = takeover.chosen_candidate(view)
     sites = {member.site for member in view.cluster.members if member.name in (view.me, candidate)}
     stop = handover_stop_job(view, candidate, optional=request.switchover and not recovery_target)
+    # After a point-in-time recovery the next leader lacks the later WAL, so the data here is kept instead of rewound.
     stop = replace(stop, keep=bool(recovery_target), other_site=len(sites) > 1)
     if request.by == BY_AGENT_EXIT:
         # A long replay is no reason to refuse. The agent ends anyway, and the failover would need the same replay.
@@ -113,6 +114,7 @@ def _await_last_wal(view: ReadView) -> Plan:
     handover = view.recall(Handover)
     candidate = switchover.candidate_name(view)
     reason = f"{candidate} has not reported yet that it has the WAL up to {lsns.show(final_status.optime)}"
+    # An empty target means that any member may take over. None would mean that no handover is under way.
     memory = view.memory.put(Handover(handover.target or "", awaiting_wal_since=view.began(handover.awaiting_wal_since)))
     return Plan((*reconcile.arm_fence(view), *_publish_wal_end(view)), memory, wake_in=ASK_AGAIN_AFTER, reason=reason)
 

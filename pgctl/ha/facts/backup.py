@@ -81,6 +81,7 @@ def _takeover_overdue_by(view: ReadView) -> float:
     time_to_take_over = 2 * view.settings.ttl
     time_to_boot = view.settings.primary_start_timeout
     unready_at = others_unready_at(view)
+    # This is how far into the time without a leader another member was still not ready. It counts only up to a limit.
     unready_for = 0.0
     if unready_at is not None:
         unready_for = min(leaderless_for - view.since(unready_at), time_to_take_over + time_to_boot)

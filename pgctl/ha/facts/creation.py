@@ -38,12 +38,13 @@ def observe(view: View) -> Creation:
         return creation
     if cluster.known_identifier is not None:
         return Creation(initialized_at=view.now, bootstrapping=creation.bootstrapping and cluster.leader is None)
-    if cluster.initialize != "":
+    if cluster.initialize != "":  # only an empty value is the bootstrap lock
         return creation._replace(bootstrap_lock_seen=None)
     revision = cluster.revision("initialize")
     seen = creation.bootstrap_lock_seen
     if seen is not None and seen[0] == revision:
         return creation
+    # The lock has a new revision. If this member had seen an earlier one, the lock is another member's now.
     return creation._replace(bootstrap_lock_seen=(revision, view.now), bootstrapping=creation.bootstrapping and seen is None)
 
 

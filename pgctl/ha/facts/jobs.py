@@ -68,6 +68,7 @@ def restart_requested(view: View) -> bool:
 @fact("the server serves no clients", "the server serves clients, or may still answer", server_facts.show_phase)
 def serves_nobody(view: View) -> bool:
     """The server is down, is starting, is overdue to end, or does not answer. An operator need not wait for the probe."""
+    # A server counts as hung once it has been silent for `retry_timeout`, and for 5 s at least.
     has_hung = view.since(view.recall(Serving).silent_since) > max(view.settings.retry_timeout, 5.0)
     return view.server.phase in (Phase.DOWN, Phase.STARTING) or server_facts.overdue_to_end(view) or has_hung
 

@@ -93,6 +93,7 @@ def _show_preferred(view: ReadView) -> str:
 
 @fact("a switchover to the preferred leader is due", "no switchover to a preferred leader is due", _show_preferred)
 def preferred_leader_due(view: ReadView) -> bool:
+    # `activity` describes what a stop would interrupt. It is empty if nothing, and None if that is unknown.
     return view.activity == "" and preferred.why_not_now(view) is None
 
 
@@ -138,9 +139,10 @@ def switchover_failed(view: ReadView) -> bool:
 @fact("a switchover is being prepared that is no longer requested", "no outdated switchover is being prepared")
 def preparation_outdated(view: ReadView) -> bool:
     job = view.running.job if view.running is not None else None
+    # Only the stop for a switchover (`optional`) can be outdated, and only until it takes over the leader's primary.
     if not isinstance(job, Stop) or not job.optional or view.busy or not view.leads or not server_facts.primary(view):
         return False
-    if job.to_partner:
+    if job.to_partner:  # a switch to the cluster at the other site is requested in the settings, and not in `/failover`
         return view.settings.pair is None or not view.settings.pair.stopping
     request = view.cluster.failover_request
     return request is None or not request.switchover
@@ -171,7 +173,9 @@ def another_asked_to_lead(view: ReadView) -> bool:
         return False
     if request.candidate and request.candidate != view.me:
         peer = next((peer for peer in view.peers or () if peer.name == request.candidate), None)
+        # The candidate gets its time, unless it was asked and its server does not answer.
         return peer is None or peer.reachable
+    # A request that names this member as the leader to replace is meant for any other member.
     return request.leader == view.me
 
 

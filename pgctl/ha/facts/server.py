@@ -27,6 +27,7 @@ from pgctl.model.stored import membership
 from pgctl.primitives.units import Backoff, show_duration
 
 MAX_REBUILDS = 3
+"""After so many failed reinitializations in a row, each further attempt waits longer and longer."""
 MAX_REWINDS = 3
 """If so many rewinds in a row succeed and the data still diverges, another one will not help."""
 REWIND_ATTEMPTS = 3
@@ -126,6 +127,7 @@ def _why_no_rebuild(view: View) -> str | None:
         return "remove_data_directory_on_rewind_failure is off"
     if not retries.rewind_failures and not view.server.replace_diverged:
         return "remove_data_directory_on_diverged_timelines is off"
+    # A standby that misses WAL again right after a clone is not cloned over and over.
     if view.missing_wal and view.since(retries.cloned_at) < _AFTER_USELESS_CLONES.after(retries.clones - 1):
         return f"{retries.clones} clones in a row have not helped, and the next is made later"
     if retries.rebuilds < MAX_REBUILDS or view.since(retries.rebuild_failed_at) > _wait_after(retries.rebuilds):
@@ -208,6 +210,7 @@ def overdue_to_end(view: View) -> bool:
     "replay does not wait for a restart",
 )
 def replay_needs_restart(view: View) -> bool:
+    # A parameter that `waits` lowers a limit, which a standby may do only after it has replayed the primary's change.
     needing_restart = {parameter.name for parameter in view.server.pending_restart if not parameter.waits}
     return view.server.phase is Phase.STANDBY and view.server.replay_paused and bool(needing_restart & NOT_BELOW_PRIMARY)
 

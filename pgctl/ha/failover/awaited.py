@@ -2,9 +2,10 @@
 
 After a power cut all hosts start together. The former leader has the last commits, and its server recovers longest.
 
-Invariant: this member waits for each member that answers, still recovers, and has more WAL. It waits for as long as a
-crashed primary has to come up, which is `primary_start_timeout`. A member reports where its WAL ends only while nothing
-prevents it from coming up and taking over. A member that does not report that holds up no other.
+Invariant: this member waits for each *peer* (another member) whose agent answers, whose server still recovers, and which
+has more WAL. The wait lasts at most `primary_start_timeout`. A recovering member reports the end of its WAL (`wal_end`)
+only while nothing prevents it from coming up and taking over. Apart from the cases below, a peer without that report is not
+waited for.
 
 There are three special cases:
 
@@ -12,12 +13,15 @@ There are three special cases:
   (`sync.planner`). But its data may have become *stale* since, as when a snapshot of its host was restored. Then it waits
   for each member that shows any sign of more WAL, and does not hold the leader lock meanwhile.
 * A former leader whose host has just started cannot know whether its data is complete. So it waits for the synchronous
-  standbys, unless a member answers that has all WAL of which the DCS knows. It even waits for one that may not be promoted,
-  until it has fetched the lost WAL from there. If a member reports only an outdated position, the former leader releases the
-  leader lock, because every member probes its server again when there is no leader.
+  standbys, unless a peer answers that has all WAL up to the position in `/status`. The former leader also waits for a
+  standby that may not be promoted, until it has fetched the lost WAL from that standby. If a peer reports only an outdated
+  position, the former leader releases the leader lock, because every member probes its server again when there is no leader.
 * If the former leader's host is up but its agent is not, this member waits for it only if this agent has seen no leader yet.
   Then both hosts have just started, as after a power cut. If only the leader's agent has ended, the others have seen it as
   the leader, and take over. A member without an agent reports nothing and may never return, so it gets only one TTL.
+
+A peer is `reachable` if its server runs and answers. Its position is `outdated` if it is only a lower bound. A *WAL donor*
+is a peer that may not be promoted, but from which a candidate can stream missing WAL.
 """
 
 from dataclasses import replace
@@ -52,6 +56,7 @@ def reported_wal_end(view: View) -> WalEnd | None:
         return None
     if server.wal_end is not None:
         return server.wal_end
+    # Until pg_control has been read, the end is reported as not known yet. If it is unknown after that, none is reported.
     return UNKNOWN_END if server.control is None else None
 
 
@@ -82,18 +87,22 @@ def _is_wal_donor(view: ReadView, peer: PeerStatus) -> bool:
 
 def _may_have_more_wal(view: ReadView, peer: PeerStatus) -> bool:
     """Returns whether the peer may have WAL that this member must not give up."""
+    # This leader cannot yet tell whether its data is complete, and the peer may be further than it has reported.
     if peer.outdated and view.leads and own_data.may_have_lost_wal(view):
         return True
+    # The data here is known to be stale: it lacks WAL that it wrote as the primary.
     if own_data.has_lost_own_wal(view):
         return _has_newer_data(view, peer)
+    # With synchronous replication, only a former primary whose data is in doubt waits, and only for a silent standby.
     if view.cluster.synchronous:
         return _no_current_member_answers(view) and _is_sync_standby_without_position(view, peer)
+    # With asynchronous replication, a candidate waits for the recovering peers that the election finds ahead of it.
     return not view.leads and peer in candidates.standing(view).awaited
 
 
 def _no_current_member_answers(view: ReadView) -> bool:
-    """Returns whether the data here may be stale, and no member answers that has the position in `/status`."""
-    last_known_lsn = max(view.cluster.status.optime, 1)
+    """Returns whether the data here may be stale, and no peer has the leader's last WAL position, as in `/status`."""
+    last_known_lsn = max(view.cluster.status.optime, 1)  # at least 1, so that a peer without a position always lacks it
     return own_data.may_have_lost_wal(view) and all(peer.lacks(last_known_lsn) for peer in view.peers or ())
 
 
@@ -116,7 +125,8 @@ def _time_left(view: ReadView, peer: PeerStatus) -> float:
     the data here is stale.
     """
     limit = view.settings.primary_start_timeout
-    if peer.wal_end is None and not (view.cluster.synchronous or own_data.has_lost_own_wal(view)):
+    reports_recovery = peer.wal_end is not None
+    if not reports_recovery and not (view.cluster.synchronous or own_data.has_lost_own_wal(view)):
         limit = min(limit, view.settings.ttl)
     return limit - view.since(view.recall(Vacancy).awaiting_since)
 
@@ -131,10 +141,11 @@ def _has_newer_data(view: ReadView, peer: PeerStatus) -> bool:
     if local_end is None:
         return False
     local_status = replace(own_data.status(view), wal_end=local_end)
-    if peer.reachable:
+    if peer.reachable:  # its server runs
         return peer.timeline == local_end.timeline and peer.position > local_end.lsn and _is_wal_donor(view, peer)
-    if peer.wal_end not in (None, UNKNOWN_END):
+    if peer.wal_end not in (None, UNKNOWN_END):  # its server recovers, and its agent knows where the WAL ends
         return peer.wal_end.lsn > local_end.lsn
+    # The peer has reported no position. It is starting if it has yet to read its WAL, or if only its host is up so far.
     is_starting = peer.wal_end is not None or peer.unserved
     slot_lsn = view.cluster.status.slots.get(slot_name(peer.name), 0)
     slot_is_ahead = is_starting and local_status.lacks(slot_lsn) > 0

@@ -66,11 +66,14 @@ def _must_be_asked(view: ReadView, member: Member) -> bool:
     request = view.cluster.failover_request
     is_requested = request is not None and request.candidate == member.name
     is_at_recovery_target = is_requested and request is not None and request.restored_to
+    # A former leader whose lock has vanished early can end the wait for its lease by its answer.
     if is_at_recovery_target or member.name == early_loss.former_leader_to_ask(view):
         return True
     if failsafe.leader_to_ask(view) is not None:  # this member judges the candidates for that leader
         return True
     if not view.cluster.synchronous:
+        # Any possible candidate is asked. A member tagged nofailover matters only for its WAL, or for its vote after the DCS
+        # has lost `/sync`.
         if not member.tags.nofailover:
             return True
         return _may_donate_wal(view, member) or member.name in emptied_dcs.remembered_voters(view)
@@ -224,6 +227,7 @@ def race_backoff_left(view: ReadView) -> float:
 
 def rivals(view: ReadView) -> tuple[str, ...]:
     """Returns the members that go before this one. With synchronous replication they have only a limited time for that."""
+    # The leader that `/sync` names waits longer, because its data may have been replaced, and longest if that is known.
     grace = 2 * view.settings.ttl if view.cluster.sync.leads(view.me) else RIVAL_GRACE
     if own_data.has_lost_own_wal(view):
         grace = max(grace, view.settings.primary_start_timeout)

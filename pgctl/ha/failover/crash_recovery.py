@@ -97,7 +97,7 @@ def _while_not_up(view: View, downtime: Downtime, *, awaits_promotion: bool) -> 
     crashes = tuple(at for at in downtime.crashes if view.now - at <= CRASH_WINDOW)
     if downtime.primary_up and not stopped_by_job and not awaits_promotion:
         crashes = (*crashes, view.now)
-    if downtime.since is None:
+    if downtime.since is None:  # the downtime begins, and only now does pg_control show how the server went down
         control = view.server.control
         is_unclean = control is not None and divergence.was_primary(control) and not control.cleanly_stopped
         downtime = downtime._replace(needs_recovery=is_unclean and not stopped_by_job and not view.server.standby_signal)

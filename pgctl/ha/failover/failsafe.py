@@ -94,12 +94,13 @@ def observe(view: View) -> Topology:
     """Returns the memory of `/failsafe` for this cycle. An unanswered write may still arrive until the key has changed."""
     cluster = view.cluster
     last = view.recall(Topology)
-    if cluster is None or view.lease.failsafe:
+    if cluster is None or view.lease.failsafe:  # a leader by promises must keep asking the same members
         return last
     if not view.leads:
         return Topology()
     if last.written_upon is None or cluster.revision("failsafe") == last.written_upon:
         return last
+    # The key has changed since the last write, so no earlier write can arrive any more, and the stored value is certain.
     return last._replace(stored=cluster.failsafe or None, unconfirmed={})
 
 
@@ -190,6 +191,7 @@ def is_topology_void(view: ReadView) -> bool:
     if vacancy.duration(view) <= view.settings.ttl:
         return False
     listed = view.cluster.failsafe_members.keys()
+    # A peer reports `failsafe` if it leads by promises or has made one, and `unbound` if it is sure that it has made none.
     free_standbys = {
         peer.name: peer for peer in view.peers or () if peer.has_probed and not peer.primary and peer.failsafe is not True
     }
@@ -224,6 +226,7 @@ def leader_to_ask(view: ReadView) -> str | None:
     promise = view.promise
     if promise is None or promise.ping is None or view.cluster.leader is not None:
         return None
+    # A handover may follow a request, or the standbys may request one because Consul's catalog lacks the primary.
     may_hand_over = view.cluster.failover_request is not None or view.host.registers_service
     promise_is_recent = view.now < promise.until or was_just_released(view)
     return promise.ping.name if may_hand_over and promise_is_recent else None

@@ -12,6 +12,9 @@ Such a leader cannot read `/failover`. So once its leader lock has expired, the 
 Invariant: such a switchover loses nothing. The leader resigns for one revision of `/failover`, after it has seen that the
 candidate has all of its WAL. So the candidate has every commit, and may add itself to `/sync`, as the leader would have
 done. That write is conditional, and no server commits again before its member has written `/sync` for a promotion.
+
+A *promise* is a member's answer to that leader that it will not take over for a TTL. The leader asks all members for one in
+each *round*. Its *report* is the part of its status that says how far its handover is.
 """
 
 from pgctl.ha import vacancy
@@ -39,6 +42,7 @@ REQUESTED_BY = "the setting register_service"
 def observe(view: View) -> HandoverReport:
     """Returns the leader's report for this cycle. It is forgotten once any member holds the leader lock."""
     report = view.recall(HandoverReport)
+    # The handover is over once this member has a lease in the DCS again, or any lease after it has resigned.
     leads_again = view.lease.held and (report.resigned or not view.lease.failsafe)
     if leads_again or view.another_leads:
         return HandoverReport()
@@ -87,8 +91,10 @@ def own_offer(view: View) -> Offer | None:
     """Returns what this member adds to its next promise: an offer, if it is the candidate of a possible request."""
     if not was_read(view) or (request := _due_request(view)) is None or request.candidate != view.me:
         return None
+    # A resignation would not free a member that is still bound by a promise to another leader.
     if view.promise is None or view.promise.to_others_until > view.now or takeover.is_too_late(view, request):
         return None
+    # Once the leader is stopping, the offer stands even while this member has yet to get the last WAL.
     assume = Assume.CATCHES_UP if _leader_report(view).is_under_way else Assume.NOTHING
     if not _eligible_members(view, request, assume):
         return None
@@ -124,6 +130,7 @@ def refusal(view: ReadView) -> str | None:
     if takeover.is_too_late(view, request):
         return "its time has passed"
     waited = min(view.since(view.recall(DueRequest).since), vacancy.duration(view))
+    # A request is refused only while the primary runs, and after the candidates have had a moment to catch up.
     if not leader.primary or waited <= election.CATCH_UP_WITHIN or _eligible_members(view, request):
         return None
     statuses = _statuses(view)

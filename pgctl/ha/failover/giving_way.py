@@ -1,6 +1,8 @@
 """This module decides whether a leader whose server is not up lets another member take over. It does no I/O.
 
-`crash_recovery` has the time limits.
+To *give way* is to release the leader lock for that purpose. A failover *does harm* if it loses something that a crash
+recovery would keep, such as a commit or a replication slot, or if the next primary's commits would wait for a standby. The
+*winner* is the member that the election would choose. `crash_recovery` has the time limits.
 """
 
 from pgctl.ha.failover import crash_recovery, takeover
@@ -22,17 +24,20 @@ from pgctl.primitives.units import show_duration
 def failover_is_better(view: ReadView) -> bool:
     """Returns whether a failover is quicker than the crash recovery here, and is known to do no harm."""
     cluster = view.cluster
+    # The time is None if a failover never counts as quicker, and 0 once it does.
     if crash_recovery.time_until_failover_is_quicker(view) != 0:
         return False
     upgrade_is_at_stake = cluster.upgrade.open or cluster.upgrade.keeper  # a failover would end it, or its rollback
-    if upgrade_is_at_stake or cluster.alarms:
+    if upgrade_is_at_stake or cluster.alarms:  # an alarm is one of the DCS, such as etcd's lack of space
         return False
     if not view.server.can_rewind:  # WAL that no standby has received would cost this member a clone
         return False
     winner = _winner(view)
+    # The subscriptions are None until this agent has queried its primary. Until then it cannot tell what would be lost.
     losses_are_known = view.recall(LastPrimary).report.async_subscriptions is not None
     if winner is None or not losses_are_known or _failover_does_harm(view):
         return False
+    # A `hazard`, such as a missing library, would make the winner a bad primary.
     is_ready = not winner.hazard and crash_recovery.replays_sooner(view, winner)
     return is_ready and _former_primary_is_back(view) and not _crashes_follow_primary(view)
 
@@ -55,7 +60,7 @@ def why_give_way(view: ReadView) -> str | None:
         return f"it is not up within {show_duration(_start_timeout(view))}"
     if failover_is_better(view):
         return "it crashed, and a failover is quicker than its recovery"
-    if downtime.giving_way:
+    if downtime.giving_way:  # an earlier cycle has stopped the server for that purpose
         return "it did not come up in time"
     if not own_data.peer_may_be_ahead(view):
         return None
@@ -102,6 +107,7 @@ def _can_commit_without_this_member(view: ReadView, winner: PeerStatus) -> bool:
         )
 
     others = (peer for peer in view.peers or () if peer.name not in (view.me, winner.name))
+    # Only in strict mode does a primary without a synchronous standby refuse to commit.
     return not view.settings.synchronous_mode_strict or any(map(could_confirm, others))
 
 

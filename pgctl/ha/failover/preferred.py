@@ -64,6 +64,7 @@ def blocker(view: ReadView, member: Member) -> Blocker | None:
     This runs in every cycle, so it judges by the member's key in the DCS, and does not ask the member.
     """
     switchover_election = candidates.election_for(view, FailoverRequest(view.me, member.name))
+    # A candidate that the leader would first make synchronous is judged as if it were that already.
     switchover_election = switchover_election._replace(
         made_synchronous=sync_candidate.is_pending(switchover_election.cluster, switchover_election.request)
     )
@@ -101,7 +102,7 @@ def why_not_now(view: ReadView) -> str | None:
         return f"{member.name} has been eligible for {show_duration(waited)}, of {show_duration(needed)} to wait"
     if view.cluster.failover_request is not None:
         return "another request is open"
-    if view.cluster.upgrade.keeper:
+    if view.cluster.upgrade.keeper:  # a member still keeps the former major version, for the rollback of an upgrade
         return f"the cluster could not roll back to PostgreSQL {view.cluster.upgrade.former} then"
     if _was_chosen_by_operator(view):
         return f"an operator has chosen {view.me}"

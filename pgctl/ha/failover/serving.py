@@ -73,6 +73,7 @@ def failure(view: View) -> FailedProbe | None:
     # No login is tried while a write hangs, so the last one says nothing of the present.
     write_hangs = probe.write is not None and view.since(probe.write.since) >= WRITE_STALLED_AFTER
     login_failure = None if write_hangs else probe.login
+    # A failed login names the cause. If the server also answers no queries, the failure counts from the earlier of the two.
     silent_since = view.recall(Serving).silent_since
     if silent_since is None:
         return login_failure
@@ -144,7 +145,7 @@ def why_no_restart(view: View) -> str | None:
     """Returns why a restart cannot help, or None if it may. A useless restart would end the sessions that still work."""
     failed_probe = failure(view)
     if failed_probe is None or failed_probe.cause in (Cause.POSTMASTER, Cause.QUERIES):
-        return None
+        return None  # a restart replaces the processes that hang
     if failed_probe.cause is Cause.DISK:
         return "the server would hang on the same disk"
     if also_failing := [peer.name for peer in view.peers or () if peer.probe_failure == failed_probe.cause]:

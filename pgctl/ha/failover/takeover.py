@@ -122,6 +122,7 @@ def _is_being_made_synchronous(view: ReadView, request: FailoverRequest) -> bool
 def is_too_late(view: View, request: FailoverRequest) -> bool:
     """Returns whether this agent first saw a scheduled request long after its time."""
     first_seen = view.wall - view.since(view.recall(DueRequest).since)
+    # A working agent sees a request within one `loop_wait`. Half as much again allows for a slow cycle.
     tolerated_delay = 1.5 * view.settings.loop_wait
     return request.scheduled_at is not None and first_seen - request.scheduled_at.timestamp() > tolerated_delay
 

@@ -27,14 +27,18 @@ def must_detach(view: View) -> bool:
     if cluster is None or not _may_confirm(view, cluster) or any(peer.primary for peer in peers):
         return False
     if not was_read(view):
-        # A final position shows that its member has seen no leader. Patroni's does not, because it always counts as final.
+        # A member reports its WAL position as `final` once it has seen that there is no leader, which shows an election. A
+        # member that runs Patroni shows nothing by that, because its position always counts as final.
         return _needs_votes(cluster) and any(peer.final and not peer.patroni for peer in peers)
+    # The standby keeps streaming if there is a leader, or while `primary_race_backoff` lets the former one return. And it
+    # need not stop if the former leader says that its server is no primary, because that one commits nothing more.
     if (
         cluster.leader is not None
         or candidates.race_backoff_left(view) > 0
         or failover_outcome.is_primary_retired(cluster, peers)
     ):
         return False
+    # The position here also counts if this member may not be promoted, and a candidate is to fetch WAL from it.
     return _needs_votes(cluster) or election.is_wal_donor(candidates.election_for(view), candidates.own_status(view))
 
 

@@ -1,10 +1,11 @@
 """The guards are the rules that every cycle tries first, in any situation and during any job.
 
 A guard that touches the server, or judges its data, yields to a job that owns them; the fence then stops a primary whose
-lease ends. A job that owns nothing hides nothing: if the primary dies meanwhile, the situation is `lame`, and its rules
-restart or replace it.
+lease ends. A job that owns neither holds up no guard. If the primary dies meanwhile, the situation is `lame` (a leader whose
+server is down), and its rules restart or replace the primary.
 
-A guard reports under the id of the present situation, if it has one for it, and otherwise under its first.
+A guard may have several ids, each of which begins with the name of a situation. It reports under the id for the present
+situation, or under its first id if it has none for that situation.
 """
 
 from pgctl.ha import superseded
@@ -56,9 +57,10 @@ def stop_deposed(view: View) -> Plan:
 
 def _why_data_cannot_serve(view: ReadView) -> str | None:
     """Returns why the data here cannot serve the cluster, or None if it can."""
+    # Data that an upgrade has just converted has a new system identifier, and is not foreign while its commit is awaited.
     if cluster.foreign_data(view) and not view.cluster.upgrade.awaits_commit(view.server.system_identifier):
         return cluster.show_identifiers(view)
-    if cluster.paused(view):
+    if cluster.paused(view):  # in a pause, the operator is in charge of the servers
         return None
     if outdated_dcs.holds_outdated_lock(view):
         return outdated_dcs.describe(view)
