@@ -1,7 +1,9 @@
 """Builds libpq connection strings and password file lines. Pure.
 
 A string that is written to a file, put on a command line or shown never contains the password. Programs read it from a
-password file. Source: PostgreSQL 15, 34.1.1 Connection Strings and 34.16 The Password File.
+password file. The *upstream* is the server from which a standby streams, or from which a program copies.
+
+Source: PostgreSQL 15, 34.1.1 Connection Strings and 34.16 The Password File.
 """
 
 import re
@@ -65,7 +67,8 @@ def primary_conninfo(instance: Instance, upstream: Upstream, major: int) -> str:
         "application_name": instance.name,
         "krbsrvname": instance.options.krbsrvname,
     }
-    if target_session(upstream):  # a WAL receiver ignores connect_timeout, but this timeout also ends an attempt
+    if target_session(upstream):
+        # libpq has several hosts to try. A WAL receiver ignores connect_timeout, but tcp_user_timeout also ends an attempt.
         keywords["tcp_user_timeout"] = _NEXT_HOST_AFTER * 1000
     return text(keywords | target_session(upstream))
 
@@ -79,6 +82,7 @@ def target_session(upstream: Upstream) -> dict[str, str]:
 
 
 _SERVICE = "pgctl"
+"""The name of the one service in the file that `service_text` makes."""
 
 
 def service_text(role: Credentials) -> str:
@@ -118,4 +122,5 @@ def passfile_text(hosts: Iterable[tuple[str, int]], role: Credentials) -> str:
 
 
 def _escaped(value: str) -> str:
+    """Escapes a field of a password file. A lone `*` is the wildcard, and stays."""
     return value if value == "*" else value.replace("\\", "\\\\").replace(":", "\\:")

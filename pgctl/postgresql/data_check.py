@@ -29,12 +29,14 @@ _MAX_PATH_BYTES = 99
 _MAX_ENTRIES_PER_DIRECTORY = 5000
 _MAX_DIRECTORIES = 200
 _MAX_OBSTACLES = 5
+"""These three limits keep the scan short, however many files there are."""
 
 RELATION_PATH = r"(?:base/\d+|global|pg_tblspc/\d+/PG_\d+_\d+/\d+)/\d+(?:_fsm|_vm)?"
 """This matches a relation's path in the data directory, such as `base/5/16384`."""
 PAGES_PER_FILE = 131072
 _PAGE_SIZE = 8192
 _CHECKSUM_OFFSET = 8
+"""The two bytes of pd_checksum begin at this offset in a page's header."""
 _FNV_PRIME = 16777619
 _FNV_OFFSETS = (
     0x5B1F36E9, 0xB8525960, 0x02AB50AA, 0x1DE66D2A, 0x79FF467A, 0x9BB9F8A3, 0x217E7CD2, 0x83E13D2C,
@@ -51,6 +53,7 @@ def obstacles(data_dir: Path) -> tuple[Obstacle, ...]:
 
 
 def _scan_for_obstacles(data_dir: Path) -> Iterator[Obstacle]:
+    """Walks the data directory level by level. Like a base backup, it follows only the links of pg_wal and tablespaces."""
     directories = [data_dir]
     for directory in islice(directories, _MAX_DIRECTORIES):  # the list grows meanwhile
         with suppress(OSError), os.scandir(directory) as listing:
@@ -68,6 +71,11 @@ def _scan_for_obstacles(data_dir: Path) -> Iterator[Obstacle]:
 
 
 def _check_path(path: Path, data_dir: Path) -> Obstacle | None:
+    """Returns why this file is an obstacle, or None.
+
+    pg_rewind must read and write every file. A clone only reads, and its tar archive leaves out pg_wal and whatever lies in
+    a tablespace outside the server's `PG_<version>` directory.
+    """
     relative_path = path.relative_to(data_dir)
     printable_path = os.fsencode(path).decode("utf-8", "replace")
     may_read = os.access(path, os.R_OK)
@@ -144,4 +152,4 @@ def _checksum(content: bytes, block: int) -> int:
             mixed = total ^ word
             total = (mixed * _FNV_PRIME ^ mixed >> 17) & 0xFFFFFFFF
         result ^= total
-    return result % 65535 + 1
+    return result % 65535 + 1  # it fits into 16 bits, and is never zero

@@ -1,4 +1,4 @@
-"""Remembers which of the agent's work has failed. The agent publishes that in its report, and the verdict makes findings.
+"""Remembers which of the agent's work has failed. The agent publishes the failures, and health checks report them.
 
 A failure is identified by its *subject*, which is the kind of work (a script, say), and by the name of the *work* itself
 (`on_start`).
@@ -21,8 +21,11 @@ _MIN_ATTEMPTS = 3
 class _Entry(NamedTuple):
     error: ErrorMessage
     began_at: float
+    """When the work failed for the first time in this series."""
     ends_at: float
+    """When the failure expires, unless the work fails again."""
     is_published: bool
+    """This is False while the failure is still tolerated."""
 
 
 class Failures:
@@ -49,7 +52,7 @@ class Failures:
         """Records a failure. It is reported until `clear`, or until it has not recurred for `expires_after` seconds.
 
         With `tolerated`, it is published only once the work has been failing for so many seconds, and has failed three
-        times. For `covered_by`, see `ErrorMessage`.
+        times. `covered_by` names the health checks whose findings would explain this failure.
         """
         now = self._clock.now()
         wall = self._clock.wall()
@@ -84,5 +87,5 @@ class Failures:
         return tuple(entry.error for entry in entries if entry.is_published and self._clock.now() < entry.ends_at)
 
     def clean(self, text: str) -> str:
-        """Returns the text as it may be published."""
+        """Returns the text as it may be published, with the passwords hidden."""
         return quoting.clean(text, self._secrets())

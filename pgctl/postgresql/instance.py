@@ -44,7 +44,10 @@ def child_environment(environment: Mapping[str, str]) -> dict[str, str]:
 
 @dataclass(frozen=True)
 class Instance:
-    """This describes one server on this host. `name` is the member's, and `environment` is the agent's as it was at start.
+    """This describes one server on this host.
+
+    `section` is the `postgresql` section of the agent's own file. `scope` is the cluster's name, and `name` is the member's.
+    `environment` is the agent's, as it was when the agent started.
 
     `find_programs` returns the directory of the binaries for the data's version; the default is the section's `bin_dir`.
     """
@@ -56,10 +59,10 @@ class Instance:
     environment: Mapping[str, str]
     find_programs: "Callable[[Instance], str] | None" = None
     options: Options = Options()
-    """The `postgresql` section in effect."""
+    """The settings in effect: this host's `postgresql` section, merged over the cluster-wide one."""
     progress: Progress = run.ignore
     cancelled: Cancelled = run.never
-    """`progress` receives the progress of the running operation, and `cancelled` can end it."""
+    """`progress` receives the progress of the running operation, which ends once `cancelled` returns True."""
     clone_methods: Mapping[str, CloneMethod] = field(default_factory=dict)
     """These are the clone methods that features add, by name."""
     failures: Failures = field(default_factory=lambda: Failures(SystemClock()), compare=False)
@@ -98,6 +101,7 @@ class Instance:
     def socket_directories(self) -> tuple[Path, ...]:
         """Returns the directories in unix_socket_directories; empty if the server uses its default."""
         directories = map(str.strip, str(self.options.parameters.get("unix_socket_directories", "")).split(","))
+        # A relative path is relative to the data directory. A name that begins with @ is an abstract socket.
         return tuple(self.data_dir / directory for directory in directories if directory and not directory.startswith("@"))
 
     @property

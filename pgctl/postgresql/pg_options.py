@@ -2,6 +2,8 @@
 
 A local key replaces the cluster-wide key as a whole, except that `parameters` are merged by name. A value of the wrong type
 counts as absent; `config.check` and `settings` report it.
+
+In this module, `dynamic` is the cluster-wide section, from the DCS.
 """
 
 from collections.abc import Mapping
@@ -42,9 +44,11 @@ class Options:
     pg_ctl_timeout: Seconds = _DEFAULT_TIMEOUT
     use_pg_rewind: bool = False
     rewind: object = ()
+    """Further options for pg_rewind, in a form that `arguments` accepts."""
     replace_diverged: bool = True
+    """A clone may replace diverged data, unless remove_data_directory_on_diverged_timelines is false."""
     replace_unrewound: bool = True
-    """Each is False only if remove_data_directory_on_diverged_timelines or ..._on_rewind_failure is set to false."""
+    """A clone may replace data that could not be rewound, unless remove_data_directory_on_rewind_failure is false."""
     create_replica_methods: tuple[str, ...] = ("basebackup",)
     callbacks: Mapping[str, str] = field(default_factory=dict)
     pre_promote: str = ""
@@ -84,7 +88,10 @@ def overrides(local: Mapping[str, object], dynamic: Mapping[str, object]) -> tup
 
 
 def _merge_parameters(dynamic: Mapping[str, object], local: Mapping[str, object]) -> dict[str, object]:
-    """Merges parameters by name, ignoring case. The local value wins, except for managed parameters."""
+    """Merges parameters by name, ignoring case. The local value wins.
+
+    The *managed* parameters, such as max_connections, must be the same on all members, so their local values are ignored.
+    """
     merged = {name.lower(): value for name, value in dynamic.items()}
     merged |= {name.lower(): value for name, value in local.items() if name.lower() not in managed_parameters.NAMES}
     return {name: _join_plain_list(value) for name, value in merged.items() if value is not None}

@@ -3,8 +3,9 @@
 The data decide which binaries are used (`bin_dir_of_data`). A server is started, rewound, cloned and read with the binaries
 of its own version, even if `bin_dir` was not changed after an upgrade.
 
-A REST request cannot name a directory. The binaries are searched beside the configured directory, and where packages install
-them. They and their directory must belong to root or to the agent's user.
+So that nobody can make the agent run a program of their choice, a REST request cannot name a directory. The binaries are
+searched beside the configured directory, and where packages install them. They and their directory must belong to root or to
+the agent's user.
 """
 
 import logging

@@ -36,6 +36,7 @@ _KEPT_LINES = 200
 _POLL_INTERVAL_S = 0.2
 """Seconds between two calls of `cancelled`."""
 _SIGNAL_GRACE_S = 3.0
+"""Seconds that a program has to end after a signal."""
 
 if sys.version_info < (3, 11, 5):
     # These versions hold the interpreter's lock from vfork until the child's exec. A program or a working directory on a
@@ -162,6 +163,7 @@ def _read_lines(child: Program, fd: int, next_wait_s: Callable[[], float]) -> It
         is_readable = poller.poll(0 if has_ended else wait_s * 1000)
         if is_readable or has_ended:
             data = os.read(fd, 65536) if is_readable else b""
+            # Empty `data` means that the output has ended. A newline then completes the last line, and the loop ends.
             *whole_lines, partial_line = re.split(rb"[\r\n]+", partial_line + (data or b"\n"))
             yield from (line.decode("utf-8", "replace") for line in whole_lines if line)
 

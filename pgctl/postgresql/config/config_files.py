@@ -52,6 +52,7 @@ def write(
         _write_auth_file(instance, conf, "ident"),
         _write_main_file(instance, settings(instance, conf, recovery), own_text),
     ]
+    # The agent's own notes in the data directory follow. The server does not read them, so they do not count as a change.
     resets.set_held_back(instance, held_back=conf.held_back)
     if conf.settings is not None:
         settings_copy.write(instance.data_dir, conf.settings)
@@ -105,6 +106,8 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
     values["hba_file"] = str(paths.auth_file(instance, "hba"))
     values["ident_file"] = str(paths.auth_file(instance, "ident"))
     values |= parameters.readable_log_destination(own_file.values(paths.own_file_path(instance)) | values)
+    # A *closed* server admits only the agent's own roles. A *read-only* one makes libpq try its next host, and its commits
+    # wait for the synchronous standbys.
     if conf.closed or conf.read_only:
         values["default_transaction_read_only"] = "on"
     if conf.read_only:
@@ -112,14 +115,17 @@ def settings(instance: Instance, conf: ServerConfig, recovery: Mapping[str, str]
     if conf.discard_log or not conf.archive:
         # The command `true` makes the server discard its WAL unarchived. An empty command makes it keep all WAL for later.
         values["archive_command"] = "true" if conf.discard_log else ""
-        if major >= 15:
+        if major >= 15:  # since then, an archive_library would be used instead of the command
             values["archive_library"] = ""
     if recovery is None:
         recovery = config_text.recovery_settings(instance, conf, major)
         command = _restore_command(instance, recovery)
         if command and not conf.archive_tells_timelines:
+            # The archive may hold the history file of a restored copy, whose timeline the standby must not follow. So the
+            # command is made to fetch WAL only, unless the timelines are a remote primary's, which only the archive knows.
             recovery["restore_command"] = cluster_timelines.guarded(command)
         if conf.standby and recovery_target.target_time(instance.data_dir):
+            # These data come from a point-in-time recovery, and must stay at its target.
             recovery |= recovery_target.WITHOUT_WAL_SOURCE
     return dict(sorted(values.items())) | dict(recovery)
 
@@ -186,7 +192,10 @@ def save_accepted_hba(instance: Instance) -> None:
 
 
 def restore_hba(instance: Instance) -> bool:
-    """Replaces the agent's pg_hba.conf with the last one that the server accepted. Returns False if there is no other."""
+    """Replaces the agent's pg_hba.conf with the last one that the server accepted.
+
+    Returns False if there is no saved copy, if the file is the operator's, or if it equals the copy already.
+    """
     path = paths.auth_file(instance, "hba")
     last = files.read_text(path.with_name(_LAST_ACCEPTED_HBA))
     text = files.read_text(path) or ""

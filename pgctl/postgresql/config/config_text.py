@@ -56,10 +56,11 @@ def hba_for_roles(lines: Iterable[str], roles: Iterable[str]) -> tuple[str, ...]
     role_names = set(roles)
     restricted_lines = []
     for fields in map(pg_syntax.hba_fields, lines):
-        if len(fields) <= 3:
+        if len(fields) <= 3:  # a rule has at least a type, a database, a user and a method
             continue
         connection_type, databases, user_list, *other_fields = fields
         users = {user.strip('"') for user in pg_syntax.hba_names(user_list)}
+        # The members of a `+group` are not known here, so one of the roles may be among them.
         names_a_group = any(user.startswith("+") for user in users)
         if users & role_names or "all" in users or names_a_group:
             role_list = ",".join(pg_syntax.quoted(role) for role in roles)
@@ -70,7 +71,8 @@ def hba_for_roles(lines: Iterable[str], roles: Iterable[str]) -> tuple[str, ...]
 def recovery_settings(instance: Instance, conf: ServerConfig, major: int) -> dict[str, str]:
     """Returns the recovery settings, sorted.
 
-    A primary gets no upstream, but keeps the archive's commands, which it ignores.
+    The configured settings come first, and those of `conf` override them. Recovery targets are cleared, because a standby
+    replays all WAL. A primary gets no upstream, but keeps the archive's commands, which it ignores.
     """
     configured = {name: value for name, value in instance.options.parameters.items() if name in parameters.RECOVERY}
     configured |= {name.lower(): value for name, value in instance.options.recovery_conf.items()}

@@ -1,5 +1,8 @@
 """Finds manual edits in the configuration files that the agent writes. Its next write would undo them.
 
+To *keep* an edit, the operator puts it into the setting from which the agent writes that file: `parameters`, `pg_hba`
+or `pg_ident`. Each `Edit` has the values for that, so that pgctl can show the command.
+
 The texts are remembered in memory only, because a new agent writes all files in its first cycle.
 """
 
@@ -34,7 +37,7 @@ def write(path: Path, text: str) -> bool:
     if not texts or texts[-1] != text:
         texts.append(text)
     changed = files.write_if_changed(path, text)
-    if len(texts) > 1:
+    if len(texts) > 1:  # the file has the new text now, so the previous one is no longer needed
         texts.popleft()
     return changed
 
@@ -86,7 +89,7 @@ def _describe_edit(instance: Instance, path: Path, key: str, lines: list[str], w
     added = [line for line in lines if line not in written_lines]
     removed = [line for line in written_lines if line not in lines]
     if key == "parameters":
-        settings = [own_file.read_line(line, path, 0) for line in added]
+        settings = [own_file.read_line(line, path, number=0) for line in added]
         values = [f"{setting.name}={setting.value}" for setting in settings]
         are_settings = all(setting.name and setting.name not in rejections.INCLUDES for setting in settings)
         can_keep = are_settings and all(_hide_secrets(value) == value for value in values)

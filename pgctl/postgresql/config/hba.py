@@ -36,11 +36,15 @@ _GROUP_FILE_OR_PATTERN = re.compile(r'[+@]|"?/')
 
 
 def refuses(lines: Iterable[str], login: ConnectionAttempt) -> bool:
-    """Returns whether the login is certain to be refused."""
+    """Returns whether the login is certain to be refused.
+
+    PostgreSQL uses the first line that matches, and refuses a login that matches none. A line that only may match is read in
+    the login's favour: it counts if it admits the login, and is skipped if it refuses it.
+    """
     for line in lines:
         fields = pg_syntax.hba_fields(line)
         if fields and fields[0].startswith("include"):
-            return False
+            return False  # the included file may admit the login
         if len(fields) < 4 or fields[0] not in _LINE_TYPES_BY_TLS[login.tls]:
             continue
         address, method = _split_address(fields[3:], is_local=login.tls is None)
@@ -71,7 +75,7 @@ def _split_address(fields: Sequence[str], *, is_local: bool) -> tuple[str | None
 
 
 def _matches_database(field: str, login: ConnectionAttempt) -> bool | None:
-    if login.database is None:
+    if login.database is None:  # physical replication matches only the keyword, which an `@file` may contain; not `all`
         if "replication" in pg_syntax.hba_names(field):
             return True
         return None if "@" in field else False

@@ -69,13 +69,16 @@ class LastRun(NamedTuple):
     def pending(self, current: Texts) -> tuple[PendingParameter, ...]:
         """Returns the failed changes that remove a parameter from the files.
 
-        PostgreSQL reports only the others as pending.
+        They need a restart too, but PostgreSQL reports only a parameter that the files still set. The new value is the
+        default, which is not known here and is shown as "?".
         """
         removed = (name for name, text in self.changes(current).items() if text is None and name in self.failed)
         return tuple(PendingParameter(name, self.written.get(name) or "", "?").without_secrets() for name in removed)
 
     def after_start(self, rows: Iterable[Sequence[str | None]], current: Texts) -> "LastRun":
         """Returns the record of a running server, from its rows for `queries.POSTMASTER_PARAMETERS`.
+
+        A row has a parameter's name, its running value, its source, and whether the files have another value by now.
 
         The failure stays in the record only while the server runs with a former value from its command line.
         """
@@ -91,6 +94,7 @@ class LastRun(NamedTuple):
                 written[name] = self.written.get(name)
                 has_fallen_back = True
             else:
+                # If the files have changed since the start, the old spelling is lost, and the value stands in for it.
                 written[name] = value if differs_from_files else current.get(name)
         if has_fallen_back:
             return LastRun(values, written, self.failed, self.reason)
@@ -98,7 +102,10 @@ class LastRun(NamedTuple):
 
 
 def configured(instance: Instance) -> dict[str, str]:
-    """Returns the parameters in the server's files. ALTER SYSTEM does not count for the managed ones."""
+    """Returns the parameters in the server's files.
+
+    ALTER SYSTEM does not count for the managed parameters, such as max_connections, as the command line overrides it.
+    """
     auto_conf = own_file.values(instance.data_dir / "postgresql.auto.conf")
     effective_auto_conf = {name: value for name, value in auto_conf.items() if name not in managed_parameters.NAMES}
     return own_file.values(paths.main(instance)) | effective_auto_conf

@@ -42,6 +42,8 @@ def _logins(section: PostgresSection, options: Options) -> Iterator[tuple[str, l
     """Yields a description of each login that the member needs, with the attempts that libpq would make for it."""
     advertised_host, _ = addresses.split(section.connect_address, 0) or ("", 0)
     local_host = None if options.use_unix_socket else addresses.local_host_name(section.listen_hosts)
+    # Each login has a client, a role, a database (None for replication) and a source host (None for the Unix socket). The
+    # member's own address stands in for those of the other members.
     logins: list[tuple[str, Credentials, str | None, str | None]] = [
         ("the agent", section.superuser, section.database, local_host),
         ("replication", section.replication, None, advertised_host),

@@ -18,7 +18,9 @@ from pgctl.primitives.errors import ServerError, explained
 _ASSIGNMENT = re.compile(r"\s*([A-Za-z_][\w$.]*)(?:\s*=\s*|\s+)('(?:[^'\\]|\\.|'')*'|[^\s'#]+)\s*(?:#.*)?\Z")
 """This matches a line such as `work_mem = '4MB'  # comment`. The equals sign and the quotes are optional."""
 _ERROR_LOCATION = re.compile(r'in file ".*" line (\d+)')
+"""This takes the number from a message such as `syntax error in file "postgresql.conf" line 7`."""
 _ESCAPE_SEQUENCE = re.compile(r"\\([0-7]{1,3})|[\\'](.)")
+"""This matches an octal escape, or a character after a backslash or after a quote, as in a doubled quote."""
 _MAX_INCLUDE_DEPTH = 10
 _ESCAPED = {"b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t"}
 
@@ -124,7 +126,8 @@ def rejected_lines(
 ) -> dict[int, RejectedParameter]:
     """Returns the lines that the server's `output` complains about, by their index in `file_lines`.
 
-    The server has read the result of `text`, which still has the lines at `remaining_indexes`.
+    The server has read one file that the function `text` made of `file_lines`, so its line numbers are those indexes plus
+    one. `remaining_indexes` are the lines that were not left out of that file.
     """
     rejected = {}
     for message in output:

@@ -69,7 +69,7 @@ def for_main_file(instance: Instance, conf: ServerConfig, major: int) -> dict[st
         instance.options.parameters.get("wal_keep_size"), instance.options.parameters.get("wal_keep_segments")
     )
     result |= managed(instance, major)
-    if conf.sync_names is not None:
+    if conf.sync_names is not None:  # None leaves the parameter to the operator, and an empty text removes it
         result.pop("synchronous_standby_names", None)
         if conf.sync_names:
             result["synchronous_standby_names"] = conf.sync_names
@@ -85,7 +85,9 @@ def for_main_file(instance: Instance, conf: ServerConfig, major: int) -> dict[st
 def readable_log_destination(configured: Mapping[str, str]) -> dict[str, str]:
     """Adds stderr to a log_destination that has no file, such as syslog alone, so that the agent can quote the server.
 
-    It is not added if the logging collector would then begin new files without end, for they could fill the disk.
+    Returns the parameter to set, or an empty mapping if it is to stay as it is.
+
+    stderr is not added if the logging collector would then begin new files without end, which could fill the disk.
     """
     destinations = [word.strip(' "').lower() for word in configured.get("log_destination", "stderr").split(",")]
     has_collector = parse_bool(configured.get("logging_collector"))

@@ -17,7 +17,11 @@ _CONFIG_FILE_ARGUMENT = re.compile(r"(?:--)?config[-_]file=(.*)")
 
 
 def main(instance: Instance) -> Path:
-    """Returns the path of postgresql.conf, which the postmaster is given as --config-file."""
+    """Returns the path of postgresql.conf, which the postmaster is given as --config-file.
+
+    A configured config_dir decides. Without one, the file of the last start is kept if it has the right name, as for an
+    adopted server. Otherwise the file lies in the data directory.
+    """
     name = f"{instance.options.config_base_name}.conf"
     if instance.config_dir != instance.data_dir:
         return instance.config_dir / name

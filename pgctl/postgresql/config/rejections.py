@@ -37,7 +37,8 @@ _MIN_SIMILARITY = 0.8
 def find_without_server(section: Mapping[str, object], *, managed: bool) -> tuple[RejectedParameter, ...]:
     """Returns the errors that are found without PostgreSQL: nested values and invalid names.
 
-    With `managed`, it adds the managed parameters whose value a cluster does not accept, such as one below the minimum.
+    With `managed`, it also checks the parameters that must be the same on all members, such as max_connections, against
+    pgctl's own limits for them.
     """
     nested = [
         RejectedParameter(name, _as_yaml_text(value), "YAML took it apart: write the value in quotes")
@@ -98,9 +99,10 @@ def parse_messages(output: Iterable[str], values: Mapping[str, str]) -> tuple[Re
                 reason = f"{rejected[current_name].reason}; {text[:1].lower()}{text[1:].rstrip('.')}"
                 rejected[current_name] = rejected[current_name]._replace(reason=reason)
             continue
+        # A message is about the first of our parameters that it names in double quotes.
         quoted_words = map(str.lower, re.findall(r'"([^"]*)"', text))
         current_name = next((name_by_lowercase[word] for word in quoted_words if word in name_by_lowercase), "")
-        if current_name in rejected:
+        if current_name in rejected:  # only the first message about a parameter counts
             current_name = ""
         if current_name:
             is_unknown = text.startswith(UNRECOGNIZED)

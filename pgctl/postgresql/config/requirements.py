@@ -46,6 +46,7 @@ def _read_slots(data_dir: Path) -> list[tuple[str, bool]]:
                 head = file.read(_DATABASE_OID_OFFSET + 4)
         except OSError:
             continue
+        # A directory `<slot>.tmp` is a slot that is being created or dropped, and a start removes it.
         if len(head) == _DATABASE_OID_OFFSET + 4 and path.parent.suffix != ".tmp":
             (database_oid,) = struct.unpack_from("=I", head, _DATABASE_OID_OFFSET)
             slots.append((path.parent.name, database_oid != 0))
@@ -72,6 +73,7 @@ def missing_libraries(options: Options, search_path: Iterable[str], library_dir:
 
 def is_installed(name: str, search_path: Iterable[str], library_dir: str) -> bool:
     """Returns whether the server would find this library. `search_path` is dynamic_library_path."""
+    # A name with a slash is a path, and is not searched for.
     directories = [""] if "/" in name else [f"{directory}/" for directory in search_path]
     paths = [f"{directory}{name}".replace("$libdir", library_dir) for directory in directories]
     return any(Path(path + suffix).is_file() for path in paths for suffix in ("", ".so"))

@@ -39,6 +39,7 @@ class _Callback:
         """Starts the callback, even if its output cannot be copied. Raises ServerError."""
         self.action = action
         self.overdue_at: Instant | None = overdue_at
+        """When the callback is reported as taking too long. It is None once that has been reported."""
         self._tee: run.Program | None = None
         self._output_fd: int | None = None
         with suppress(OSError, ServerError):
@@ -49,7 +50,7 @@ class _Callback:
             with tee_input or nullcontext() as pipe:
                 self.program = run.start(command, env=environment, stdout=pipe, stderr=pipe)
         except ServerError:
-            self.take_output()
+            self.take_output()  # it closes the memory file
             raise
 
     def take_output(self) -> tuple[str, ...]:
@@ -78,6 +79,7 @@ class Callbacks:
         self._running: dict[str, _Callback] = {}
         """This has the running on_reload under the key "reload", and any other callback under "other"."""
         self._role = ""
+        """The role that the last callback was given. It is empty before the first one."""
         self._failed_scripts: dict[str, object] = {}
         """This has the `_script_stamp` of each action whose script has failed."""
 
@@ -119,7 +121,10 @@ class Callbacks:
         self.reap(options)
 
     def reap(self, options: Options) -> None:
-        """Collects the callbacks that have ended, and forgets the failures of scripts that have been changed since."""
+        """Collects the callbacks that have ended, and reports those that take too long.
+
+        It also forgets the failure of a script that has been changed since it failed.
+        """
         for lane, callback in list(self._running.items()):
             status = callback.program.poll()
             if status is not None and self._running.pop(lane, None) is callback:

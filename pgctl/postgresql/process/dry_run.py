@@ -36,7 +36,7 @@ FROM pg_settings s WHERE starts_with(name, 'ssl') AND context = 'sighup'"""
 """These are the values of the next start, which the server may not have reloaded yet."""
 _WITHOUT_SOCKET = {"listen_addresses": "", "unix_socket_directories": "", "shared_buffers": "1MB", "lc_messages": "C"}
 _HAS_NO_SOCKET = "no socket created for listening"
-"""A postmaster with those parameters exits with this message, after it has loaded its certificate."""
+"""A postmaster with the parameters `_WITHOUT_SOCKET` exits with this message, after it has loaded its certificate."""
 _UNREADABLE_FILE = ("58P01", "42501")
 """SQLSTATEs: the file is missing, or the server may not read it."""
 _FAILURE = "the server could not start again"
@@ -98,6 +98,7 @@ def start_error(instance: Instance, conf: ServerConfig, inputs: Inputs, deadline
     if not result.ok:
         server_log: str | None = "\n".join(result.lines)
     elif inputs.hba_errors:
+        # The errors are worded as a failed start would log them, so that `start_errors` explains both alike.
         server_log = "".join(f"LOG:  {error}\n" for error in inputs.hba_errors) + "FATAL:  could not load pg_hba.conf"
     else:
         server_log = _tls_error(instance, inputs.tls, deadline)
@@ -116,6 +117,7 @@ def _tls_error(instance: Instance, tls: Mapping[str, str], deadline: Instant) ->
         return None
     permissions.restrict(instance)  # as each start does
     with suppress(OSError), tempfile.TemporaryDirectory(prefix="pgctl-tls-") as directory:
+        # This is as much of a data directory as a postmaster needs to get that far.
         for name in ("global", "pg_notify", "pg_dynshmem"):
             Path(directory, name).mkdir()
         Path(directory, "postgresql.conf").touch()
@@ -128,6 +130,7 @@ def _tls_error(instance: Instance, tls: Mapping[str, str], deadline: Instant) ->
 
         log_with_tls = log_of_start(tls)
         fails_with_tls = _HAS_NO_SOCKET not in log_with_tls
+        # A second start without TLS must get as far as the sockets. Otherwise something else than TLS is at fault.
         if fails_with_tls and _HAS_NO_SOCKET in log_of_start({}):
             return log_with_tls
     return None

@@ -32,6 +32,7 @@ def start_or_fall_back(instance: Instance, conf: ServerConfig, deadline: Instant
         _start(instance, conf, deadline, [])
     except ServerError as error:
         changes = last.changes(current)
+        # The former values can help only if a parameter has changed, and may have caused the failure.
         if not changes or _is_inconclusive(instance, error) or isinstance(error, start_errors.HbaError):
             raise
         log.error("%s; it is tried with the values that it last ran with for %s", error, ", ".join(changes))
@@ -90,6 +91,7 @@ def _start(instance: Instance, conf: ServerConfig, deadline: Instant, extra: lis
 
     PostgreSQL reports the pending restart only after that reload.
     """
+    # A primary's command line has the values of the files. A standby's may be raised to those of its primary.
     configured = start.managed_parameters(instance, ServerConfig(standby=False))
     differs_from_files = bool(extra) or start.managed_parameters(instance, conf) != configured
     try:

@@ -1,18 +1,24 @@
 """Finds and disconnects the clients that hold up a standby's replay, or a shutdown.
 
-A promotion first replays all WAL. In a recovery conflict, replay waits for a session, for max_standby_streaming_delay or
-without end, and does not reload its configuration meanwhile. PostgreSQL shows which session that is only for a conflict on a
-lock. In the other conflicts, every session that may be the cause counts as a blocker.
+There are four kinds of holdup, each with its own part of this module.
 
-The shutdown checkpoint begins when every walsender is ready for it. A logical one is ready once its consumer has confirmed
-everything, a physical one once its socket accepts more. A consumer that is disconnected loses nothing: its slot stays at the
-last change that it confirmed. A stopping server opens no session, so the walsenders are listed before.
+1. Sessions that block replay (`end_replay_blockers`). A promotion first replays all WAL. In a recovery conflict, replay
+   waits for a session, for max_standby_streaming_delay or without end, and does not reload its configuration meanwhile.
+   PostgreSQL shows which session that is only for a conflict on a lock. In the other conflicts, every session that may be
+   the cause counts as a blocker.
 
-After that checkpoint the postmaster waits until its archiver has tried every segment, and every standby has confirmed the
-last record. All WAL is on disk by then, and what is not archived keeps its `.ready` mark, so ending them loses nothing.
+2. Open transactions (`end_transactions`). The shutdown checkpoint waits for every session to end. A session that ignores
+   SIGTERM can only be ended by a crash, which empties unlogged tables. So transactions are ended before the stop, when the
+   stop can still be called off.
 
-The checkpoint also waits for every session to end. One that ignores SIGTERM can only be ended by a crash, which empties
-unlogged tables. So transactions are ended before the stop, when it can still be called off.
+3. Walsenders before the shutdown checkpoint (`ShutdownWatch`). That checkpoint begins when every walsender is ready for it.
+   A logical walsender is ready once its consumer has confirmed everything, a physical one once its socket accepts more. A
+   consumer that is disconnected loses nothing: its slot stays at the last change that it confirmed. A stopping server opens
+   no session, so `slow_receivers` lists the walsenders before the stop.
+
+4. The archiver and the walsenders after the shutdown checkpoint (`LastWalWatch`). The postmaster waits until its archiver
+   has tried every segment, and every standby has confirmed the last record. All WAL is on disk by then, and a segment that
+   is not archived keeps its `.ready` file, so ending these processes loses nothing.
 
 Source: PostgreSQL 15, storage/ipc/standby.c; replication/walsender.c (WalSndWaitStopping, WalSndDone); postmaster/pgarch.c.
 """
@@ -49,16 +55,25 @@ WHERE replay.backend_type = 'startup' AND a.backend_type = 'client backend'
            WHEN replay.wait_event = 'RecoveryConflictSnapshot' THEN a.backend_xmin IS NOT NULL
            WHEN replay.wait_event = ANY(%s) THEN a.xact_start IS NOT NULL END
 ORDER BY a.xact_start"""
+"""This lists the sessions that the startup process may be waiting for. Its parameter is `_CONFLICT_EVENTS`.
+
+In a conflict on a lock they are the lock's holders, in one on a snapshot all sessions with a snapshot, and in any other all
+sessions in a transaction. The agent's own sessions are left out.
+"""
 _CONFLICT_EVENTS = ["RecoveryConflictSnapshot", "RecoveryConflictTablespace", "BufferPin", "BufferCleanup"]
 """Wait events of the startup process in a recovery conflict, beside those of the type Lock."""
 _AWAITING_WAL_EVENTS = ("RecoveryWalStream", "RecoveryRetrieveRetryInterval")
+"""Wait events of a startup process that has replayed all the WAL that it has."""
 _SLOW_WALSENDERS = f"""
 SELECT a.pid, a.application_name, a.datid IS NOT NULL,
        CASE WHEN a.datid IS NULL THEN 'a standby' ELSE concat_ws(' of the slot ', 'the logical consumer', s.slot_name) END
        || ' (' || {_CLIENT_DESCRIPTION} || ')'
 FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid) LEFT JOIN pg_replication_slots s ON s.active_pid = a.pid
 WHERE a.datid IS NOT NULL OR r.sent_lsn - coalesce(r.write_lsn, '0/0') > 65536"""
-"""Logical walsenders, and physical ones with enough WAL on its way to fill a socket."""
+"""This lists the logical walsenders, and the physical ones with enough WAL on its way (64 kB) to fill a socket.
+
+Only a logical walsender is connected to a database, and so has a `datid`.
+"""
 _OPEN_TRANSACTIONS = f"""
 SELECT a.pid, a.xact_start::text, 'a transaction (' || {_CLIENT_DESCRIPTION} || ')' FROM pg_stat_activity a
 WHERE a.backend_type = 'client backend' AND a.xact_start IS NOT NULL AND a.wait_event IS DISTINCT FROM 'SyncRep'
@@ -66,9 +81,11 @@ WHERE a.backend_type = 'client backend' AND a.xact_start IS NOT NULL AND a.wait_
 ORDER BY a.xact_start"""
 """A commit that waits for a standby is left out: ending it would show its rows to others before they are replicated."""
 _TERMINATE = f"SELECT pg_terminate_backend(pid) FROM ({_OPEN_TRANSACTIONS}) t (pid, began) WHERE pid = %s AND began = %s"
+"""This ends a session only if it is still in the same transaction."""
 _QUERY_TIMEOUT_S = 5.0
 _POLL_INTERVAL = Seconds(0.02)
 _STATES_BEFORE_CHECKPOINT = ("in production", "in archive recovery")
+"""pg_control shows one of these states until the shutdown checkpoint begins."""
 _SIGNAL_INTERVAL_S = 0.25
 """A walsender with a full socket needs a second signal, because it hangs again when it sends its FATAL message."""
 _STOP_ARCHIVER_AFTER_S = 1.0
@@ -84,7 +101,7 @@ def with_replay_wait(state: ServerState, row: Mapping[str, Any], conn: Connectio
 
     `row` is the result of `queries.read_state`. Raises ServerError.
     """
-    if row["replay_wait"] is None:
+    if row["replay_wait"] is None:  # there is no startup process, as on a primary
         return state
     wait_event_type, wait_event = row["replay_wait"]
     if wait_event_type == "Lock" or wait_event in _CONFLICT_EVENTS:
@@ -93,6 +110,7 @@ def with_replay_wait(state: ServerState, row: Mapping[str, Any], conn: Connectio
         )
     if wait_event in _AWAITING_WAL_EVENTS:
         return replace(state, awaits_wal=True)
+    # Replay lacks no WAL and has no conflict. Unless it is paused, only recovery_min_apply_delay can hold it back.
     return state if state.replay_paused else replace(state, delayed_by=float(row["apply_delay"]))
 
 
@@ -203,6 +221,9 @@ class LastWalWatch:
 
     Only the archiver and the walsenders still work then, to pass on the last WAL. The walsenders get `patience` seconds for
     that, counted from the first call.
+
+    There are two steps. First SIGTERM tells the archiver to begin no further segment. Once neither the archiver nor the
+    walsenders have time left, an immediate stop (SIGQUIT) ends whichever of them remain.
     """
 
     def __init__(self, instance: Instance, patience: float) -> None:
@@ -228,6 +249,7 @@ class LastWalWatch:
             return ()
         self._checkpoint_seen_at = self._checkpoint_seen_at or now
         postmaster = postmasters.find(instance)
+        # Right after the checkpoint no process is looked at, so that all may finish by themselves.
         titles = postmasters.titles(postmaster) if now >= self._checkpoint_seen_at + _STOP_ARCHIVER_AFTER_S else {}
         archivers = [pid for pid, title in titles.items() if ": archiver" in title]
         for pid in archivers:

@@ -22,10 +22,11 @@ def stale_lock_environment(instance: Instance, socket_directories: Iterable[Path
     """
     data_dir = os.path.realpath(instance.data_dir)
     for path in _lock_files(instance, socket_directories):
+        # A single-user server writes its pid with a minus sign.
         lock = postmasters.read_pid_file(path) or postmasters.read_pid_file(path, sign=-1)
         if lock is None or os.path.realpath(lock.data_dir) != data_dir or not Path(f"/proc/{lock.pid}").exists():
             continue
-        if postmasters.verify(instance, lock) is None:
+        if postmasters.verify(instance, lock) is None:  # the pid exists, but is no server of this data directory
             return {"PG_GRANDPARENT_PID": str(lock.pid)}
     return {}
 

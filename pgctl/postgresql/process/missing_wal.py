@@ -38,7 +38,10 @@ _STARTUP_TITLE = re.compile(r"\bstartup\s+waiting for [0-9A-F]{8}([0-9A-F]{16})\
 def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> str:
     """Returns the suffix of the segment that this standby waits for and no source has. It is empty if none is known.
 
-    `lsn` is the standby's position, or 0 while it accepts no session. Raises ServerError.
+    `lsn` is the standby's position, or 0 while it accepts no session; the segment then comes from the process title.
+
+    The steps are: check that the standby is waiting, ask the leader whether it can still send that segment, and rule out
+    that the leader's WAL was reset with pg_resetwal. Raises ServerError.
     """
     if lsn:
         suffix_in_title = ""
@@ -52,10 +55,11 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
         segment_size, current_file = conn.row(_SEGMENT_SIZE_AND_CURRENT_FILE, None, deadline)
         suffix = suffix_in_title or segments.suffix(lsn, int(segment_size))
         leader_files = {str(row[0]) for row in conn.rows(_FILES_WITH_SUFFIX, [suffix], deadline)}
-        if leader_files:
+        if leader_files:  # the leader has the segment, but perhaps not on every timeline that the standby must replay
             is_missing = not suffix_in_title and _is_unstreamable(instance, current_file, suffix, leader_files)
         else:
-            is_missing = current_file[8:] > suffix  # otherwise the leader has yet to write it
+            current_suffix = current_file[8:]
+            is_missing = current_suffix > suffix  # otherwise the leader has yet to write the segment
     # The answer lets a clone replace the local data, so the leader must be known to have all their commits.
     if not is_missing or resets.upstream_was_reset(instance, leader, controldata.read(instance), deadline):
         return ""
@@ -67,7 +71,8 @@ def find(instance: Instance, leader: Upstream, lsn: Lsn, deadline: Instant) -> s
 def _is_unstreamable(instance: Instance, current_file: str, suffix: str, leader_files: set[str]) -> bool:
     """Returns whether the leader has this WAL only in segments of later timelines, and no archive is configured.
 
-    `operations.promote` explains how that happens.
+    That happens if a timeline began and ended within this one segment. With archiving, the promotion that ended it has
+    renamed its segment to `.partial`, which cannot be streamed.
     """
     leader_timeline = int(current_file[:8], 16)
     timelines = segments.short_timelines(instance, leader_timeline, suffix)

@@ -44,6 +44,8 @@ def find(pid: int) -> Process | None:
         text = read_small_file(f"/proc/{pid}/stat")
     except OSError:
         return None
+    # The text is `pid (name) state parent ...`, and the name may itself contain parentheses and blanks. The start time, in
+    # clock ticks, is the 20th field after the name.
     name, _, after_name = text.partition("(")[2].rpartition(")")
     fields = after_name.split()
     if len(fields) < 20 or fields[0] in "ZX":  # the states "zombie" and "dead"
@@ -82,7 +84,7 @@ def works_in(pid: int, directory: Path, *, or_below: bool = False) -> bool:
     path = f"/proc/{pid}/cwd"
     with suppress(OSError):
         while not os.path.samefile(path, directory):
-            if not or_below or os.path.samefile(path, f"{path}/.."):
+            if not or_below or os.path.samefile(path, f"{path}/.."):  # only the root is its own parent
                 return False
             path += "/.."
         return True

@@ -32,7 +32,7 @@ def find(
 ) -> Iterator[OverriddenSetting]:
     """Yields the settings of `patch` that would be overridden.
 
-    `section` is the cluster's `postgresql` section after the patch.
+    `section` is the cluster's `postgresql` section after the patch. `definitions` has the type and unit of each parameter.
     """
     local_keys = [key for key in pg_options.overrides(instance.section.local, section) if key in patch]
     for key in local_keys:
@@ -62,6 +62,12 @@ def _overridden_parameters(
     patch: Mapping[str, object],
     definitions: Mapping[str, Definition],
 ) -> Iterator[OverriddenSetting]:
+    """Yields each patched parameter whose effective value would not be the requested one, with the reason.
+
+    If the values agree, PostgreSQL may still adjust it. If they differ, the cause is looked for from the strongest source
+    down: ALTER SYSTEM, the member's own file, and then another key of the cluster's settings or the agent itself.
+    `requested` is None for a parameter that the patch removes.
+    """
     cluster_values = _parameters_to_write(instance, conf, empty_mapping(), section)
     member_values = _parameters_to_write(instance, conf, instance.section.local, section)
     alter_system_values = effective_alter_system(instance, conf)
@@ -86,7 +92,7 @@ def _overridden_parameters(
 def effective_alter_system(instance: Instance, conf: ServerConfig) -> dict[str, str]:
     """Returns the values of ALTER SYSTEM that take effect.
 
-    The command line overrides the others, or the agent removes them.
+    It leaves out those that the command line overrides, and those that the agent removes from postgresql.auto.conf.
     """
     removed = parameters.RECOVERY if conf.sync_names is None else (*parameters.RECOVERY, "synchronous_standby_names")
     command_line = parameters.managed(instance, files.known_major(instance.data_dir))
@@ -125,7 +131,7 @@ def _patched_parameters(key: str, values: Mapping[str, object]) -> Iterator[tupl
             yield name, None
         elif name == "wal_keep_segments":
             with suppress(ValueError):
-                yield "wal_keep_size", f"{parse_int(value) * 16}MB"
+                yield "wal_keep_size", f"{parse_int(value) * 16}MB"  # a segment counts as 16 MB
         elif name not in _MANAGED:
             yield name, parameters.as_text(value)
         elif (text := _MANAGED[name].accept(value)) is not None:
@@ -136,6 +142,7 @@ def _why_adjusted(instance: Instance, conf: ServerConfig, parameter: Definition,
     """Returns why the server would use another value than the one in its files, or None."""
     if rounded := spellings.rounded(parameter, value):
         return f"PostgreSQL rounds it to {rounded}"
+    # A standby cluster follows a remote primary, whose limits these settings cannot lower.
     is_standby_cluster = conf.archive_tells_timelines or parameters.role_of(conf) == "standby_leader"
     if not is_standby_cluster or parameter.name not in managed_parameters.NOT_BELOW_PRIMARY:
         return None

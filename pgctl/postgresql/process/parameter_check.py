@@ -30,6 +30,7 @@ log = logging.getLogger(__name__)
 
 _TIMEOUT = Seconds(30.0)
 _LEFT_OUT = "# left out by pgctl-agent: "
+"""This prefix turns a rejected line of postgresql.auto.conf into a comment, from which it can be restored."""
 _PLAIN_MESSAGES = (
     "--lc_messages=C", "--log_destination=stderr", "--log_min_messages=info", "--log_line_prefix=",
     "--log_error_verbosity=default",
@@ -57,7 +58,10 @@ def check_options(instance: Instance) -> tuple[Options, tuple[RejectedParameter,
 
 
 def missing_libraries(instance: Instance, until: Instant) -> tuple[RejectedParameter, ...]:
-    """Returns the preload parameters that name a library which is not installed. It returns none if that is unknown."""
+    """Returns the preload parameters that name a library which is not installed. It returns none if that is unknown.
+
+    The likely directories are searched first. Only if a library seems missing is PostgreSQL asked for its real search path.
+    """
     if not any(instance.options.parameters.get(name) for name in requirements.PRELOADED):
         return ()
     library_dir = _last_output_line(instance, until, "pg_config", "--pkglibdir")
@@ -112,6 +116,7 @@ def find_rejected_lines(instance: Instance, lines: Sequence[Line], until: Instan
     the text.
     """
     rejected_lines = {index: line.rejected(line.fault) for index, line in enumerate(lines) if line.fault}
+    # This has the text to write instead of each rejected line. An empty text leaves the line out.
     replacements = dict.fromkeys(rejected_lines, "")
     while output := check_text(instance, own_file.text(lines, replacements), until):
         remaining_indexes = [index for index in range(len(lines)) if replacements.get(index) != ""]
@@ -119,7 +124,7 @@ def find_rejected_lines(instance: Instance, lines: Sequence[Line], until: Instan
         if not newly_rejected:
             newly_rejected = _check_lines_singly(instance, lines, remaining_indexes, until)
         if not newly_rejected:
-            break
+            break  # the error cannot be traced to any one line
         for index, parameter in newly_rejected.items():
             was_rejected_before = index in rejected_lines  # the replacement was rejected too
             rejected_lines[index] = rejected_lines[index]._replace(used="") if was_rejected_before else parameter
@@ -150,12 +155,13 @@ def check_text(instance: Instance, text: str, until: Instant) -> tuple[str, ...]
     if text_hash in _accepted_hashes:
         return ()
     with files.memory_file(text) as path:
+        # Any parameter would do for -C, and any directory for the data: only the errors matter.
         arguments = ("-C", "data_directory", "-D", "/", "--data_directory=/", f"--config-file={path}")
         result = instance.run([program, *arguments, *_PLAIN_MESSAGES], until)
     if result.ok:
         _accepted_hashes.append(text_hash)
         return ()
-    if not any("contains errors" in line for line in result.lines):
+    if not any("contains errors" in line for line in result.lines):  # it has failed for another reason than the text
         raise ServerError("postgres -C failed", detail=result.quote)
     return tuple(line for line in result.lines if "skipping missing configuration file" not in line)
 

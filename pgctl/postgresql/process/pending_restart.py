@@ -26,12 +26,14 @@ def parameters(
 ) -> tuple[PendingParameter, ...]:
     """Returns the parameters that a restart would change; one that was removed from the files has no new value to show.
 
-    `limits` are the running values of a standby whose replay has paused because the primary raised one of them. No
-    configuration file shows that; the next start takes the value from pg_control.
+    `limits` has the running values of max_connections and the like while a standby's replay is paused, and is empty
+    otherwise. Replay pauses when the primary has raised such a limit. No configuration file shows that change; the next
+    start takes the value from pg_control.
     """
     if not rows and not limits:
         return ()
     control = controldata.read(instance)
+    # The two differ where a standby's value is raised to that in pg_control. A primary's is the configured value.
     next_command_line = start.managed_parameters(instance, ServerConfig(standby=standby))
     configured = start.managed_parameters(instance, ServerConfig(standby=False))
     pending = {}

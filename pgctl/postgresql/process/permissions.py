@@ -19,10 +19,10 @@ def restrict(instance: Instance) -> None:
 
     The server reports what remains wrong.
     """
-    _remove_mode_bits(instance.data_dir, 0o027)
+    _remove_mode_bits(instance.data_dir, 0o027)  # the group may not write, and others may do nothing
     key = instance.data_dir / str(instance.options.parameters.get("ssl_key_file") or "server.key")
     if Path(os.path.realpath(key)).is_relative_to(os.path.realpath(instance.data_dir)):
-        _remove_mode_bits(key, 0o077)
+        _remove_mode_bits(key, 0o077)  # only the owner may have access
 
 
 def _remove_mode_bits(path: Path, forbidden: int) -> None:

@@ -33,7 +33,9 @@ _KILL_TIMEOUT_S = 5.0
 _POLL_INTERVAL_MS = 5
 """Milliseconds between two checks of pg_control and `cancelled` during a stop."""
 _EXITS_WITHIN_MS = 1000
+"""Milliseconds for which `has_died` waits for a postmaster that is exiting."""
 _CLOCK_TOLERANCE_S = 3.0
+"""Seconds by which the start time in postmaster.pid may differ from the kernel's."""
 _LOGIN_WITHIN = 1.0
 """Seconds in which a client connects, finds that the server is read-only, and leaves."""
 _CACHE_SERVES_FOR_S = 0.01
@@ -57,6 +59,7 @@ def read_pid_file(path: Path, sign: int = 1) -> PidFile | None:
     A single-user server writes a negative pid; pass `sign=-1` to read that. Source: PostgreSQL, pidfile.h.
     """
     try:
+        # The lines begin with the pid, the data directory and the start time. The eighth is the status.
         lines = os_processes.read_small_file(path).split("\n")
         pid = sign * int(lines[0])
         start_time = int(lines[2])
@@ -91,7 +94,7 @@ def verify(instance: Instance, pid_file: PidFile) -> Postmaster | None:
         return None
     program = instance.section.bin_names.get("postgres", "postgres")  # only the name matters; the path would need a search
     has_server_name = process.name in ("postgres", "postmaster", os.path.basename(program)[: os_processes.MAX_NAME_CHARS])
-    boot_time = instance.clock.wall() - instance.clock.now()
+    boot_time = instance.clock.wall() - instance.clock.now()  # `now` counts from the boot, as `process.started` does
     has_other_start_time = abs(boot_time + process.started - pid_file.start_time) > _CLOCK_TOLERANCE_S
     if not has_server_name and has_other_start_time:
         return None
@@ -169,6 +172,7 @@ class CachedReadiness:
         return is_serving
 
     def _read(self, postmaster: Postmaster) -> bool:
+        """Reads postmaster.pid in another thread. If that hangs, now or still, it returns whether the process is alive."""
         if self._reading is None or self._reading.ended.is_set():
             with suppress(RuntimeError):  # no thread can be started
                 reading = Call(partial(accepts_connections, self._pid_file, postmaster), "postmaster.pid")
@@ -183,7 +187,7 @@ def open_pidfd(postmaster: Postmaster | None) -> int | None:
     if postmaster is None:
         return None
     for fd in os_processes.open_pidfds([postmaster.pid]):
-        if is_alive(postmaster):
+        if is_alive(postmaster):  # checked after the opening, so the pidfd cannot be that of a reused pid
             return fd
         os.close(fd)
     return None
@@ -296,7 +300,7 @@ def drain(instance: Instance) -> None:
         while instance.clock.now() < until and not os_processes.exited(fd, _POLL_INTERVAL_MS):
             refuses_logins = not accepts_connections(instance.pid_file, postmaster)
             if refuses_logins and not started_since(postmaster, Instant(began_at - _LOGIN_WITHIN)):
-                return
+                return  # no new login can begin, and no session is young enough to be in one
     finally:
         os.close(fd)
 

@@ -2,6 +2,13 @@
 
 A running server gets one query on a persistent connection. For a stopped one pg_controldata is read. The status in
 postmaster.pid is checked first, so a starting or stopping server is not queried. Only the cycle thread uses this.
+
+A reading takes one of three ways:
+
+- The files say that the server is down, starting or stopping. The state comes from the files (`_state_from_files`).
+- The server is up, and answers the query (`_state_by_query`). The state comes from the result (`_state_from_row`).
+- The server is up, but the query fails. If the failure shows that it hangs or is starting again, the state comes from the
+  files. Otherwise it is taken to serve its clients, and its last state is brought up to date (`_state_without_answer`).
 """
 
 import shutil
@@ -104,7 +111,7 @@ class Probe:
         instance = self._instance
         try:
             phase, postmaster = _phase_and_postmaster(instance)
-            if phase is Phase.EMPTY:
+            if phase is Phase.EMPTY:  # a clone method with `no_leader` can restore data without any other member
                 methods = (instance.options.section.get(name) for name in instance.options.create_replica_methods)
                 return ServerState(phase, restorable=any(pg_options.is_on(method, "no_leader") for method in methods))
             if phase is Phase.UNREADABLE:
@@ -144,6 +151,7 @@ class Probe:
         """
         last_postmaster = self._last_postmaster
         phase = phase_from_files(instance)
+        # A directory that was replaced looks like that of a stopped server, while the postmaster works in the old one.
         is_replaced = (
             phase is Phase.DOWN
             and last_postmaster is not None
@@ -166,6 +174,7 @@ class Probe:
         return f'"{data_dir}" is not empty, but holds no global/pg_control; reinitialize the member to replace it'
 
     def _state_when_not_up(self, phase: Phase, postmaster: Postmaster | None) -> ServerState:
+        """Closes the kept session, and returns the state of a server that is down, starting or stopping."""
         self._disconnect()
         return self._state_from_files(phase, None if phase is Phase.DOWN else postmaster)
 
@@ -196,6 +205,7 @@ class Probe:
         )
 
     def _find_wal_end(self, control: ControlData | None) -> WalEnd | None:
+        """Returns where the local WAL ends. It is None if unknown, and for a base backup that is not replayed to its end."""
         if control is None or control.incomplete or (self._instance.data_dir / "backup_label").exists():
             return None
         return waldump.read_end(self._instance, self._instance.after(_WALDUMP_TIMEOUT_S))
@@ -241,7 +251,8 @@ class Probe:
             return self._state_when_not_up(phase_by_files, postmaster)
         attempt = without_session.Attempt(failure, attempt_began, self._backend_pid)
         phase = without_session.phase_by_answer(self._instance, attempt, phase_by_files, deadline)
-        if phase is not phase_by_files:
+        is_hung_or_starting = phase is not phase_by_files  # `phase_by_answer` returns no other new phase
+        if is_hung_or_starting:
             return self._state_from_files(phase, postmaster, failure.with_hint)
         return self._state_without_answer(phase_by_files, postmaster, failure.with_hint)
 
@@ -252,9 +263,12 @@ class Probe:
         phase = without_session.role(control, phase_by_files)
         last_pid = last.postmaster.pid if last is not None and last.postmaster is not None else None
         if last is None or last_pid != postmaster.pid or last.phase != phase:
+            # No earlier state is of this postmaster in this role, so the files provide one. Like a state that comes from a
+            # query, it has no `control`.
             last = replace(self._state_from_files(phase, postmaster), control=None)
         state = without_session.bring_up_to_date(self._instance, last, phase, control, postmaster)
         self._last_state = state
+        # Only a query can show that a standby is `detached`, which means cut off from every upstream.
         return replace(state, detached=False, problem=f"{UNANSWERED}: {problem}")
 
     @property
@@ -271,6 +285,7 @@ class Probe:
         return self._conn
 
     def _state_from_row(self, postmaster: Postmaster, row: Mapping[str, Any]) -> ServerState:
+        """Returns the state of a server that has answered the query. `row` is the result of `queries.read_state`."""
         in_recovery: bool = row["recovery"]
         settings: Mapping[str, str | None] = row["settings"]
         wal_receiver = row["receiver"] if in_recovery else None
@@ -283,8 +298,10 @@ class Probe:
         elif in_recovery:
             timeline = self._standby_timeline(row, positions.replay_lsn)
         else:
-            timeline = int(row["wal_file"][:8], 16)
+            timeline = int(row["wal_file"][:8], 16)  # a segment's name begins with its timeline
         logs_hint_bits = "on" in (settings.get("wal_log_hints"), settings.get("data_checksums"))
+        # A standby that does not stream may have stopped in the middle of a record; `next_record_end` says where that record
+        # would end.
         replay_end = WalEnd(timeline, positions.replay_lsn) if positions.replay_lsn and not is_streaming else None
         archive_state = "in archive recovery" if in_recovery and settings.get("restore_command") else None
         return ServerState(
@@ -338,7 +355,10 @@ class Probe:
         ended. While no WAL receiver is watched, a descriptor that has become readable is replaced at the next call.
         """
         watch = self._exit_watch
+        # Beside the postmaster one child is watched, because the crash of any backend ends all its children.
         watched = self._last_postmaster, self._wal_receiver_pid or self._backend_pid
+        # A new watch is needed if there is none, if other processes are to be watched, or if the old one has fired. A fired
+        # watch of a WAL receiver stays, so that the caller keeps waking up until a reading has seen the stream's end.
         if watch is None or watch.watched != watched or (watch.has_fired() and self._wal_receiver_pid is None):
             self._close_exit_watch()
             with suppress(OSError):  # without a free descriptor, the next cycle notices the exit

@@ -29,11 +29,13 @@ class ProgressDeadline:
         self._step = step
         self._deadline = deadline
         self._allowed_stall_s = deadline - instance.clock.now()
+        # Progress shows only between two measurements, so several must fit into the time that is allowed.
         self._interval = min(_MEASURE_EVERY, self._allowed_stall_s / 4)
         self._measure_at = instance.after(self._interval)
         self._last_counters: list[str] | None = None
 
     def has_passed(self) -> bool:
+        """Measures the process's work if that is due, moves the deadline on progress, and returns whether it has passed."""
         instance = self._instance
         if instance.clock.now() >= self._measure_at:
             self._measure_at = instance.after(self._interval)
@@ -55,7 +57,7 @@ def _work_counters(instance: Instance, process: str) -> list[str]:
     for pid, title in postmasters.titles(postmasters.find(instance)).items():
         if f": {process}" in title:
             status = _read_proc_file(pid, "status")
-            waits_for_disk = "State:\tD" in status
+            waits_for_disk = "State:\tD" in status  # uninterruptible sleep
             counters += [title, *re.findall(r"wchar:.*", _read_proc_file(pid, "io"))]
             if waits_for_disk:
                 counters += re.findall(r"voluntary_ctxt_switches:.*", status)

@@ -32,8 +32,12 @@ class _RunningParameter(NamedTuple):
     value: str
     default: str
     is_set_at_start: bool
+    """Its context is `postmaster`, so only a start changes it."""
     has_default: bool
-    """No file sets it. Its value may still differ from `default`: the server turns `wal_buffers = -1` into a size."""
+    """It is left at its default: no file sets it.
+
+    Its value may still differ from `default`: the server turns `wal_buffers = -1` into a size.
+    """
 
     def has_value(self, text: str) -> bool:
         values = (self.value, self.default) if self.has_default else (self.value,)

@@ -43,6 +43,7 @@ def check(data_dir: Path) -> None:
     """Raises ServerError if a server runs in this directory from another PID namespace."""
     with suppress(OSError), _open_directory(data_dir) as directory:
         own_byte = _pid_namespace()
+        # These are the bytes before this namespace's own byte, and all bytes after it.
         if _is_locked(directory, start=0, length=own_byte) or _is_locked(directory, start=own_byte + 1, length=0):
             raise ServerError(
                 f'a server in another container uses the data directory "{data_dir}"',
@@ -79,7 +80,7 @@ def keep_for_running_server(instance: Instance) -> None:
     try:
         with _open_directory(instance.data_dir) as directory:
             if _is_locked(directory, start=_pid_namespace(), length=1):
-                return
+                return  # the server holds its lock already
         with acquire(instance.data_dir) as lock_fds:
             command = [sys.executable, "-I", "-S", "-c", _KEEPER_SCRIPT, str(pidfd)]
             until = instance.after(_FORK_TIMEOUT_S)

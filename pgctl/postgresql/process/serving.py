@@ -41,13 +41,13 @@ _CATALOG_LOCKED = "new sessions wait for a lock on a system catalog"
 _MAX_DETAIL_CHARS = 200
 """Characters of an error that are published."""
 _RECENT_LOGIN_S = 5.0
-"""Seconds for which a process may be that of the agent's last login."""
+"""A process that has started within so many seconds may be the one that serves the agent's last login."""
 
 
 class LoginProbe(NamedTuple):
     """This is the result of a test login.
 
-    With a `cause` the server is broken. Without one, a `detail` says how it is busy.
+    With a `cause` the server is broken. Without one, a `detail` says how it is busy. With neither, nothing is wrong.
     """
 
     cause: Cause | None = None
@@ -112,7 +112,7 @@ def _try_session(instance: Instance, deadline: Instant, database: str = "") -> L
             return LoginProbe(detail=detail)
         if not error.sqlstate.startswith(_HARMLESS):
             return LoginProbe(Cause.SESSIONS, detail)
-    return LoginProbe()
+    return LoginProbe()  # the login has worked, or its refusal says nothing about the server's health
 
 
 def is_only_busy(instance: Instance, backend: int | None) -> bool:
@@ -137,7 +137,7 @@ def write_block(directory: Path) -> str | None:
     """Overwrites one block and waits for the disk, as a commit does. That may never end.
 
     Returns the error of a disk that is broken. Any other error, as of a full disk, says nothing: WAL is written into files
-    that exist.
+    that exist. The result is then None, as after a success.
     """
     try:
         file = os.open(directory / PROBE_FILE, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, files.default_file_mode(directory))

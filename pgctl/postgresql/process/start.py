@@ -91,6 +91,7 @@ def server_environment(instance: Instance) -> dict[str, str]:
 
 
 def _speaks_english(instance: Instance, command_line: Sequence[str], environment: Mapping[str, str]) -> bool:
+    """Returns whether the server logs in English, by lc_messages or else by the locale of its environment."""
     result = instance.run([*command_line, "-C", "lc_messages"], instance.after(_FORK_TIMEOUT))
     configured = result.lines[-1] if result.ok and result.lines else ""
     inherited = (environment.get(name, "") for name in ("LC_ALL", "LC_MESSAGES", "LANG"))
@@ -149,6 +150,7 @@ def wait_until_ready(
         fd = linux.pidfd_open(pid)
     except OSError:
         return False
+    # `standby` is the status of a server that recovers without hot standby, and so accepts no connection yet.
     ready_statuses = ("ready", "standby") if recovering is None else ("ready",)
     next_call_at = instance.clock.now() + _RECOVERING_INTERVAL
     try:

@@ -30,6 +30,7 @@ _REJECTS = 1
 """Exit statuses of pg_isready."""
 _PROGRAM_TIMEOUT_S = 2.0
 _STREAMING_TITLE = re.compile(r"(walreceiver|walsender) .*streaming ([0-9A-F]+/[0-9A-F]+)")
+"""This takes the process type and the LSN from a title such as `postgres: walreceiver streaming 0/3000060`."""
 
 
 class Attempt(NamedTuple):
@@ -51,11 +52,12 @@ def phase_by_answer(instance: Instance, attempt: Attempt, phase_by_files: Phase,
     if isinstance(error, NoAnswer):
         has_written = phase_by_files is Phase.PRIMARY and (segments.last_write(instance) or 0) > attempt.began
         return phase_by_files if has_written or serving.is_only_busy(instance, attempt.backend) else Phase.HUNG
-    if isinstance(error, QueryFailed):
+    if isinstance(error, QueryFailed):  # the server gave a session and an answer, so it is up
         return phase_by_files
     if isinstance(error, SessionRefused):
         is_damaged = error.sqlstate.startswith(_DAMAGED) and not _can_use_other_database(instance, deadline)
         return Phase.STARTING if is_damaged or error.sqlstate == _CANNOT_CONNECT_NOW else phase_by_files
+    # The connection has failed without a word from the server, so pg_isready is asked whether it accepts any.
     status = _run_pg_isready(instance, deadline)
     if status == _ACCEPTS:
         return phase_by_files
@@ -94,7 +96,10 @@ def role(control: ControlData | None, phase_by_files: Phase) -> Phase:
 def bring_up_to_date(
     instance: Instance, last: ServerState, phase: Phase, control: ControlData | None, postmaster: Postmaster
 ) -> ServerState:
-    """Updates `last`, a state of the same postmaster, from the server's files and process titles."""
+    """Updates `last`, a state of the same postmaster, from the server's files and process titles.
+
+    Each source shows a position that the server has reached at least, so the largest is taken.
+    """
     streamed = _streamed_lsns(postmaster)
     timeline = segments.newest_timeline(instance) or last.timeline
     if phase is Phase.PRIMARY:
@@ -109,7 +114,7 @@ def bring_up_to_date(
     received = _largest(last.receive_lsn, streamed.get("walreceiver"))
     replayed = _largest(last.replay_lsn, control.minimum_recovery_lsn if control else None)
     known_lsn = _largest(received, replayed)
-    if known_lsn and timeline and not is_streaming:
+    if known_lsn and timeline and not is_streaming:  # no title shows how much was received, so the WAL itself is read
         received = waldump.find_end(instance, timeline, known_lsn, instance.after(_PROGRAM_TIMEOUT_S))
     return replace(
         last,

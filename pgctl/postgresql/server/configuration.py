@@ -46,9 +46,12 @@ class Configuration:
         self._checked_and_accepted = (Options(), Options())
         """These are the options that PostgreSQL checked last, and the same options without what it rejected."""
         self._rejected: tuple[RejectedParameter, ...] = ()
+        """PostgreSQL rejects these parameters of the settings."""
         self._rejected_in_file: tuple[RejectedParameter, ...] = ()
+        """PostgreSQL rejects these lines of the operator's own file and of postgresql.auto.conf."""
         self._ineffective_alter_system: Mapping[str, str] = {}
         self._start_error: str | None = None
+        """Why the running server could not start again, according to the last dry run."""
         self._fallback_reason: str | None = None
         """Why the server was started with other files than the configured ones."""
         self._watched_files: tuple[Path, ...] = ()
@@ -121,6 +124,7 @@ class Configuration:
         local = self.bare.section.local if with_own else empty_mapping()
         options = pg_options.merge(local, document)
         configured_names = {name for section in rejections.sections(options).values() for name in section}
+        # Include directives name files of one host. They are rejected here, and removed before PostgreSQL sees them.
         includes = rejections.includes(pg_options.merge(empty_mapping(), document))
         options = rejections.apply(options, dict.fromkeys(rejections.sections(options), includes))
         _, rejected_by_server = parameter_check.check_options(replace(self.bare, options=options))
@@ -167,7 +171,10 @@ class Configuration:
     # --- its files ----------------------------------------------------------------------------------------------------
 
     def write(self, conf: ServerConfig, *, reload: bool) -> bool:
-        """Writes all files, without what the server rejects, and returns whether any changed. Raises ServerError."""
+        """Writes all files, without what the server rejects, and returns whether any changed. Raises ServerError.
+
+        `reload` says that the files are for a reload and not for a start, so accepted parameters need no new check.
+        """
         self.last_written = conf
         self.check_parameters(conf, again=not reload)
         return self._write_files(conf)
@@ -213,6 +220,7 @@ class Configuration:
         finally:
             self._watched_stamp = stamp
         has_server_answered = bool(inputs.files)
+        # Without the server's answer pg_hba.conf and the certificate were not checked, so an earlier error is not cleared.
         if error is not None or has_server_answered:
             self._note_start_error(error)
         return error is None and has_server_answered

@@ -36,6 +36,9 @@ def _parting_by_reset(
 ) -> Parting | None:
     """Returns how the two servers differ because one of them was reset with pg_resetwal, or None.
 
+    The result is WAL_RESET if the upstream was reset, and so may have lost commits that the local data have. It is UNSEEN if
+    only the local data were reset: they have then diverged in a way that pg_rewind does not see.
+
     NoAnswer is raised, and not taken for None, because None lets the standby connect to the upstream.
     """
     try:

@@ -121,6 +121,7 @@ class Server:
         self._callbacks = Callbacks(self._instance)
         self._consoles = poolers.Consoles()
         self._retries_failed_change = False
+        """`insist` sets this, on the copy that `for_job` has made for one job."""
 
     def for_job(self, progress: Progress, cancelled: Cancelled) -> Self:
         """Returns a copy of this object for one job, which reports to `progress` and can be ended by `cancelled`."""
@@ -243,6 +244,8 @@ class Server:
         if probe.phase_from_files(self._instance) in (Phase.EMPTY, Phase.UNREADABLE):
             return False
         changed = self._configuration.write(conf, reload=reload)
+        # A streaming standby gets the history files from its upstream. One that is about to start, or that follows only an
+        # archive, needs them from the DCS.
         if conf.standby and conf.timelines is not None and (conf.archive_timeline or not reload):
             cluster_timelines.write_history_files(self._instance, controldata.read(self._instance), conf.timelines)
         if changed and reload:
@@ -333,7 +336,8 @@ class Server:
     def watch_shutdown(self, candidate: str, *, patient: bool = False) -> Callable[[], tuple[str, ...]]:
         """Returns a function to call repeatedly during a stop, which ends the walsenders that hold it up.
 
-        Call this before the stop. For the arguments, see `holdups.slow_receivers`. Raises ServerError.
+        Call this before the stop. The standby `candidate`, which is to be promoted, may take longer than the others, and
+        with `patient` it has no limit. Raises ServerError.
         """
         deadline = self._instance.after(_SESSION_QUERY_TIMEOUT_S)
         with self._session("holdups", deadline) as conn:
@@ -397,7 +401,7 @@ class Server:
             host_files.restore(self._instance)
             if conf.standby:
                 restored.remove_unfinished_mark(self._instance)  # another member has made the cluster
-            else:
+            else:  # the mark of `keep_data` ends when the server is the primary again
                 files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
             self.write_conf(conf, reload=False)
             physical_slots.try_create_on_upstream(self.configured(), conf.upstream)
@@ -489,13 +493,13 @@ class Server:
         if drain or probe.phase_from_files(self._instance) is Phase.STANDBY:
             on_closed()
             postmasters.drain(self._instance)
-            on_closed = run.ignore
+            on_closed = run.ignore  # it must be called only once
         has_stalled: Cancelled = run.never
         if patient and deadline is not None:
             has_stalled = ProgressDeadline(
                 self._instance, CHECKPOINTER, deadline, "waiting for the server to stop"
             ).has_passed
-            deadline = None
+            deadline = None  # `has_stalled` takes its place
         postmasters.stop(
             self._instance, mode, deadline, on_safe, meanwhile=meanwhile, on_closed=on_closed, has_stalled=has_stalled
         )
@@ -568,7 +572,7 @@ class Server:
             if not point_of_no_return():
                 return False
             files.remove_if_there(set_aside.mark_path(self._instance.data_dir))
-            if recovery_target.remove(self._instance.data_dir):
+            if recovery_target.remove(self._instance.data_dir):  # the data come from a point-in-time recovery
                 archive.archive_own_timeline(self._instance, controldata.read(self._instance))
             return True
 
@@ -617,8 +621,8 @@ class Server:
     def clone(self, source: Upstream | None, conf: ServerConfig, *, replacing: Replacement | None = None) -> None:
         """Fills the empty data directory from `source`; without one, by the methods that need no leader. Does not start.
 
-        With `replacing` the clone takes the place of the present data, as `reclone` describes. Raises ServerError; the
-        files of this clone are then removed.
+        With `replacing` the directory need not be empty: the clone takes the place of the present data. Raises ServerError;
+        the files of this clone are then removed.
         """
         replaced_data.recover(self._instance.data_dir)
         self.require(Operation.CLONE if replacing is None else Operation.REMOVE)

@@ -39,6 +39,7 @@ class Notes(NamedTuple):
     """This is the recovery target, if the data come from a point-in-time recovery."""
     last_run: LastRun
     is_marked_to_set_aside: bool
+    """If another member's data replace these, they are to be renamed and not removed."""
     kept_data: tuple[KeptData, ...]
     """These are the former data directories that are kept aside (`operations.kept_data`)."""
     replaced_data: ReplacedData | None
@@ -66,9 +67,11 @@ class NotesReader:
         if stamp != self._stamp:
             self._stamp = stamp
             self._changed_at = now
+        # A second change may get the timestamp of the first, so the files are read until that is no longer possible.
         was_read_after_change = self._changed_at + _TIMESTAMP_RESOLUTION_S <= self._read_at
         is_current = was_read_after_change and now < self._read_at + _MAX_CACHE_AGE_S
-        # Kept copies are measured over several cycles, and are removed from directories that are not watched.
+        # Former data directories are never cached: their size is measured over several cycles, and their removal changes
+        # no watched directory.
         if self._notes is None or not is_current or self._notes.kept_data or self._notes.replaced_data:
             self._watched = _paths_to_watch(instance.data_dir)
             outside.record_locations(instance.data_dir)

@@ -60,6 +60,7 @@ def pause(instance: Instance, poolers: Iterable[Pooler], longest: Seconds) -> tu
                     consoles.append((pooler, console))
             except ServerError as error:
                 problems[pooler] = _reason(error)
+        # All poolers get the command before any answer is awaited, so that they pause at the same time.
         for pooler, console in consoles:
             console.begin(_command("PAUSE", pooler))
         until = instance.after(longest)
@@ -86,7 +87,10 @@ class Consoles:
             self._logins = {pooler: Call(partial(_connect, instance, pooler), "pooler") for pooler in poolers}
 
     def resume(self, instance: Instance, pooler: Pooler) -> str | None:
-        """Does what `resume` does, on the prepared connection if that works. Any thread may call it."""
+        """Resumes the pooler, and returns why that failed, or None. Any thread may call it.
+
+        It uses the connection from `log_in` if that works, and otherwise a new one.
+        """
         login = self._logins.pop(pooler, None)
         if login is not None and login.ended.wait(_ANSWER_TIMEOUT_S):
             with suppress(ServerError):

@@ -1,4 +1,7 @@
-"""`StateReader` reads the state of the local server from its answers, its files, and the agent's notes."""
+"""`StateReader` reads the state of the local server from its answers, its files, and the agent's notes.
+
+The *notes* are the small files that pgctl keeps in and beside the data directory.
+"""
 
 import logging
 import os
@@ -43,7 +46,7 @@ class StateReader:
         self._recorded_postmaster: Postmaster | None = None
         """The last postmaster whose parameters were recorded."""
         self._checked_for_reset: Postmaster | None = None
-        """This is the last postmaster for which `resets.record_position` was called."""
+        """The last postmaster whose WAL was checked for a run of pg_resetwal, which is recorded once for each start."""
 
     def read(self, instance: Instance, budget: Seconds) -> ServerState:
         """Returns the server's state within `budget`. It never raises for a sick server: `problem` says what is wrong."""
@@ -58,7 +61,7 @@ class StateReader:
         configuration = self._configuration
         data_dir = instance.data_dir
         if probed.phase in (Phase.UNREADABLE, Phase.HUNG) and not os.access(data_dir, os.X_OK):
-            return probed
+            return probed  # no file in the directory can be read, so there is nothing to add
         if probed.phase in (Phase.STANDBY, Phase.PRIMARY):
             self._record_parameters(instance, probed, deadline)
             if probed.postmaster != self._checked_for_reset:
@@ -71,6 +74,7 @@ class StateReader:
         state = replace(
             probed,
             port=notes.port,
+            # A rewind would destroy data that are marked to be kept.
             can_rewind=probed.can_rewind and not notes.is_marked_to_set_aside,
             rejected_parameters=configuration.rejected,
             start_error=configuration.start_error if probed.running else "",

@@ -66,6 +66,7 @@ _DEFAULT_VERBOSITY = 1
 _FULL_VERBOSITY = 2
 """PQERRORS_DEFAULT and PQERRORS_VERBOSE."""
 _EVENTS_BY_POLL_STATE = {ext.POLL_OK: 0, ext.POLL_READ: select.POLLIN, ext.POLL_WRITE: select.POLLOUT}
+"""The socket events to wait for in each state of psycopg2's poll. With 0 the operation is complete."""
 _EVENTS_BY_LIBPQ_STATE = {1: select.POLLIN, 2: select.POLLOUT}
 """PGRES_POLLING_READING and PGRES_POLLING_WRITING."""
 _CONNECTING = "connect to the server"
@@ -173,6 +174,7 @@ def rewind_role(instance: Instance) -> Credentials:
 def lacks_password(role: Credentials, error: ServerError) -> bool:
     """Returns whether a server has refused this login, and the role has no password to offer."""
     is_refused = isinstance(error, SessionRefused) and error.sqlstate.startswith(_LOGIN_REFUSED)
+    # `fe_sendauth` is in libpq's message when the server asks for a password and there is none.
     return not role.password and (is_refused or "fe_sendauth" in error.detail)
 
 
@@ -251,7 +253,7 @@ def _open(
             statements = own_sessions.statements_after_login(conn.server_version // 10000)
             if statements:
                 conn.rows(statements, None, deadline)
-        stack.pop_all()
+        stack.pop_all()  # nothing has failed, so the connection stays open
     return conn
 
 
@@ -272,6 +274,7 @@ def _log_in_to_first_host(
             return _log_in(instance, role, {**keywords, "host": host}, until)
         except ServerError as error:
             failures.append(error)
+    # A server's refusal says more than a host that could not be reached.
     raise next((error for error in failures if isinstance(error, SessionRefused)), failures[-1])
 
 
@@ -388,6 +391,7 @@ class Connection:
             self._wait_for_answer(deadline, "run a query", every, meanwhile)
             return list(self._cursor.fetchall()) if self._cursor.description else []
         except psycopg2.Error as error:
+            # There is no code if the connection broke. 57P is a shutdown or a terminated session, 08 a connection error.
             has_session_ended = error.pgcode is None or error.pgcode.startswith(("57P", "08"))
             if has_session_ended:
                 self.close()

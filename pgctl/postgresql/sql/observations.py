@@ -1,7 +1,7 @@
 """Reads from the catalogs what the health checks need: subscriptions, collations, unlogged tables, checksums and limits.
 
-Much of that would not survive a promotion. No cycle may wait for these queries: DROP SUBSCRIPTION locks pg_subscription for
-as long as it waits for the publisher.
+Some of these, such as the content of unlogged tables, would not survive a promotion. No cycle may wait for these queries:
+DROP SUBSCRIPTION locks pg_subscription for as long as it waits for the publisher.
 """
 
 from typing import NamedTuple
@@ -15,14 +15,20 @@ _ASYNC_SUBSCRIPTIONS = """
 SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE subenabled AND lower(subsynccommit) IN ('off', 'false', 'no', '0', 'local') AND NOT starts_with(subname, 'pgctl_')
 ORDER BY 1, 2 LIMIT 20"""
-"""The subscriptions of a live upgrade are left out: they are pgctl's own, and have their own rules."""
+"""This lists the subscriptions whose synchronous_commit waits for no standby, so that a failover may lose applied changes.
+
+The subscriptions of a live upgrade are left out: they are pgctl's own, and have their own rules.
+"""
 
 _COLLATIONS = """
 SELECT locale, pg_database_collation_actual_version(min(oid)) FROM (
     SELECT oid, coalesce('ICU ' || coalesce(to_jsonb(d) ->> 'datlocale', to_jsonb(d) ->> 'daticulocale'), datcollate)
     FROM pg_database d WHERE datlocprovider IN ('c', 'i')
 ) found (oid, locale) GROUP BY 1"""
-"""The column of an ICU locale was renamed in PostgreSQL 17."""
+"""This lists each database locale with the version of its collation in the installed library (libc or ICU).
+
+The column of an ICU locale was renamed in PostgreSQL 17, so `to_jsonb` reads it under either name.
+"""
 _COLLATIONS_BEFORE_15 = r"""
 SELECT DISTINCT datcollate::text, (
     SELECT pg_collation_actual_version(oid) FROM pg_collation
@@ -31,7 +37,10 @@ SELECT DISTINCT datcollate::text, (
 
 _DATABASES_TO_INSPECT = """
 SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate AND datconnlimit <> -2 ORDER BY oid"""
-"""This is `queries.CONNECTABLE_DATABASES` without the templates, because a session in one holds up CREATE DATABASE."""
+"""This lists the databases that accept connections. The limit -2 marks an interrupted DROP DATABASE.
+
+Templates are left out, because a session in one holds up CREATE DATABASE.
+"""
 _INDEXED_COLLATIONS = """
 SELECT collname, pg_collation_actual_version(oid) FROM pg_collation
 WHERE collprovider IN ('c', 'i') AND oid IN (SELECT unnest(indcollation::oid[]) FROM pg_index) ORDER BY oid LIMIT 20"""
@@ -52,7 +61,10 @@ UNION ALL (
     FROM pg_replication_slots, pg_size_bytes(current_setting('max_slot_wal_keep_size')) AS most
     WHERE slot_type = 'physical' AND most > 0 AND safe_wal_size < most ORDER BY safe_wal_size LIMIT 1
 )"""
-"""The agents' own replication connections are not counted, as they last only a moment."""
+"""Each row has a limit's name, how much is in use, the limit, and for max_slot_wal_keep_size the slot that is nearest to it.
+
+The agents' own replication connections are not counted, as they last only a moment.
+"""
 
 
 _WORKERS = """
@@ -66,7 +78,9 @@ WHERE (subenabled OR (to_jsonb(s) ->> 'subdisableonerr')::bool AND errors > 0) A
   AND NOT pg_is_in_recovery() AND current_setting('max_logical_replication_workers') <> '0'"""
 """This lists a primary's subscriptions that are enabled, or that an error has disabled, each with the fields of `Worker`.
 
-`to_jsonb` reads the columns that older versions lack.
+Only the main apply worker is joined, not those that copy a table (`relid`) or apply in parallel (`leader_pid`). It counts
+only if it has received WAL, or has begun or heard from the publisher within a minute. `to_jsonb` reads the columns that
+older versions lack.
 """
 _WORKER_ERRORS = """(
 SELECT sum(value::bigint)::bigint FROM pg_stat_subscription_stats t, jsonb_each_text(to_jsonb(t))

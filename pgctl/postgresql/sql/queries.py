@@ -37,6 +37,10 @@ _POSITION_FIELDS = """
   'paused', CASE WHEN r.recovery THEN pg_is_wal_replay_paused() ELSE false END,
   'receiver', (SELECT json_build_array(status, received_tli, latest_end_lsn, pid)
                FROM pg_stat_get_wal_receiver() WHERE pid IS NOT NULL)"""
+"""These are the server's role, start time and WAL positions. `r.recovery` is pg_is_in_recovery(), read once per query.
+
+`receiver` is NULL without a WAL receiver. Otherwise it has its status, its timeline, the upstream's position and its pid.
+"""
 
 _IS_PENDING_RESTART = """pending_restart AND (source = 'configuration file'
                                     OR lower(s.name) IN (SELECT lower(f.name) FROM pg_file_settings f))"""
@@ -45,7 +49,10 @@ _IS_PENDING_RESTART = """pending_restart AND (source = 'configuration file'
 POSTMASTER_PARAMETERS = f"""
 SELECT lower(name), setting, source, CASE WHEN {_IS_PENDING_RESTART} THEN 'differs' END
 FROM pg_settings s WHERE context = 'postmaster' ORDER BY name"""
-"""The parameters that only a start sets, also those of extensions."""
+"""This lists the parameters that only a start sets, also those of extensions.
+
+The last column is NULL unless the files have another value than the running one.
+"""
 
 _REPLICATION_FIELDS = """
   'reloaded', pg_conf_load_time()::text,
@@ -62,6 +69,15 @@ _REPLICATION_FIELDS = """
               FROM pg_stat_replication),
   'checkpointer', (SELECT coalesce(wait_event, 'busy') FROM pg_stat_activity WHERE backend_type = 'checkpointer'),
   'commits_wait', EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep')"""
+"""These show whether commits are replicated synchronously. `c` is the row of pg_control_checkpoint().
+
+- `reloaded`: when the configuration was last read.
+- `commit_levels`: a pair for each ALTER ROLE or ALTER DATABASE that sets synchronous_commit: its scope in words, and the
+  level.
+- `senders`: the walsenders, with the fields of `WalSender`.
+- `checkpointer`: the checkpointer's wait event, or `busy` if it waits for nothing.
+- `commits_wait`: whether some commit waits for a synchronous standby now.
+"""
 _FROM_CONTROL = "FROM (SELECT pg_is_in_recovery() AS recovery) r, pg_control_checkpoint() c"
 
 _REPLICATION_QUERY = f"SELECT json_build_object({_POSITION_FIELDS}, {_REPLICATION_FIELDS}) {_FROM_CONTROL}"
@@ -107,10 +123,19 @@ SELECT json_build_object(
 )
 {_FROM_CONTROL}
 """
-"""Everything that `probe` needs, in one round trip. `pg_stat_get_wal_receiver` has a row even without a receiver.
-`detached` is read before the positions, so that they are final if it holds.
+"""This reads everything that `process.probe` needs, in one round trip. These keys need a word:
 
-Before PostgreSQL 15 statistics are read from a file that their collector writes when asked, which may take seconds.
+- `detached`: the standby has neither a primary_conninfo nor a WAL receiver. It is read before the positions, so that they
+  are final if it holds. `pg_stat_get_wal_receiver` has a row even without a receiver, hence the test of its pid.
+- `may_subscribe`: the primary may have subscriptions. Each has a replication origin, which can be read without waiting for a
+  lock on pg_subscription.
+- `replay_wait`: the type and name of the startup process's wait event.
+- `ages`: the ages of the oldest transaction ID and multixact ID.
+- `archive_failure`: the segment on which the archiver has failed since its last success. It and `archived_at` are NULL
+  before PostgreSQL 15, where statistics come from a file that their collector writes when asked, which may take seconds.
+- `limits`: the running values of max_connections and the like, while replay is paused. It pauses if the primary raises one.
+- `pending`: the parameters that wait for a restart, each with its name, its running value with the unit, its value in the
+  files, and its running value in the base unit. It is skipped if the last reload was at the time $1 (see `read_state`).
 """
 
 
@@ -162,6 +187,7 @@ def read_state(conn: connection.Connection, last: Mapping[str, Any] | None, dead
     Reading pg_settings takes longer than all the rest. If no restart was pending in the `last` result, only a reload can
     change that, so the query skips pg_settings until the time of the last reload changes.
     """
+    # No reload time equals the empty text, so with that the query reads pg_settings.
     checked_reload_time = last["reloaded"] if last is not None and not last["pending"] else ""
     state: Mapping[str, Any] = conn.prepared_row("pgctl_state", _STATE_QUERY, (checked_reload_time,), deadline)[0]
     return state
@@ -255,5 +281,7 @@ SELECT 'a transaction of process ' || pid || ' runs since ' || date_trunc('secon
     WHERE backend_type = 'client backend' AND xact_start < clock_timestamp() - interval '10 s'
     AND application_name <> 'pgctl analyze'
 LIMIT 1"""
+"""This describes the first activity that it finds. The agent's own long ANALYZE does not count."""
+
 STATEMENT_TIMEOUT = Seconds(2.0)
 """The limit for statements on the connection that `probe` keeps."""

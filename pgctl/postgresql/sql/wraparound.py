@@ -34,7 +34,9 @@ FROM (SELECT) one LEFT JOIN (
 ORDER BY held.age DESC, place LIMIT 1"""
 """This finds the database with the oldest IDs, and the *holder*: what keeps VACUUM from freezing them.
 
-Every snapshot is as old as the oldest transaction, so among equal ages the transaction that owns the ID goes first.
+Only a holder older than the parameter counts; `(SELECT) one` makes a row even if there is none. Among equal ages the lowest
+`place` wins. Every snapshot is as old as the oldest transaction, so the transaction that owns the ID goes first (0), and a
+session that only has a snapshot goes last (4).
 """
 
 
@@ -44,6 +46,7 @@ def read(conn: Connection, ages: Sequence[int], version: int, deadline: Instant)
     The database and the holder are looked up only if the IDs are old, and are left out if that query fails.
     """
     xid_age, multixact_age = ages
+    # PostgreSQL assigns no more transaction IDs once only so many are left.
     stop_margin = 3_000_000 if version >= 140000 else 1_000_000
     wraparound = Wraparound(xid_age, multixact_age, stopped=xid_age >= ID_LIMIT - stop_margin)
     if wraparound.age >= WARNING_AGE:
