@@ -51,7 +51,7 @@ def _have_files_diverged(server: ServerState, control: ControlData, history: Tim
 
     A stopped standby will replay all WAL that it has, so the end of its WAL counts as well as its minimum recovery point.
     """
-    if control.state == "shut down":
+    if control.state == "shut down":  # a primary that was stopped cleanly: its WAL ends with the shutdown checkpoint
         # The checkpoint record starts at checkpoint_lsn and ends beyond it.
         after_checkpoint = Lsn(control.checkpoint_lsn + 1)
         return not timelines.can_follow(history, control.checkpoint_timeline, after_checkpoint)
@@ -59,11 +59,12 @@ def _have_files_diverged(server: ServerState, control: ControlData, history: Tim
     wal_end_can_follow = wal_end is not None and timelines.can_follow(history, wal_end.timeline, wal_end.lsn)
     if was_primary(control) and not server.to_recover:  # a base backup's pg_control also looks like a primary's
         return control.last_timeline != history.timeline and not wal_end_can_follow
+    # What remains is a standby or a base backup.
     if wal_end is not None and not wal_end_can_follow:
         return True
     min_recovery_lsn = control.minimum_recovery_lsn
     min_recovery_timeline = control.minimum_recovery_timeline
-    if not min_recovery_lsn or not min_recovery_timeline:
+    if not min_recovery_lsn or not min_recovery_timeline:  # pg_control has no minimum recovery point yet
         return not timelines.can_follow(history, control.checkpoint_timeline, control.checkpoint_lsn)
     return not timelines.can_follow(history, min_recovery_timeline, min_recovery_lsn)
 
@@ -76,6 +77,7 @@ def is_unproven(view: View) -> bool:
         return False
     if history.parted or not was_primary(control) or not has_diverged(view):
         return False
+    # A last checkpoint beyond the fork would prove the divergence.
     return timelines.can_follow(history, control.last_timeline, control.checkpoint_lsn)
 
 

@@ -41,6 +41,7 @@ class ForeignTimeline(NamedTuple):
 
 
 def observe(view: View) -> ForeignTimeline:
+    """Returns the local timeline to remember if no leader has opened it, unless this standby streams from a leader."""
     if not was_read(view) or view.server.timeline is None:
         return view.recall(ForeignTimeline)
     can_be_judged = view.server.phase is Phase.STANDBY and not _timelines_come_from_remote(view)
@@ -101,7 +102,10 @@ def _timelines_come_from_remote(view: View) -> bool:
 
 
 def _no_leader_opened_timeline(view: ReadView) -> bool:
-    """Returns whether it is certain that no leader of this cluster has opened the local timeline."""
+    """Returns whether it is certain that no leader of this cluster has opened the local timeline.
+
+    That is so if it is higher than the cluster's newest timeline, or if it was higher before a claim skipped its number.
+    """
     timeline = view.server.timeline or 0
     cluster_timelines = upstreams.known_timelines(view)
     newest = cluster_timelines.newest if cluster_timelines else upstreams.newest_timeline_by_claim(view)

@@ -12,6 +12,8 @@ decides as if the DCS had it:
 - A leader key that names another member is from the snapshot, and its holder releases it.
 - The promoted member may still believe in its lease, so the others wait for that lease to end (`vacancy`).
 
+The *timeline claim* is the record in the DCS by which a member reserves the next timeline's number before its promotion.
+
 Another member may remain the leader nevertheless, if its server was started on the old data while no member that knew of
 the promotion answered. The cluster then continues with that leader, and the later data is set aside, never rewound.
 
@@ -57,6 +59,7 @@ def promotion_to_record(view: ReadView) -> History | None:
         # This member already accepts writes, and may never read its own promotion back from `/history`.
         history = updated_history(history, own_history, view.me, "")
     names_own_timeline = bool(history.lines and history.lines[-1].leader) and history.timeline == view.server.timeline
+    # A corrected view does not show the DCS's own `/history`. After a major upgrade it may be the former version's.
     is_reliable = not view.lost_promotion and view.cluster.upgrade.step != Step.UPGRADED
     return History(history.lines[-1:], known=True) if names_own_timeline and is_reliable else None
 
@@ -76,14 +79,16 @@ def with_lost_promotion(view: View) -> View:
     cluster = view.cluster
     server = view.server
     dcs_is_empty = not cluster.status.optime
+    # An emptied DCS is another situation. After a major upgrade or in a standby cluster, no recorded promotion applies.
     if dcs_is_empty or cluster.upgrade.step == Step.UPGRADED or remote_primary.standby_cluster(view) is not None:
         return view
     latest = _latest_recorded_promotion(view)
     holds_lock_and_runs = view.leads and view.lease.held and server.phase in (Phase.PRIMARY, Phase.STANDBY)
-    timeline_in_dcs = max(cluster.history.timeline, cluster.timeline_claim.timeline, 1)
+    timeline_in_dcs = max(cluster.history.timeline, cluster.timeline_claim.timeline, 1)  # every cluster begins on 1
     if latest.timeline <= timeline_in_dcs or (holds_lock_and_runs and server.phase is Phase.PRIMARY):
         return view
     promoted_member = latest.lines[-1].leader
+    # A standby that holds the lock has won an election since, and keeps the `/sync` that it has read.
     sync = SyncState(promoted_member) if cluster.settings.synchronous and not holds_lock_and_runs else cluster.sync
     cluster = cluster._replace(history=latest, timeline_claim=TimelineClaim(latest.timeline, promoted_member), sync=sync)
     return replace(view, cluster=cluster, lost_promotion=promoted_member)
@@ -113,5 +118,8 @@ def holds_outdated_lock(view: View) -> bool:
 
 
 def may_leader_key_be_outdated(view: View) -> bool:
-    """Returns whether another member's leader key may still be the one from the snapshot, which expires within a ttl."""
+    """Returns whether another member's leader key may still be the one from the snapshot.
+
+    That key expires within a ttl, so a lock that has been held for more than twice as long is a real one.
+    """
     return bool(view.lost_promotion) and view.since(view.recall(OutdatedLock).held_since) <= 2 * view.settings.ttl

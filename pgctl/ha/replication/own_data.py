@@ -31,6 +31,7 @@ def assessment(view: View) -> Assessment:
 def _assess(view: ReadView) -> Assessment:
     """Returns the assessment that every member could make, unless something that only this member knows overrules it."""
     assessed = data_assessment.judge(view.cluster, status(view))
+    # The checks are in order of precedence: of another cluster, diverged, restored from a backup, stale, and possibly stale.
     if assessed.state is DataState.FOREIGN:
         return assessed
     if foreign_evidence := foreign_timeline.evidence(view):
@@ -79,10 +80,10 @@ def status(view: View) -> PeerStatus:
         timeline=server.timeline,
         tags=view.host.tags,
         watchdog_failed=bool(view.host.watchdog_error),
-        final=leaderless and has_replayed_all,
+        final=leaderless and has_replayed_all,  # `lsn` is the end of all WAL here, read after the leader was gone
         detached=server.detached,
         next_record_end=server.next_record_end,
-        live=False,
+        live=False,  # the positions are from this cycle's probe, and were not queried for this answer
         identifier=server.system_identifier or "",
         restored_to=server.restored_to,
         senders=None if server.problem else server.senders,
@@ -165,6 +166,7 @@ def _last_recorded_primary(view: ReadView) -> str | None:
 def _unrecorded_timeline(view: ReadView) -> int:
     """Returns the timeline that this member has claimed and opened, if `/history` does not show it yet, and otherwise 0.
 
+    A member *claims* the next timeline's number in the DCS before its promotion, and the promotion *opens* the timeline.
     A new primary accepts writes before its agent writes `/history` and `/status`.
     """
     claim = view.cluster.timeline_claim
@@ -179,6 +181,7 @@ def _unrecorded_timeline(view: ReadView) -> int:
 
 def _known_end_of_primary_wal(view: ReadView, local_end: WalEnd) -> WalEnd:
     """Returns how far the last primary's WAL is known to have gone, from the DCS and from the standbys on its timeline."""
+    # The standbys are consulted only until this agent has seen its server work.
     peers = (view.peers or ()) if may_have_lost_wal(view) else ()
     standbys = (peer for peer in peers if not peer.primary and peer.identifier in ("", view.server.system_identifier))
     unrecorded_timeline = _unrecorded_timeline(view)

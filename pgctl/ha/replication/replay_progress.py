@@ -35,6 +35,11 @@ class Standstill(NamedTuple):
 
 
 def observe(view: View) -> Standstill:
+    """Returns the standstill, updated by this cycle's probe.
+
+    Its time runs while replay stays at one position and evidently has a whole record: the startup process does not report
+    that it waits for WAL, or more WAL has arrived. Any advance of the replay begins a new standstill.
+    """
     server = view.server
     standstill = view.recall(Standstill)
     if server.phase is Phase.HUNG or (server.phase is Phase.STANDBY and server.problem):

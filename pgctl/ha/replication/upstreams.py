@@ -2,6 +2,9 @@
 
 A standby keeps its upstream while there is no leader, as the old primary may still be sending. In a standby cluster the
 leader follows the remote primary, and the others cascade from it.
+
+The *upstream* is the server that a standby streams from. A *timeline claim* is the record in the DCS by which a member
+reserves the number of the next timeline before its promotion.
 """
 
 from dataclasses import replace
@@ -37,6 +40,7 @@ def observe(view: View) -> LastUpstream:
         return view.recall(LastUpstream)
     if not written_conf.standby:
         return LastUpstream(None)
+    # `withheld` is an upstream that is configured only once the agent has compared the two servers' histories.
     return LastUpstream(written_conf.upstream or written_conf.withheld)
 
 
@@ -137,6 +141,7 @@ def conf_for_clone(view: View) -> ServerConfig:
     upstream = None if view.host.tags.nostream else _choose_upstream(view)
     cluster_timelines = known_timelines(view)
     conf = _base_conf(view, standby=True, upstream=upstream, sync_names=next_step.names_of_standby(view))
+    # A standby that follows only the archive is told the cluster's timeline, as the archive may lack history files.
     archive_timeline = cluster_timelines.history.timeline if cluster_timelines and view.host.tags.nostream else 0
     conf = replace(conf, timelines=cluster_timelines, archive_timeline=archive_timeline)
     # The leader in an old reading of the DCS may have been deposed, so no slot is copied from it.
@@ -145,11 +150,12 @@ def conf_for_clone(view: View) -> ServerConfig:
 
 
 def known_timelines(view: View) -> KnownTimelines | None:
-    """Returns the cluster's timelines according to the last reading of the DCS, or None if they are unknown.
+    """Returns the cluster's timeline history and newest timeline, by the last reading of the DCS, or None if unknown.
 
-    `/history` may lack the newest one, which the key of a leader or a streaming standby shows. Without `/history` the
-    cluster is on its first timeline, if a leader says so: in its key, or in the event history, which outlives a power cut.
-    After a major upgrade `/history` is the former version's until the new leader has written its own.
+    - `/history` may lack the newest timeline. The timeline claim, or the key of a leader or a streaming standby, shows it.
+    - A missing `/history` means the first timeline only if a leader has reported timeline 1: in its member key, or in the
+      event history, which outlives a power cut.
+    - After a major upgrade `/history` is the former version's until the new leader has written its own.
     """
     cluster = view.last_read
     if cluster is None or cluster.upgrade.step == Step.UPGRADED:

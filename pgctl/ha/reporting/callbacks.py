@@ -29,6 +29,7 @@ class Notified(NamedTuple):
     """Remembers the state of the server that the callbacks were last given."""
 
     role: str = ""
+    """The role that the last callback was given. It is empty until this agent's first callback."""
     server_run: tuple[int, float] | None = None
     """The postmaster's process ID and start time, or None once the server has stopped."""
     change_due: bool = False
@@ -50,8 +51,10 @@ def changes(view: View, memory: Memory, effects: tuple[Request[Answer], ...]) ->
         return (), memory.put(Notified(start_callback.role, _server_run(view), change_due=change_due))
     releases_lock = any(isinstance(effect, ReleaseLease) for effect in effects)
     role = _role(view, releases_lock=releases_lock)
-    if not notified.role and (view.cluster is not None or role != REPLICA):
-        return (), memory  # `on_agent_start` makes the first call, and needs the DCS for that
+    # `on_agent_start` makes the first call, and needs the DCS for that. Only a replica without the DCS gets it from here.
+    is_replica_without_dcs = view.cluster is None and role == REPLICA
+    if not notified.role and not is_replica_without_dcs:
+        return (), memory
     if not role:
         return _changes_after_stop(view, memory, releases_lock=releases_lock)
     current = Notified(role, _server_run(view))
@@ -68,7 +71,8 @@ def _changes_after_stop(view: View, memory: Memory, *, releases_lock: bool) -> t
     """
     notified = memory.of(Notified)
     is_stopped = not view.server.running or (releases_lock and server_facts.nearly_stopped(view))
-    if not is_stopped or notified.server_run is None:
+    stop_was_notified = notified.server_run is None
+    if not is_stopped or stop_was_notified:
         return (), memory
     job = view.job.job if view.job is not None else None
     job_owns_data = view.job is not None and view.job.owns is Owns.DATA
@@ -100,6 +104,7 @@ def _role(view: View, *, releases_lock: bool) -> str:
         return ""
     if releases_lock or not holds_lock:
         return REPLICA
+    # Outside a standby cluster, a standby that holds the leader lock is about to be promoted.
     return STANDBY_LEADER if remote_primary.standby_cluster(view) is not None else ""
 
 

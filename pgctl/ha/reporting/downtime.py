@@ -4,6 +4,11 @@ Invariant. The downtime in an event is exact, or a range that contains it. It is
 primary that was serving. Otherwise it began between the last sign of a commit and the first sign of the failure. A
 connection that still streams is no sign of a commit, as it outlives a lost host by many seconds. A commit from before
 this agent watched may have ended a stall, so it counts as MAX_UNNOTICED_STALL earlier.
+
+A *stall* is a time in which a primary runs but acknowledges no commit, as when its disk hangs.
+
+In each cycle `observe` updates the two bounds of the downtime's beginning (`Outage`), and `observe_commits` notes what a
+standby has replayed. When a job has made the server writable, `ended_at` turns the bounds into the downtime for its event.
 """
 
 from dataclasses import replace
@@ -30,7 +35,7 @@ _BETWEEN_PROBES = 0.5
 
 
 class Outage(NamedTuple):
-    """Remembers the two times between which the present write downtime began."""
+    """Remembers the two times between which the present write downtime began. If they are equal, it is known exactly."""
 
     accepted_at: Instant | None = None
     """The last time at which writes are known to have been accepted."""
@@ -76,7 +81,14 @@ def observe_commits(view: View) -> Commits:
 
 
 def observe(view: View) -> Outage:
-    """Returns what is known of the outage. That is kept while a job runs, because the job's event needs it."""
+    """Returns what to remember of the outage. The first case that applies decides:
+
+    1. A job runs during an outage. The outage is kept, because the job's event needs it.
+    2. The primary here runs, but fails its probes. Writes are known to have been accepted only before the failure.
+    3. The primary here is healthy. There is no outage, and writes are accepted now.
+    4. Some server may be accepting writes. No outage is certain, so only the time of the last accepted write is kept.
+    5. No server accepts writes. The outage continues.
+    """
     outage = _outage_so_far(view)
     server = view.server
     if view.busy and outage.refused_since is not None:
@@ -84,7 +96,9 @@ def observe(view: View) -> Outage:
     # The view has the last cycle's memory, by which a busy server would seem to have flushed no WAL since. So update it.
     updated_view = replace(view, memory=view.memory.put(serving.observe(view)))
     failure = serving.reported_failure(updated_view)
-    if server.phase in (Phase.PRIMARY, Phase.HUNG) and not server.standby_signal and failure is not None:
+    runs_as_primary = server.phase in (Phase.PRIMARY, Phase.HUNG) and not server.standby_signal
+    if runs_as_primary and failure is not None:
+        # The probe before the first failed one was at most a probe interval and a cycle earlier.
         last_good_probe_at = Instant(failure.since - view.settings.probe_interval - view.settings.loop_wait)
         return Outage(accepted_at=min(last_good_probe_at, outage.accepted_at or last_good_probe_at), failed_probe=True)
     if server.phase is Phase.PRIMARY and not server.problem:
@@ -141,27 +155,35 @@ def plus_standby_wait(refused: WriteDowntime, waited: WriteDowntime) -> WriteDow
 
 
 def _outage_so_far(view: View) -> Outage:
-    """Returns the remembered outage, updated with what this view shows about its beginning."""
+    """Returns the remembered outage, updated with what this view shows about its beginning.
+
+    If this agent's job has stopped a primary that was serving, the beginning is known exactly. Otherwise it lies between
+    the last evidence of an accepted write and the first evidence that no primary runs.
+    """
     remembered = view.recall(Outage)
     job = view.job
     server = view.server
     was_primary = remembered.served or remembered.failed_probe  # the stop of a standby refuses no writes
     stopped_at = job.writes_refused_at if job is not None and was_primary else None
-    outage_began_during_job = job is not None and view.began(remembered.refused_since) >= job.started
-    # If this agent's job has stopped a primary that was serving, the beginning is known exactly.
+    first_refused_at = view.now if remembered.refused_since is None else remembered.refused_since
+    outage_began_during_job = job is not None and first_refused_at >= job.started
     if stopped_at is not None and remembered.served and outage_began_during_job:
         return Outage(accepted_at=stopped_at, refused_since=stopped_at)
     is_no_primary = server.phase not in (Phase.PRIMARY, Phase.HUNG)
+    # Without the DCS, the server here says something about the cluster only if it was the primary.
     is_known_down = is_no_primary and (view.cluster is not None or remembered.served)
     seen_down_at = server_seen_at(view) if is_known_down else None
     promotion_began_at = job.started if job is not None and isinstance(job.job, Promote) else None
+    # A beginning that is remembered stays. Otherwise the earliest sign counts: a stop, a promotion, or this cycle's probe.
     refused_since = remembered.refused_since or stopped_at or promotion_began_at or seen_down_at
     if refused_since is None or view.another_leads:
         return remembered
     accepted_at = remembered.accepted_at
     if not remembered.failed_probe:
         accepted_at = _last_write_accepted_at(view, remembered, refused_since)
-    return remembered._replace(accepted_at=accepted_at, refused_since=max(refused_since, accepted_at or refused_since))
+    if accepted_at is not None:
+        refused_since = max(refused_since, accepted_at)  # the outage cannot have begun before an accepted write
+    return remembered._replace(accepted_at=accepted_at, refused_since=refused_since)
 
 
 def _last_write_accepted_at(view: View, outage: Outage, refused_since: Instant) -> Instant | None:
@@ -171,11 +193,12 @@ def _last_write_accepted_at(view: View, outage: Outage, refused_since: Instant) 
     """
     server = view.server
     accepted_at = outage.accepted_at
-    if server.wal_written_at is not None and accepted_at != refused_since:
+    beginning_is_exact = accepted_at == refused_since
+    if server.wal_written_at is not None and not beginning_is_exact:
         wal_written_at = _to_instant(view, server.wal_written_at)
         was_idle = accepted_at is not None and wal_written_at < accepted_at - MAX_UNNOTICED_STALL
         if was_idle or wal_written_at > refused_since:
-            return accepted_at
+            return accepted_at  # WAL from long before the outage, or from during it, does not show when it began
         # WAL is still written while a disk hangs, though no commit is flushed.
         return wal_written_at if outage.served else Instant(wal_written_at - MAX_UNNOTICED_STALL)
     if (commit := observe_commits(view).acknowledged) is not None:
@@ -195,11 +218,8 @@ def _others_may_accept_writes(view: View) -> bool:
     That is possible without the leader lock too: in a pause, in failsafe mode, after the DCS has lost its keys, or in the
     remote cluster of a standby cluster.
     """
-    primary_may_run_without_lock = (
-        view.settings.pause
-        or failsafe.is_any_member_bound(view)
-        or view.now < (view.recall(Vacancy).former_lease_until or 0)
-    )
+    former_lease_may_last = view.now < (view.recall(Vacancy).former_lease_until or 0)
+    primary_may_run_without_lock = view.settings.pause or failsafe.is_any_member_bound(view) or former_lease_may_last
     if view.another_leads or view.settings.standby_cluster is not None:
         return True
     return primary_may_run_without_lock and not view.leads

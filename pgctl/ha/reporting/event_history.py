@@ -6,6 +6,11 @@ There are two exceptions: an agent records its own refusal to start, and whoever
 client or member waits for. Members report in their own keys what the leader cannot see, such as a reinitialization
 (`own_events`). Only the member that stopped the primary knows when writes ended. Until it reports that, the event has the
 bounds that the next leader saw (`downtime`).
+
+Besides its events, the event history stores `reported`: the leader, timeline, pause, settings and members that it already
+covers. Each difference between `reported` and the present state is a missing event.
+
+In an event, `source` is the former leader, `target` the new one, and `refused` the write downtime as a range of seconds.
 """
 
 from collections.abc import Container, Iterator, Mapping
@@ -55,7 +60,7 @@ def update(view: ReadView, memory: Memory) -> tuple[tuple[WriteEventHistory, ...
     """Returns the write that brings the event history up to date, if one is needed, and the updated memory."""
     cluster = view.cluster
     if not view.server.timeline:
-        return (), memory
+        return (), memory  # without its timeline the leader cannot tell whether a promotion is missing
     settings_digest = digest(cluster.config)
     memory = memory.put(RecordedConfig(_recorded_settings(view, cluster), cluster.config))
     new_history = with_missing_events(view, cluster, settings_digest)
@@ -134,7 +139,10 @@ def _recorded_keys(cluster: Cluster) -> set[tuple[str, str, str]]:
 
 
 def _leadership_events(view: View, cluster: Cluster) -> list[Event]:
-    """Returns the events of how this member became the leader, and how others did since the last write of the history."""
+    """Returns the events of how this member became the leader, and how others did since the last write of the history.
+
+    For this member the best source is its own event of the promotion. Without one, the event is inferred from the state.
+    """
     if not _leader_or_timeline_changed(view, cluster):
         return []
     promotions = _own_promotions(view, _recorded_keys(cluster))
@@ -224,7 +232,8 @@ def _extend_upgrade_downtime(view: View, event: Event) -> Event:
 
 def _recorded_settings(view: View, cluster: Cluster) -> Mapping[str, object] | None:
     """Returns the settings that the event history knows, if this agent has seen them."""
-    documents = (cluster.config, *view.recall(RecordedConfig))
+    remembered = view.recall(RecordedConfig)
+    documents = (cluster.config, remembered.document, remembered.latest)
     return next((document for document in documents if digest(document) == cluster.event_history.reported.config), None)
 
 
@@ -268,6 +277,7 @@ def _member_events(view: View, cluster: Cluster) -> list[Event]:
     for name, recent in _all_member_events(view, cluster):
         times = [event.at for event in recent]
         last_reported_at = stored.reported.members.get(name)
+        # The events after the last one that the history covers are new. If the member no longer lists that one, all may be.
         unreported = recent[times.index(last_reported_at) + 1 :] if last_reported_at in times else recent
         missing += [event for event in unreported if (name, event.at, event.what) not in recorded and event not in covered]
     return missing
@@ -332,7 +342,7 @@ def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntim
     """
     refused = event.refused
     if refused is None or refused.min_s == refused.max_s or event.crashed:
-        return refused
+        return refused  # there was no downtime, it is exact already, or a crash began it instead of a stop
     stop = _preceding_stop(event, earlier)
     seconds_since_stop = None if stop is None else _seconds_between(stop.at, event.at)
     if stop is None or seconds_since_stop is None:
@@ -345,7 +355,7 @@ def _narrowed_downtime(event: Event, earlier: tuple[Event, ...]) -> WriteDowntim
     max_s = refused.min_s + _MAX_STOP_AGE if refused.max_s is None else refused.max_s
     stop_fits_bounds = refused.min_s - MAX_CLOCK_DRIFT_S <= since_stop.min_s <= max_s + MAX_CLOCK_DRIFT_S
     if not stop_fits_bounds:
-        return refused
+        return refused  # that stop did not begin this downtime
     was_demoted_by_agent = stop.what == EventKind.DEMOTION and not stop.noticed
     was_requested = event.what == EventKind.SWITCHOVER or bool(stop.by)
     if event.what == EventKind.UPGRADE or (was_demoted_by_agent and was_requested):

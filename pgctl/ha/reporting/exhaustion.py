@@ -11,6 +11,7 @@ from pgctl.primitives.units import Instant, parse_bytes
 SAMPLE_INTERVAL = 60.0
 """The free disk space is sampled once in this many seconds."""
 MAX_SAMPLES = 31
+"""This many samples are kept, which span half an hour."""
 MIN_SAMPLES = 11
 """A forecast needs this many samples."""
 LOW_FREE_SHARE = 0.05
@@ -27,6 +28,7 @@ class FreeSpace(NamedTuple):
 
     samples: tuple[tuple[Instant, DiskSpace], ...] = ()
     lsn: int | None = None
+    """The server's WAL position when the sampling began."""
 
 
 def observe(view: View) -> FreeSpace:
@@ -41,7 +43,7 @@ def observe(view: View) -> FreeSpace:
     first_lsn = previous.lsn or view.server.lsn
     wal_written = max(0, (view.server.lsn or 0) - (first_lsn or 0))
     expected_wal_growth = min(wal_written, _max_wal_size(view))
-    wal_shares_disk = disk.total == disk.wal_total
+    wal_shares_disk = disk.total == disk.wal_total  # equal sizes are taken to mean one file system
     sample = disk._replace(
         free=disk.free + (expected_wal_growth if wal_shares_disk else 0), wal_free=disk.wal_free + expected_wal_growth
     )

@@ -2,12 +2,14 @@
 
 The evidence is collected beforehand, because a member rewrites `/sync` before it is promoted.
 
-Proof that the failover loses no commit (`LeaderLoss.synchronous`).
-The former leader's last `/sync` lists this member, and no setting lets commits skip the wait. With
-a quorum of 0 every listed member has every acknowledged commit; with a higher one, the winner of an election has.
+The evidence answers three questions: why the leader was lost, whether commits were lost, and when the downtime began.
 
-Then no commit was acknowledged after the last one that arrived here. That alone is no downtime, as the clients may have been
-idle. So the downtime counts from one of these times:
+No commit is lost (`LeaderLoss.synchronous`) if the former leader's last `/sync` lists this member, and no setting lets
+commits skip the wait for standbys. If the quorum in `/sync` is 0, every listed member has every acknowledged commit. With a
+higher quorum, only the winner of an election is sure to have them.
+
+If no commit is lost, the leader acknowledged none after the last one that arrived here. That alone is no downtime, as the
+clients may have been idle. So the downtime counts from one of these times (`LeaderLoss.silent_since`):
 
 - If probes found the leader's host unreachable, from then. They are the best evidence, and the only one with fast
   failover, which does not wait for a missed renewal.
@@ -31,7 +33,7 @@ from pgctl.model.stored.failover_request import FailoverRequest
 from pgctl.primitives.units import Instant
 
 _RENEWAL_MISSED_TTLS = 0.75
-"""A leader had missed a renewal this many TTLs before its lease ended: one is due every quarter."""
+"""A leader had missed a renewal this many TTLs before its lease ended, as a renewal is due every quarter of a TTL."""
 _LAST_RENEWAL_TTLS = 1.5
 """A leader last renewed its lease at most this many TTLs before its lock is seen free.
 
@@ -66,16 +68,22 @@ class LeaderLoss(NamedTuple):
 
 
 def observe(view: View) -> LeaderLoss:
+    """Returns the evidence, updated by this cycle.
+
+    While another member is the leader, only its name, the stream and the last commit are tracked. Once the leader lock is
+    free, the cause and the beginning of the downtime are added.
+    """
     loss = view.recall(LeaderLoss)
     cluster = view.cluster
     if cluster is None or (view.job is not None and view.leads):
-        return loss
+        return loss  # nothing new is known, or this member is being promoted and the event needs the evidence
     if view.server.phase is not Phase.STANDBY or (view.leads and view.settings.standby_cluster is not None):
-        return LeaderLoss()
+        return LeaderLoss()  # a server that is no standby, or is the standby leader, has no leader to lose
     commits = downtime.observe_commits(view)
     if commits.last != loss.commit:
         loss = loss._replace(commit=commits.last, arrived_at=view.now)
-    if view.another_leads or loss.noticed_at is None:  # later the election may end the stream
+    # Once the lock was seen free, the election itself may end the stream, which then says nothing about the leader.
+    if view.another_leads or loss.noticed_at is None:
         streams = view.server.replication_state == "streaming"
         loss = loss._replace(stream_ended_at=None if streams else view.began(loss.stream_ended_at))
     if view.another_leads:
@@ -127,8 +135,10 @@ def _cause(view: View, cluster: Cluster, loss: LeaderLoss) -> str:
     if loss.leader in host_loss.suspected(view):
         return f"{loss.leader}'s host stopped answering"
     if (former_leader := cluster.member(loss.leader)) is not None:
+        # For example, "is stopping" becomes "was stopping".
         in_past_tense = f" {state_phrase(former_leader.state)}".replace(" is ", " was ").replace(" has ", " had ")
         return "" if former_leader.state == State.RUNNING else f"{former_leader.name}'s server{in_past_tense}"
+    # The former leader's member key has expired. A cascading standby's stream says nothing about the leader's host.
     own_key = cluster.member(view.me)
     is_connected = own_key is not None and not own_key.tags.replicatefrom and loss.stream_ended_at is None
     return leader_change.lost_host_cause(loss.leader) if is_connected else f"{loss.leader}'s agent stopped reporting"
@@ -146,7 +156,11 @@ def _has_failed(view: View, cluster: Cluster, loss: LeaderLoss) -> bool:
 
 
 def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) -> Instant | None:
-    """Returns from when the leader is known to have accepted no write, or None. The module's docstring has the reasoning."""
+    """Returns from when the leader is known to have accepted no write, or None.
+
+    That is known only if the leader was lost without a request, and this standby has replayed every acknowledged commit.
+    The evidence is, best first: unanswered probes of the host, the end of steady commits, and a missed lease renewal.
+    """
     server = view.server
     ttl = view.settings.ttl
     has_replayed_all = server.replay_lsn is not None and server.replay_lsn >= (server.receive_lsn or 0)
@@ -156,10 +170,12 @@ def _no_writes_since(view: View, loss: LeaderLoss, commits: downtime.Commits) ->
     if (host_lost_at := host_loss.silent_since(view, loss.leader)) is not None:
         return Instant(max(host_lost_at, last_commit_at or host_lost_at))
     if view.settings.fast_failover:
-        return loss.silent_since
-    if last_commit_at is not None and commits.acknowledged == commits.last and loss.stream_ended_at is None:
+        return loss.silent_since  # the lock may be free before any renewal was missed, so only the probes count
+    commits_were_steady = commits.acknowledged == commits.last  # the last commit did not end a silence
+    if last_commit_at is not None and commits_were_steady and loss.stream_ended_at is None:
         arrived_promptly = view.began(loss.arrived_at) - last_commit_at <= view.settings.loop_wait + downtime.QUIET_AFTER
-        if arrived_promptly and last_commit_at >= loss.noticed_at - _LAST_RENEWAL_TTLS * ttl:
+        lasted_until_last_renewal = last_commit_at >= loss.noticed_at - _LAST_RENEWAL_TTLS * ttl
+        if arrived_promptly and lasted_until_last_renewal:
             return Instant(last_commit_at + downtime.QUIET_AFTER)
     renewal_missed_at = loss.noticed_at - _RENEWAL_MISSED_TTLS * ttl
     times = (renewal_missed_at, loss.stream_ended_at, loss.arrived_at)

@@ -86,7 +86,8 @@ def _failure(view: View) -> str:
     """Returns why the last job has failed, while that still matters, and otherwise what is wrong with the server."""
     retries = view.recall(Retries)
     # A standby that streams needs no clone or rewind any more, so no success would ever clear their failure.
-    still_needs_source = retries.not_begun and view.server.replication_state != "streaming"
+    source_was_unavailable = retries.not_begun > 0  # a clone or rewind has failed before it touched the data
+    still_needs_source = source_was_unavailable and view.server.replication_state != "streaming"
     last_failure_matters = not view.server.running or still_needs_source
     if last_failure_matters and retries.last_failure:
         return retries.last_failure
@@ -126,6 +127,7 @@ def _abandoned_data_problem(view: View) -> str | None:
 
 def _asks_for_release(view: View) -> bool:
     """Returns whether this standby asks the leader to take it out of `/sync`. Without a leader it stays a candidate."""
+    # The gate `irreversible` is holding back a job that would replace this standby's data.
     gives_up_data = view.recall(Withheld).since is not None and view.another_leads
     return gives_up_data or view.recall(ReleaseRequest).since is not None
 
@@ -152,6 +154,7 @@ def state(view: View) -> State:
     if view.recall(Retries).start_failures and view.server.phase is Phase.DOWN:
         return State.START_FAILED
     control = view.server.control
+    # After a clean shutdown pg_control has another state than these.
     killed = control is not None and control.state in ("in production", "in archive recovery")
     return State.CRASHED if killed and not view.settings.pause else State.STOPPED
 
@@ -182,6 +185,7 @@ def role(view: View) -> Role:
     if view.leads and remote_primary.standby_cluster(view) is not None and not was_primary:
         return Role.STANDBY_LEADER
     role_is_unknown = control is None and not view.server.standby_signal
+    # A leader whose primary is down, starting or hung still counts as the primary.
     if phase is not Phase.STANDBY and view.leads and (role_is_unknown or was_primary):
         return Role.PRIMARY
     return Role.DEMOTED if was_primary else Role.REPLICA

@@ -4,7 +4,14 @@ A job is recorded when it ends, with the rule that started it and the person who
 recorded once. If the server has stopped without a job, the event is marked `noticed`. A new agent continues with the events
 in its member key.
 
-An event is *open* while its job runs. It is *held* if the job has ended, but commits still wait for synchronous standbys.
+The event of a job passes through up to three states:
+
+1. It is *open* while the job runs. `record_effects` opens it in the cycle that starts the job.
+2. It is *held* if the job has made the server writable, but commits still wait for synchronous standbys. That wait is part
+   of the write downtime (`Event.refused`), so each cycle measures it.
+3. It is *recorded* once `observe` has added it to `recent_events`, which the member key publishes.
+
+The functions here change nothing in place. Each `record` function returns the updated `OwnEvents`.
 """
 
 from collections.abc import Mapping
@@ -62,6 +69,7 @@ class HeldEvent(NamedTuple):
 
     @property
     def is_overdue(self) -> bool:
+        """Whether commits have waited for so long that the event is recorded before the wait ends."""
         return self.waited_until - self.started_at >= _MAX_HOLD_S
 
 
@@ -93,7 +101,8 @@ def observe(view: View) -> OwnEvents:
     """Returns the events, with one added for each job or request that has ended, and for a stop that no job made."""
     events = view.recall(OwnEvents)
     own_key = view.cluster.member(view.me) if was_read(view) else None
-    if own_key is not None and view.memory.published is None and not events.recent_events:
+    is_new_agent = view.memory.published is None and not events.recent_events
+    if own_key is not None and is_new_agent:
         events = events._replace(recent_events=own_key.recent_events)
     if events.acquiring:
         *earlier, lock_event = events.recent_events
@@ -136,6 +145,7 @@ def at_exit(view: View, last_stop: JobState | None, *, interrupted: bool) -> Own
 def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
     """Records a stop that no job has made: that of an operator, or of the fence. The next start records a crash."""
     server = view.server
+    # A job that owns the server accounts for its stop, so that stop is not unexpected.
     if view.busy or (view.ended is not None and view.ended.owns is not Owns.NOTHING):
         events = events._replace(runs_as=None)
     if server.phase in (Phase.PRIMARY, Phase.STANDBY):
@@ -144,6 +154,7 @@ def _record_unexpected_stop(view: View, events: OwnEvents) -> OwnEvents:
         return events
     seen_at = downtime.server_seen_at(view)
     was_primary = events.runs_as is Phase.PRIMARY
+    # The fence stops a primary `margin` seconds before the end of its lease.
     lease_ran_out = was_primary and not view.settings.pause and view.lease.seconds_left(seen_at) <= view.margin
     if lease_ran_out or (server.control is not None and server.control.cleanly_stopped):
         what = EventKind.DEMOTION if was_primary else EventKind.STOP
@@ -225,6 +236,7 @@ def _why_unfulfilled(view: ReadView, closed: CloseFailoverRequest) -> str | None
         return closed.reason or None
     event_history = view.cluster.event_history
     due_at = closed.request.scheduled_at
+    # The candidate is the leader. Only a scheduled request may have found it so without causing a change of leader.
     if due_at is None or event_history.reported.leader != view.me:
         return None
     leader_changed_since_due = any(
@@ -251,8 +263,10 @@ def _with_request(view: View, event: Event) -> Event:
     if request is None:
         return event
     leader_has_failed = bool(loss.leader) and loss.leader == event.source and loss.failed
+    # A switchover is not the cause if the leader failed instead of handing over, or if it named another leader.
     if request.switchover and (leader_has_failed or event.source not in ("", request.leader)):
         return event
+    # A requested failover is not the cause if it named another candidate.
     if not request.switchover and request.candidate not in (None, view.me):
         return event
     kind = EventKind.SWITCHOVER if request.switchover else EventKind.FAILOVER
@@ -307,7 +321,7 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
     if open_event is None:
         return events
     if ended.job.event == EventKind.UPGRADE and ended.ok:
-        return events
+        return events  # the upgrade's event stays open until the new version serves
     if ended.withdrawn or (ended.job.event == EventKind.DEMOTION and ended.writes_refused_at is None):
         return events._replace(open_event=None)  # clients noticed nothing
     at = _time_of_job_event(view, ended, open_event)
@@ -315,7 +329,7 @@ def _record_ended_job(view: View, ended: JobState, events: OwnEvents) -> OwnEven
     events = events._replace(open_event=None)
     if event.refused is None or not downtime.needs_standbys(view):
         return _with_event(events, event)
-    if event.what in LEADER_CHANGES:
+    if event.what in LEADER_CHANGES:  # the event history must name the leader at once, with a wait of unknown length
         events = _with_event(events, _with_standby_wait(event, WriteDowntime(0.0, None)))
     return _update_held_event(view, events, HeldEvent(event, at, at))
 
@@ -364,6 +378,7 @@ def _former_primary_may_run(view: View, event: Event, refused: WriteDowntime, jo
 
     Nothing stops a former leader in maintenance mode, or the remote primary of a standby cluster without a partner.
     """
+    # This member was the leader before its promotion, as the leader of a standby cluster is.
     if event.what == EventKind.PROMOTION and event.source == view.me and view.settings.pair is None:
         return refused.min_s <= round(job_took, 3)  # no outage was seen before the promotion
     return event.what == EventKind.FAILOVER and view.settings.pause
@@ -379,14 +394,17 @@ def _update_held_event(view: View, events: OwnEvents, held: HeldEvent) -> OwnEve
     was_overdue = held.is_overdue
     if commits_wait:
         held = held._replace(waited_until=seen_at)
-    events = events._replace(held=held if commits_wait and view.running is None else None)
-    if events.held is not None and held.is_overdue == was_overdue:
+    keeps_measuring = commits_wait and view.running is None
+    has_just_become_overdue = held.is_overdue and not was_overdue
+    events = events._replace(held=held if keeps_measuring else None)
+    if keeps_measuring and not has_just_become_overdue:
         return events
     commits_work = view.server.phase is Phase.PRIMARY and view.server.queried and not commits_wait
     min_s = round(held.waited_until - held.started_at, 3)
     max_s = round(seen_at - held.started_at, 3) if commits_work else None
     event = _with_standby_wait(held.event, WriteDowntime(min_s, max_s))
-    if event.what not in LEADER_CHANGES and not was_overdue:
+    is_recorded_already = event.what in LEADER_CHANGES or was_overdue
+    if not is_recorded_already:
         return _with_event(events, event)
     completed = (event if (recent.at, recent.what) == (event.at, event.what) else recent for recent in events.recent_events)
     return events._replace(recent_events=tuple(completed))

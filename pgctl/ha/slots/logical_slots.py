@@ -3,6 +3,9 @@
 Invariant. A standby's logical slot is never moved past what the standby has replayed, nor past what its consumer has
 confirmed to the leader: beyond that, a consumer could ask for changes that the slot no longer gives.
 
+A *permanent* slot is one that the `slots` setting defines, and its client is its *consumer*. The leader publishes each
+slot's confirmed position in `/status`. A slot that is not listed there is missing or unusable on the leader.
+
 A standby gets a slot by one of three methods (`LogicalSlotMethod`):
 
 - *Synchronized.* PostgreSQL 17 and later have failover slots. A standby synchronizes them itself, and the agent only sets
@@ -16,11 +19,17 @@ A standby gets a slot by one of three methods (`LogicalSlotMethod`):
 
 A slot is *ready* if its consumer would miss nothing after a promotion of this standby.
 
-When is a copied slot ready? The leader must not have removed catalog rows that it needs. Let L be the catalog_xmin of the
-leader's own slot, P that of the leader's physical slot through which this standby streams with feedback, S that of the
-copy. Rows from L on are there while the slot is; rows from P on while the standby is. Once L ≤ S and P ≤ S were seen,
-nothing from S on has been removed, and nothing will be. The copy also needs the snapshot at its restart_lsn: L is reported
-only once that is here, and a slot that advances saves its own.
+A copied slot is ready once the leader is sure to keep the catalog rows that the copy needs. Three catalog_xmins decide:
+
+- S is that of the copy, which needs the rows from S on.
+- L is that of the leader's logical slot. If L ≤ S, the leader has removed none of those rows so far.
+- P is that of the leader's physical slot that gets this standby's hot_standby_feedback. If P ≤ S, the leader will remove
+  none of them while this standby exists.
+
+The copy also needs the snapshot file for its restart_lsn. The task that reads L on the leader reports it only once that
+file is on this standby. From then on the slot saves its own snapshots as it advances.
+
+The task that carries out a `LogicalPlan` runs beside the cycle, and `view.logical` has what it has found so far.
 """
 
 from collections.abc import Mapping
@@ -119,7 +128,7 @@ def _plan_on_standby(view: ReadView, leader: Upstream) -> LogicalPlan:
     return LogicalPlan(
         create=create,
         advance=advance,
-        read_xmins=(*unproven_copies, feedback_slot(view)) if unproven_copies else (),
+        read_xmins=(*unproven_copies, feedback_slot(view)) if unproven_copies else (),  # L and P of the module's proof
         check_copyable=check_copyable,
         check_failover=check_failover,
         leader=leader if needs_leader else None,
@@ -156,6 +165,7 @@ def _may_replace_with_synced(view: ReadView, slot: Slot) -> bool:
 
 def _not_yet_synced(view: ReadView, defined: Mapping[str, WantedSlot]) -> tuple[str, ...]:
     """Returns the slots that PostgreSQL does not synchronize here, perhaps because the leader's are no failover slots."""
+    # PostgreSQL keeps a slot temporary until its first synchronization is complete.
     synced = {slot.name for slot in view.server.slots if slot.synced or slot.temporary}
     positions = view.cluster.status.slots
     return tuple(name for name in defined if name in positions and name not in synced)
@@ -184,6 +194,7 @@ def _plan_on_primary(view: ReadView) -> LogicalPlan:
 
 def _advance_target(view: ReadView, slot: Slot) -> Lsn | None:
     """Returns the position to which to advance a standby's slot, or None if the agent should not move it."""
+    # A temporary slot is one that PostgreSQL has only begun to synchronize.
     postgresql_advances_it = slot.synced or slot.temporary
     agent_advances_it = slot.type == wanted_slots.LOGICAL and not (
         postgresql_advances_it or slot.active or wanted_slots.is_ignored(view, slot)
@@ -250,8 +261,10 @@ def leaves_gap(view: ReadView, slot: Slot) -> bool:
     """Returns whether the consumer of this slot would miss changes after a promotion here, and get no error.
 
     That is so if the slot begins after the consumer's position, or if the consumer is ahead of all WAL here: it would skip
-    what this server writes up to there. A copy that is not proven ready is kept, as a new agent cannot prove any without a
-    leader. It lacks catalog rows at worst, and decoding then fails.
+    what this server writes up to there.
+
+    A copied slot that is not proven ready leaves no gap: at worst it lacks catalog rows, and decoding then fails with an
+    error. It should be kept, because a new agent cannot prove any copy ready while there is no leader.
     """
     if slot.name not in wanted_slots.permanent_logical(view) or slot.synced or slot.wal_status == "lost":
         return False
@@ -294,6 +307,7 @@ def observe(view: View) -> CopiedSlots:
     existing = [slot for slot in view.server.slots if slot.type == wanted_slots.LOGICAL and slot.confirmed_flush_lsn]
     same_leader = last_read_view.cluster.leader_name in (None, view.recall(Vacancy).former_leader)
     still_ready = remembered.ready_slots if same_leader or not _version_copies_slots(view) else ()
+    # A primary's own slots stay ready when it becomes a standby. Up to version 15 they need the proof for copies.
     all_are_ready = view.server.phase is Phase.PRIMARY and not _version_copies_slots(view)
     ready_slots = [
         slot.name
@@ -359,6 +373,7 @@ def with_slot_settings(view: ReadView, conf: ServerConfig, leader: Upstream | No
         )
     keeps_slots = wanted_slots.keeps_logical(view)
     members = view.cluster.members
+    # A standby that cascades from this one needs its feedback passed on to the leader.
     relays_feedback = any(member.tags.replicatefrom == view.me for member in members)
     return replace(
         conf,

@@ -27,6 +27,10 @@ class KnownSlots(NamedTuple):
 
 
 def observe(view: View) -> KnownSlots:
+    """Returns the known slots, with those added that `/status` names or that the primary here has.
+
+    The cluster forgets a slot once the settings no longer define it. Without `/config` that cannot be told.
+    """
     if not was_read(view):
         return view.recall(KnownSlots)
     previous = view.recall(KnownSlots)
@@ -42,13 +46,15 @@ def observe(view: View) -> KnownSlots:
         of_this_primary |= {slot.name for slot in fully_created if not slot.temporary}
     defined = wanted_slots.permanent_logical_of_primary(view).keys()
     if view.settings.pair is not None and view.settings.standby_cluster is not None:
-        return KnownSlots(frozenset(defined), of_this_primary)
+        return KnownSlots(frozenset(defined), of_this_primary)  # a consumer may have used any of them on the partner
     of_cluster = of_cluster.union(status.slots, status.lost_slots, of_this_primary)
     return KnownSlots(of_cluster.intersection(defined), of_this_primary)
 
 
 def names(view: ReadView) -> tuple[str, ...]:
     """Returns the names of the lost slots. The primary finds them itself, and other members read them from `/status`.
+
+    A standby cluster has lost every logical slot that it is known to have had.
 
     A slot that has a position in `/status` is no longer lost: a Patroni leader creates lost slots again.
     """

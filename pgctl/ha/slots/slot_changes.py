@@ -3,9 +3,10 @@
 Invariant. No slot is dropped if the gate `ha.irreversible` objects, if `ignore_slots` cannot be read, or if the slot is
 wanted and sound. No slot is moved past what this server has replayed, or backwards.
 
-A physical slot retains WAL. PostgreSQL advances it only on the server from which its member streams. Elsewhere it would
-retain WAL until the disk is full, so the agent advances it to the member's known position. That comes from `/status`, or
-from the key of a cascading member. There the replayed position counts, because a crash may lose WAL that is only written.
+A physical slot retains WAL for one member, its *owner*. PostgreSQL advances it only on the server from which the owner
+streams. Elsewhere it would retain WAL until the disk is full, so the agent advances it to the owner's position in `/status`.
+For a cascading owner the replayed position in its member key counts too. Its received position does not, because a crash
+may lose WAL that is only written.
 
 A standby advances the slot that it keeps for the leader only as far as its own last restartpoint. After a failover the
 former leader is rewound to the last checkpoint that both share, and must replay all WAL from there. That checkpoint is no
@@ -48,7 +49,10 @@ class Step(StrEnum):
 
 
 def plan(view: ReadView, *, leading: bool, may_drop: bool = True) -> SlotPlan:
-    """Returns the changes to make to the slots. The plan is empty if the wanted slots are unknown."""
+    """Returns the changes to make to the slots. The plan is empty if the wanted slots are unknown.
+
+    `leading` says that this member acts as the leader. Without `may_drop`, slots are only created and advanced.
+    """
     if view.server.phase not in (Phase.PRIMARY, Phase.STANDBY) or view.cluster.config is None:
         return SlotPlan()
     wanted = wanted_slots.wanted(view, leading=leading)
@@ -120,7 +124,7 @@ def _fills_disk(view: ReadView, slot: Slot) -> bool:
 
     Giving it up at that point leaves enough disk space until the next checkpoint.
 
-    The position of a synchronous standby's slot says what it has confirmed (`data_assessment`), so that one is not moved.
+    A synchronous standby's slot never counts: its position is the evidence of what that standby has confirmed.
     """
     disk = view.server.disk
     sync = view.cluster.sync
@@ -174,7 +178,8 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
     if wanted_slots.is_ignored(view, slot) or _owner_should_stream_from_here(view, slot.name, leading=leading):
         return None
     if leading and slot.name in wanted_slots.member_slot_names(view) and slot.name not in wanted_slots.owners(view):
-        return None  # `/status` may still have the position of the former leader, which is too far for its rewind
+        # The owner is absent. If it is the former leader, its position in `/status` is beyond the WAL that its rewind needs.
+        return None
     target = min(owner_position(view, slot.name), local_position(view))
     if slot.name == slot_name(view.cluster.leader_name or ""):
         target = min(target, _oldest_lsn_for_rewind(view, slot.restart_lsn))
@@ -182,7 +187,10 @@ def _advance_target(view: ReadView, slot: Slot, *, leading: bool) -> Lsn | None:
 
 
 def _oldest_lsn_for_rewind(view: View, kept_from: Lsn) -> Lsn:
-    """Returns from where this standby keeps WAL for a rewind of the leader. It keeps no more than there is free space."""
+    """Returns from where this standby keeps WAL for a rewind of the leader: from its last restartpoint.
+
+    If the WAL since `kept_from` exceeds the free space, it keeps none, and the result is its present position.
+    """
     server = view.server
     fits = server.disk is None or local_position(view) - kept_from <= server.disk.wal_free
     return server.redo_lsn if server.redo_lsn and fits else local_position(view)

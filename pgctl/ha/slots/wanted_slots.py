@@ -49,8 +49,10 @@ def retained(view: ReadView) -> Retained:
     It leaves out the slots of members that are to be forgotten, and permanent slots, which are kept anyway. A drained
     member counts as present for the time that was announced.
     """
+    # Each of these four maps a slot's name to when its member was last seen. In `last_seen` the later ones take precedence.
     present = {slot_name(member.name): view.now for member in members_without_nostream(view)}
     remembered = dict(view.recall(Retained).seen)
+    # `/status` has no times, so the ttl of a former leader's retained slots begins again.
     inherited = {name: view.now for name in view.cluster.status.retain_slots if name not in remembered}
     awaited = (slot_name(name) for name, drain in view.cluster.drains.items() if view.wall < drain.until)
     drained = {name: view.now for name in awaited if name in view.cluster.status.retain_slots}
@@ -79,6 +81,7 @@ def owners(view: ReadView) -> Mapping[str, Member]:
 
 @derived
 def _owners(cluster: Cluster) -> Mapping[str, Member]:
+    # The order is reversed because the last of two equal keys wins.
     return {slot_name(member.name): member for member in reversed(_members_without_nostream(cluster))}
 
 
@@ -187,7 +190,10 @@ def member_slot_names(view: ReadView) -> tuple[str, ...]:
 
 @derived
 def _defined_slots(settings: Settings) -> Mapping[str, WantedSlot]:
-    """Returns the permanent slots that the settings define for this kind of cluster, with the slot for a partner."""
+    """Returns the permanent slots that the settings define for this kind of cluster, with the slot for a partner.
+
+    The *partner* is the other cluster of a pair, which streams from this one through that slot.
+    """
     kind = "standby" if settings.standby_cluster is not None else "primary"
     slots = {name: parse_permanent_slot(name, definition, kind) for name, definition in settings.slots.items()}
     pair = settings.pair
@@ -273,9 +279,11 @@ def positions(view: View) -> dict[str, int]:
     That is confirmed_flush_lsn for a logical slot, restart_lsn for a physical one, and the server's LSN for this member's
     own.
 
-    With member_slots_ttl 0 no member keeps slots for members elsewhere, and only permanent ones are written. An invalidated
-    logical slot is left out: a standby must not create one in its place. So is one that is still being created, which would
-    count as lost if that fails.
+    These slots are left out:
+
+    - With member_slots_ttl 0, all but the permanent ones, because each member then keeps slots only for its own followers.
+    - An invalidated logical slot, because a standby must not create one in its place.
+    - A logical slot that is still being created, because it would count as lost if the creation fails.
     """
     keeps_member_slots = bool(view.settings.member_slots_ttl)
     permanent_slots = permanent(view)

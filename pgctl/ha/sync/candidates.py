@@ -3,9 +3,12 @@
 Where members have sites, each commit should have a copy outside the primary's site. In priority mode every chosen standby
 confirms each commit, so it is enough that standbys in other sites rank first. In quorum mode `ANY k` is satisfied by the
 k fastest, which usually are the primary's neighbours. So at most k - 1 neighbours are chosen, and then any k standbys
-include one in another site. The same bound lets the other sites elect a primary: of n voters, n - k + 1 are left, which is
-the q + 1 that `planner` asks for. The setting `synchronous_cross_site` replaces that choice by one of
-`model.failover.cross_site`. Sites only shape the goal, and the planner's proof holds for every goal.
+include one in another site. If the primary's site is lost, n - k + 1 of the n chosen standbys are left, which is just
+enough for an election. The setting `synchronous_cross_site` replaces that choice by one of `model.failover.cross_site`.
+
+The result is the *goal*: the standbys to publish in `/sync` (the *voters*), and those for synchronous_standby_names.
+`planner` finds safe steps to any goal. A *neighbour* is a standby that is not known to be in another site than the primary.
+A standby is *proven* once it has flushed every commit that was acknowledged before it became synchronous.
 
 Names are compared without regard to case here, and are spelt as their members spell them.
 """
@@ -72,7 +75,7 @@ def quorum_mode(view: View) -> bool:
 
 def goal(view: ReadView, published: PublishedVoters) -> Goal:
     """Returns what `/sync` and PostgreSQL should say."""
-    if returning(view, published):
+    if returning(view, published):  # nothing changes while the published standbys reconnect after a start
         return Goal(published, planner.required_for(published))
     chosen = frozenset(chosen_names(view))
     if not chosen and view.settings.synchronous_mode_strict:
@@ -91,6 +94,7 @@ def _confirmations(view: ReadView, chosen: Names) -> int:
     if not remote or not quorum_mode(view):
         return wanted
     usual_neighbours = set(_usual_standbys(view)) - remote
+    # Only if the usual neighbours are too few to confirm a commit does each commit have a copy in another site to preserve.
     has_remote_copy = len(usual_neighbours) < wanted
     return max(wanted, len(chosen - remote) + 1) if has_remote_copy else wanted
 
@@ -195,9 +199,9 @@ def _ranked_members(view: ReadView) -> list[Member]:
     """Returns the eligible standbys that their sites and their lag allow, the best first."""
     standbys = [standby for standby in eligible(view) if _site_allows(view, standby.member)]
     if (mode := view.settings.synchronous_cross_site) is not None:
-        turns = cross_site.sort_keys(mode, view.host.site, [standby.member.site for standby in standbys])
-        turn_of = {standby.member.name: turn for standby, turn in zip(standbys, turns, strict=True)}
-        standbys.sort(key=lambda standby: (_slowness_rank(view, standby.member), turn_of[standby.member.name]))
+        site_ranks = cross_site.sort_keys(mode, view.host.site, [standby.member.site for standby in standbys])
+        site_rank_by_name = {standby.member.name: rank for standby, rank in zip(standbys, site_ranks, strict=True)}
+        standbys.sort(key=lambda standby: (_slowness_rank(view, standby.member), site_rank_by_name[standby.member.name]))
     return _within_allowed_lag(view, standbys)
 
 
@@ -219,7 +223,10 @@ def _choose_for_quorum(view: ReadView, ranked: Sequence[Member]) -> list[Member]
 
 
 def _in_right_sites(view: ReadView, members: list[Member]) -> list[Member]:
-    """Returns those that a quorum lists in any case. By default the primary's neighbours are too few to confirm a commit."""
+    """Returns the `members` whose sites make them the first choice in quorum mode.
+
+    By default these are all members in other sites, and one neighbour fewer than could confirm a commit alone.
+    """
     if (mode := view.settings.synchronous_cross_site) is not None:
         return [member for member in members if cross_site.is_first_choice(mode, view.host.site, member.site)]
     remote = [member for member in members if _is_remote(view, member)]
@@ -250,7 +257,11 @@ def _can_confirm(view: ReadView, member: Member, position: Lsn) -> bool:
 
 
 def _sort_key(view: ReadView, standby: Standby) -> tuple[int | str, ...]:
-    """Returns the key by which the best standby sorts first."""
+    """Returns the key by which the best standby sorts first. False sorts before True, and the criteria are, in order:
+
+    not slow; may be promoted; no hazard on its host; in another site (by default); its tags' priorities; not added only for
+    a switchover; synchronous already, in PostgreSQL and then in `/sync`; the most WAL; and the name.
+    """
     member = standby.member
     return (
         *_slowness_rank(view, member),
@@ -300,7 +311,7 @@ def _cascades(view: ReadView, member: Member) -> bool:
     while source and source != view.me and source not in seen:
         upstream = view.cluster.member(source)
         if upstream is not None and upstream.drained:
-            return False
+            return False  # a drained member relays no WAL, so its followers stream from the leader
         if source in evidence.streaming(view):
             return True
         seen.add(source)

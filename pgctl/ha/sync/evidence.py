@@ -1,12 +1,17 @@
 """Tracks since when PostgreSQL runs with its synchronous_standby_names, and which standbys have caught up since. Pure.
 
-Invariant. A member is proven once it has flushed all that may have been acknowledged under other names. That takes at
-least three probes. The first sees the names in effect. The second, at which every process has taken them up, marks the
-position in the WAL. The third finds the member past that mark. Any change in between starts the three probes again.
+"The names" are the value of synchronous_standby_names.
+
+Invariant. A standby is *proven* once it has flushed every commit that may have been acknowledged under earlier names. That
+takes at least three probes of the server, and any change in between starts them again:
+
+1. A probe sees the new names in effect.
+2. A probe at which every process has taken up the names notes the server's WAL position, the *mark*.
+3. A probe finds that the standby has flushed up to the mark.
 
 Not every process of a server reads its configuration at once. A walsender goes by the names that it has read, which its
-sync_priority shows. That commits wait at all is switched on by the checkpointer, which may be busy with a checkpoint: so
-where nothing waited before, it must have been seen idle after the names were in effect.
+sync_priority shows. Only the checkpointer switches on the waiting for standbys, and it may be busy with a checkpoint. So if
+commits did not wait before, the checkpointer must have been seen idle after the names came into effect.
 Source: PostgreSQL 15, src/backend/replication/syncrep.c (SyncRepUpdateSyncStandbysDefined), postmaster/checkpointer.c.
 """
 
@@ -59,6 +64,7 @@ def observe(view: View) -> SyncEvidence:
 
 def _after_change(view: View, previous: SyncEvidence, server_run: tuple[int, float, str] | None) -> SyncEvidence:
     """Returns the evidence that is left after a restart, a promotion or a change of the names."""
+    # The pid and the start time identify the postmaster. A promotion changes only the role.
     same_process = server_run is not None and previous.server_run is not None and server_run[:2] == previous.server_run[:2]
     commits_waited = previous.names != "" and (previous.switched_on or previous.wal_mark is not None)
     return SyncEvidence(
@@ -84,6 +90,7 @@ def _caught_up(view: View, mark: Lsn) -> frozenset[str]:
     """Returns the listed members that have flushed past the mark, or none while a walsender still uses other names."""
     listed = member_spellings(view, parse_sync_names(view.server.sync_names).names)
     senders = streaming(view)
+    # A sync_priority above 0 means that the names which this walsender has read list its standby.
     if any(sender.sync_priority > 0 and name not in listed for name, sender in senders.items()):
         return frozenset()
     return frozenset(

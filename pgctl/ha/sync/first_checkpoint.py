@@ -42,13 +42,19 @@ def is_due(view: ReadView) -> bool:
 def restartpoint_is_in_the_way(view: View) -> bool:
     """Returns whether this standby could not turn on the waiting for standbys if it were promoted now."""
     server = view.server
-    is_off = view.settings.synchronous and server.phase is Phase.STANDBY and not server.sync_names
-    return is_off and not server.checkpointer_idle and server.version >= _ALWAYS_LOOKS_BUSY_BEFORE
+    waiting_is_off = view.settings.synchronous and server.phase is Phase.STANDBY and not server.sync_names
+    return waiting_is_off and not server.checkpointer_idle and server.version >= _ALWAYS_LOOKS_BUSY_BEFORE
 
 
 def _standby_comes_first(view: ReadView) -> bool:
+    """Returns whether to put off the checkpoint, so that the checkpointer can first turn on the waiting for standbys.
+
+    The checkpoint is put off for CONNECTS_WITHIN if a standby is about to connect, and otherwise for STARTS_WITHIN. The
+    short time also applies if the names are set, but the version cannot show that commits wait until the checkpoint ends.
+    """
     evidence = view.recall(SyncEvidence)
-    commits_wait = bool(evidence.names) and (evidence.switched_on or evidence.wal_mark is not None)
+    checkpointer_has_taken_up_names = evidence.switched_on or evidence.wal_mark is not None
+    commits_wait = bool(evidence.names) and checkpointer_has_taken_up_names
     if not view.settings.synchronous or commits_wait:
         return False
     is_unprovable = bool(evidence.names) and view.server.version < _ALWAYS_LOOKS_BUSY_BEFORE

@@ -4,16 +4,19 @@ The leader and its synchronous standbys probe each other's kernels (`agent.worke
 that is lost: the leader replaces such a standby, and an election does not ask such a member. With `fast_failover` a
 synchronous standby also deletes the leader key of such a leader, and the ordinary election follows.
 
+A host is *silent* if it has missed enough probes. It is *suspected* if it has given no other sign of life either. It is
+*lost* once this member has read the DCS, and so is not itself partitioned, and the suspicion has lasted CONFIRM_AFTER more.
+
 Invariant. Whenever the key is deleted, and whatever the clocks do, the next primary has every synchronously acknowledged
 commit. So a false suspicion costs a failover, and no such commit.
 
 Proof. P is the primary, and S a standby that `/sync` lists at revision r, with a quorum of 0.
 
 * While `/sync` is at r, P acknowledges no commit that S has not received (`sync.planner`). P stops waiting for S only after
-  it has read a `/sync` without S that names P as leader. Only P writes that, and on the revision that it has read: the first
-  comparison. Without the DCS it keeps the names that it ran with (`sync.next_step`).
-* S is promoted only after it has written itself into `/sync` as leader, on revision r: the second comparison
-  (`sync.promotion`). It acquires the leader lock on the same revision.
+  it has read a `/sync` without S that names P as leader. Only P writes that, and on the revision that it has read.
+  Without the DCS it keeps the names that it ran with (`sync.next_step`).
+* S is promoted only after it has written itself into `/sync` as leader, on revision r (`sync.promotion`).
+  It acquires the leader lock on the same revision.
 * The DCS applies one write upon r. If that is P's, S is not promoted. If it is that of S, P waits for S for as long as it
   runs as a primary: it writes `/sync` again only under a new leader lock, which it does not keep once `/sync` names another.
 * The promotion ends the WAL receiver of S, and replays all that it has received. So S has each commit that it has confirmed,
@@ -21,8 +24,8 @@ Proof. P is the primary, and S a standby that `/sync` lists at revision r, with 
 
 Neither the lease nor the probes appear in this. The lease proves something else, that only one server is writable: P could
 serve reads, and commits that do not wait, beside its successor. So P stops itself in time. If it reads the DCS, it sees that
-its key is gone. If it reaches neither the DCS nor another member's host, its fence stops it before the time of S is up. What
-remains is a P that was paused, whose agent is dead, or that reaches some host and not the DCS. Its lease ends that.
+its key is gone. If it reaches neither the DCS nor another member's host, its fence stops it before S may delete the key.
+What remains is a P that was paused, whose agent is dead, or that reaches some host and not the DCS. Its lease ends that.
 
 The times, from the last answered probe, with T for `host_silence_timeout`:
 
@@ -111,6 +114,7 @@ def watch(view: View) -> Watch:
     stops_if_isolated = is_leader and view.lease.held and fast_failover.obstacle(cluster) is None
 
     def is_probed(name: str) -> bool:
+        # The leader and its synchronous standbys probe each other. To know that it is isolated, a leader probes all hosts.
         is_partner = sync.is_standby(name) if is_leader else sync.leads(name) and sync.is_standby(view.me)
         return name != view.me and (stops_if_isolated or is_partner or name in view.silent)
 
@@ -149,11 +153,17 @@ def observe(view: View) -> Suspicions:
 
 
 def _suspicion(view: View, name: str, previous: Suspicion | None) -> Suspicion:
+    """Returns the suspicion of the silent member `name`, updated by this cycle.
+
+    Any sign of life that has grown refutes it. Otherwise one cycle must read the DCS, and CONFIRM_AFTER runs from the next.
+    If the DCS cannot be read before the suspicion is confirmed, these steps begin again.
+    """
     signs = _signs_of_life(view, name)
     if previous is None:
-        return Suspicion(signs, Instant(view.now - _suspected_after(view) + PROBE_INTERVAL), was_read(view))
+        first_missed_probe_at = Instant(view.now - _suspected_after(view) + PROBE_INTERVAL)
+        return Suspicion(signs, silent_since=first_missed_probe_at, dcs_read=was_read(view))
     earlier_signs = previous.signs_of_life
-    if any(now > before > 0 for now, before in zip(signs, earlier_signs, strict=True)):
+    if any(now > before > 0 for now, before in zip(signs, earlier_signs, strict=True)):  # 0 stands for unknown
         return previous._replace(refuted=True)
     latest_signs = SignsOfLife(
         signs.wal_position or earlier_signs.wal_position, signs.leader_revision or earlier_signs.leader_revision

@@ -4,6 +4,8 @@ Invariant. A step is decided only while PostgreSQL runs with the names that were
 takes one step at most, and the next cycle, a moment later, decides on the next one.
 `/sync` is written with the revision that was read: if another wrote in between, the cycle ends. `planner` has the proof.
 
+`planner` chooses the steps. A standby is *proven* once it has flushed every commit acknowledged under earlier names.
+
 A server that refuses its agent cannot confirm its names. Then the names last written count as in effect, and no standby
 counts as proven. Every step that needs no proof is also safe under the names before.
 
@@ -77,7 +79,15 @@ def observe(view: View) -> NamesInEffect:
 
 
 def choose(view: ReadView) -> SyncStep:
-    """Returns the next step of a leader whose primary runs."""
+    """Returns the next step of a leader whose primary runs.
+
+    The planner is asked only after these preconditions are met, one in each cycle:
+
+    1. `/sync` names this member as its leader. If synchronous mode is off, `/sync` is emptied instead, and nothing follows.
+    2. This agent has written a primary's names to the configuration.
+    3. PostgreSQL runs with those names.
+    4. The reading of `/sync` is not one that this leader has already overwritten.
+    """
     cluster = view.cluster
     revision = cluster.revision("sync")
     running = running_names(view)
@@ -108,6 +118,7 @@ def _step(view: ReadView, running: str, revision: Revision) -> SyncStep:
         return SyncStep(running, WriteSync(state, revision), pending=True, reason=reason, alarm=alarm)
     if isinstance(step, RequiredStandbys):
         return SyncStep(sync_names_text(view, step), pending=True, reason=reason, alarm=alarm)
+    # The planner has no step now. Names that are at the goal are still written in the form that the present mode needs.
     names = sync_names_text(view, current.required) if current.required == goal.required else running
     awaits_standby = bool(sync_candidates.returning(view, current.published))
     awaits_proof = current.published != goal.published and not view.server.problem
@@ -181,8 +192,8 @@ def names_for(view: View, state: SyncState) -> str:
 def names_of_standby(view: View) -> str | None:
     """Returns the names for a server in recovery.
 
-    In strict mode a promotion waits until the checkpointer has turned the waiting on, which it cannot do during a busy
-    restartpoint. So there a standby always has it on.
+    In strict mode a promotion waits until the checkpointer has turned on the waiting for standbys, which it cannot do during
+    a busy restartpoint. So in that mode a standby always runs with a placeholder name, which keeps the waiting on.
     """
     return names_for(view, SyncState()) if view.settings.synchronous else None
 

@@ -1,15 +1,22 @@
 """Decides what a member writes into `/sync`, and what it waits for, before it is promoted. Pure.
 
-Invariant: before the promotion's point of no return `/sync` names this member as leader, and PostgreSQL waits for the
-standbys that it lists. If the write is refused, the leader lock is released: what was read when it was acquired no longer
-holds.
+`/sync` is the key in the DCS that names the leader and its synchronous standbys, the *voters*. Only a member that it lists
+may win an election. Its *quorum* is the number of other listed members that the winner must have heard from.
 
-Priority mode publishes no standby, so that writes continue at once. Strict and quorum mode keep the voters and the quorum,
-with the old leader in the place of this member. So a member that could win before still can, and has all that this one has.
-During a checkpoint PostgreSQL cannot begin to wait for standbys, and a server that refuses its agent cannot say that it
-does. Then quorum mode publishes none, so as not to delay the promotion. Only this member may be the leader after that, and
-it has everything. A member that was not listed publishes none either: an operator chose it, and no other member has its
-data.
+Invariant. Before the promotion's point of no return, `/sync` names this member as leader, and PostgreSQL waits for the
+voters. If the DCS refuses the write, `/sync` has changed since the election, and the member releases the leader lock.
+
+Which voters the member writes depends on the mode:
+
+- In priority mode it writes no voters, so that writes continue at once.
+- In strict mode and in quorum mode it keeps the voters and the quorum, and the former leader takes this member's place among
+  them. So any member that could win an election before still can, and has every acknowledged commit.
+
+It also writes no voters in two special cases. That is safe, because then only this member may be the next leader.
+
+- In quorum mode, if waiting for voters would delay the promotion (`enforcement_obstacle`). PostgreSQL cannot begin to wait
+  for standbys during a checkpoint, and a server that refuses its agent's connection cannot confirm that it waits.
+- If `/sync` did not list this member. An operator has chosen it then, and no other member is known to have its data.
 """
 
 from pgctl.ha.sync import candidates as sync_candidates
@@ -50,7 +57,9 @@ def sync_state_enforced(view: ReadView) -> bool:
         return False
     if parse_sync_names(written.sync_names) != parse_sync_names(view.server.sync_names):
         return False
-    commits_wait = current.required.needed > 0 and view.recall(SyncEvidence).wal_mark is not None
+    # The WAL mark is set once every process of the server has taken up synchronous_standby_names.
+    all_processes_use_names = view.recall(SyncEvidence).wal_mark is not None
+    commits_wait = current.required.needed > 0 and all_processes_use_names
     return commits_wait and planner.overlap(current.published, current.required)
 
 
@@ -59,7 +68,8 @@ def enforcement_obstacle(view: View) -> str | None:
     if view.server.problem:
         return "PostgreSQL cannot be asked whether it waits for standbys"
     evidence = view.recall(SyncEvidence)
-    awaits_checkpointer = view.server.phase is Phase.STANDBY and evidence.names != "" and evidence.wal_mark is None
+    names_are_not_taken_up = evidence.names != "" and evidence.wal_mark is None
+    awaits_checkpointer = view.server.phase is Phase.STANDBY and names_are_not_taken_up
     if awaits_checkpointer and not view.server.checkpointer_idle:
         return "a checkpoint keeps PostgreSQL from waiting for standbys"
     return None

@@ -5,7 +5,7 @@ its key wakes the leader, which answers at once. Without an answer the standby w
 as a restart loses nothing. One that is to give up its data waits for as long as it takes (`ha.irreversible`).
 
 A standby whose data was replaced by a backup does the same before it starts, as it lacks commits that it has confirmed. It
-waits for two ttl: by then the key of a leader that is gone has ended.
+waits for twice the ttl: if the leader is gone and cannot answer, its leader key has expired by then.
 """
 
 from typing import NamedTuple

@@ -117,7 +117,10 @@ def stalled(view: View) -> frozenset[str]:
 
 
 def suspected(view: View, server: ServerState) -> bool:
-    """Returns whether, at a later probe of the `server`, commits wait for standbys that still lack the WAL of this view."""
+    """Returns whether commits wait for standbys that have not even confirmed the WAL that the primary had in `view`.
+
+    `server` is the result of a probe that was made after `view`.
+    """
     if not server.commits_wait:
         return False
     later = replace(view, server=server)

@@ -41,7 +41,7 @@ class Job:
     by: str = ""
     """This names who asked for the job, if it did not come from a request to this member."""
     permission: Permission | None = None
-    """The gate `irreversible` gives this permission to a job that `may_delete_first`."""
+    """`ha.irreversible` guards against the loss of data, and gives this permission to a job that `may_delete_first`."""
     name: ClassVar[str]
     owns: ClassVar[Owns]
     event: ClassVar[EventKind | None]
@@ -132,7 +132,11 @@ class Rebuild(Job, name="reinitialize", owns=Owns.DATA, event=EventKind.REINITIA
 
     @property
     def must_set_aside(self) -> bool:
-        """Returns whether the old data must be kept under another name, even if the job fails for that."""
+        """Returns whether the old data must be kept under another name, even if the job fails for that.
+
+        That is so for data with WAL of their own. An operator's request lifts it, unless the data may be the only copy of
+        acknowledged commits and the operator has not accepted their loss.
+        """
         return self.own_wal and (not self.requested or (self.only_copy and not self.loss_accepted))
 
     @property
@@ -177,7 +181,7 @@ class Restart(Job, name="restart", owns=Owns.SERVER, event=EventKind.RESTART, st
     stop_timeout: float = 300
     """The stop may take this much of `timeout`. After that the server is stopped in immediate mode, and killed."""
     firm: bool = False
-    """An operator has set the timeout, which has the same effect as in `Stop.firm`."""
+    """An operator has set the timeout, so it also ends a shutdown checkpoint that makes progress."""
     at_once: bool = False
     """The server serves no clients, so it is stopped in immediate mode if it runs at all."""
     standbys: tuple[str, ...] = ()

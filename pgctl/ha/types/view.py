@@ -92,6 +92,7 @@ class JobState:
     @property
     def achieved(self) -> bool:
         """Whether the job ended as intended. A restart that fell back to the former settings did not, though it is `ok`."""
+        # A restart that went as planned has no message, or only the job's name.
         fell_back = isinstance(self.job, Restart) and self.message not in ("", self.job.name)
         return self.ok and not fell_back
 
@@ -157,7 +158,7 @@ class MemberConfig:
     dcs: str = ""
     """This names the kind of DCS that the member uses."""
     unit: str = ""
-    """The member key publishes this as `Member.unit`."""
+    """The systemd unit that runs this agent, if that is not pgctl-agent."""
     registers_service: bool = False
     """Clients find the members through Consul's catalog."""
     site: str | None = None
