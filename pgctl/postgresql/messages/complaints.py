@@ -63,6 +63,7 @@ _DAMAGED_PAGE = r"invalid page in block|checksum verification failed in file"
 _UNREADABLE_WAL = r"could not read from (?:log|WAL) segment"
 _FIX_FOR_UNREADABLE_WAL = "A file in pg_wal is damaged. Run `pgctl restart` for this standby, or else `pgctl reinit`."
 _PID = r"PID:? ?(\d{1,9})"
+"""Captures the number in `(PID 123)`, also if a translation has a colon or no space there."""
 _NUMBER = r"\b[0-9A-F]*\d[0-9A-F]*\b"
 """Matches a decimal or hexadecimal number."""
 _MAX_PROGRAM_LINES = 50
@@ -74,14 +75,18 @@ _SAME_ATTEMPT_WITHIN = 4.0
 
 
 def pick(entries: Sequence[Entry], secrets: Sequence[str] = ()) -> Iterator[ErrorMessage]:
-    """Yields an error message, without its times, for each entry that is a complaint of the server itself."""
+    """Yields an error message, without its times, for each entry that is a complaint of the server itself.
+
+    Lines that programs have written into the log are collected, because the output of archive_command precedes the
+    archiver's complaint and becomes its detail. `secrets` are hidden in all texts.
+    """
     ended_pids = _ended_pids(entries)
     program_output: list[str] = []
     for entry in filter(_may_be_from_server, entries):
         if entry.severity == OUTPUT:
             program_output.append(entry.message)
         elif subject := _subject(entry, has_ended=entry.pid in ended_pids):
-            # The detail of a crash is the statement that ran, and that of the archiver is its command.
+            # Other details are not quoted: that of a crash is the statement that ran, and the archiver's is its command.
             detail = entry.detail if subject is Subject.SERVER else ""
             if subject is Subject.ARCHIVE:
                 detail = quoting.failure_summary(program_output[-_MAX_PROGRAM_LINES:], secrets)
@@ -112,6 +117,7 @@ def start_failure_causes(entries: Sequence[Entry], postmaster: int = 0) -> list[
 def worker_error(entries: Sequence[Entry]) -> str | None:
     """Returns the error with which a subscription's worker has last exited, without the values of rows."""
     worker_pids = _ended_pids([entry for entry in entries if "logical replication" in entry.message])
+    # An entry has the pid 0 if the log shows none, and may then be a worker's too.
     worker_entries = [entry for entry in entries if not entry.of_session and entry.pid in (0, *worker_pids)]
     errors = [entry for entry in worker_entries if entry.severity == "ERROR"]
     if not (worker_pids and errors):
@@ -122,7 +128,11 @@ def worker_error(entries: Sequence[Entry]) -> str | None:
 
 
 def _without_values(message: str, language: Language) -> str:
-    """Returns an error without clients' values. Its English original decides, because a translation may move a value."""
+    """Returns an error without clients' values. Its English original decides, because a translation may move a value.
+
+    A message that names only objects stays whole. A translated one is built again from its format string, with every
+    argument hidden. Any other message is cut off where a value may begin.
+    """
     original = language.original(message)
     if re.match(_WITHOUT_ROW_VALUES, original):
         return message
@@ -172,7 +182,8 @@ def _ended_pids(entries: Sequence[Entry]) -> set[int]:
 def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
     """Returns what an entry explains, or None if it is no complaint or may be a client's.
 
-    `has_ended` says that the log also reports the exit of the entry's process.
+    The entry has passed `_may_be_from_server`, so if it names a process, that is one of the server's own. `has_ended` says
+    that the log also reports the exit of the entry's process.
     """
     original = entry.english[: quoting.MAX_LENGTH]
     if re.match(_ARCHIVER, original) or (entry.process == "archiver" and entry.severity in ("ERROR", "FATAL")):
@@ -181,13 +192,16 @@ def _subject(entry: Entry, *, has_ended: bool) -> Subject | None:
         return Subject.CRASH
     if re.match(_ROUTINE_MESSAGE, original):
         return None
+    # A client can choose quoted text, such as a name, so its words are no evidence.
     without_quoted_text = re.sub(r'(?s)".*"', "", entry.english)
     is_about_replication = re.search(_ABOUT_REPLICATION, without_quoted_text) is not None
     if entry.severity == "FATAL":
         is_about_wal_file = "pg_wal/" in entry.message and re.match(_FAILURE, original) is not None
-        is_known_process = bool(entry.process) or entry.of_session is False or has_ended
+        is_known_not_to_be_session = entry.of_session is False  # None means that the log does not say
+        is_known_process = bool(entry.process) or is_known_not_to_be_session or has_ended
         is_from_server = is_known_process or is_about_replication or is_about_wal_file
         return Subject.SERVER if is_from_server else None
+    # A milder entry is a complaint only if it is worded as a failure.
     is_from_server = bool(entry.process) or is_about_replication
     return Subject.SERVER if is_from_server and re.match(_FAILURE, original) else None
 
@@ -200,6 +214,7 @@ class Tally:
 
     def add(self, error: ErrorMessage, now: float) -> None:
         key = error.subject, re.sub(_NUMBER, "0", error.message)
+        # Removing the key and adding it again keeps the dictionary in the order of the last repetitions.
         earlier = self._errors.pop(key, ErrorMessage(first=now, times=0))
         self._errors[key] = error._replace(
             detail=error.detail or earlier.detail, first=earlier.first, last=now, times=earlier.times + 1
@@ -217,6 +232,7 @@ class Tally:
     def latest(self, subject: Subject) -> tuple[ErrorMessage, ...]:
         """Returns the most severe messages of the server's last attempt, as to start or to archive, in the log's order."""
         errors = [error for error in self._errors.values() if error.subject == subject]
+        # The most recent message is the last in the list, and each message begins with its severity, as in `FATAL: ...`.
         recent = [error for error in errors if errors[-1].last - error.last <= _SAME_ATTEMPT_WITHIN]
         by_severity = sorted(recent, key=lambda error: _SEVERITIES.index(error.message.partition(":")[0]))
         severest = by_severity[-_MAX_QUOTED_MESSAGES:]

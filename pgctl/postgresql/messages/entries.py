@@ -6,6 +6,9 @@ A *record* is a message with its *additions*, such as DETAIL and HINT. Each reco
 An entry never keeps a statement or a context, which may hold a user's data. The log is decoded record by record,
 because each process writes in its own encoding.
 
+A client can get any text into the log, so only the entries of the server's own processes may be quoted. In doubt, a record
+counts as one of a client's session (`Entry.of_session`).
+
 Source: PostgreSQL 15, 20.8 Error Reporting and Logging; elog.c.
 """
 
@@ -32,6 +35,7 @@ _OTHER_ESCAPES = {"m": _TIME, "t": _TIME, "s": _TIME, "p": r"\d{1,9}", "b": ".*?
 LONGEST_PREFIX = 400
 """A label is searched for only in so many bytes at the start of a line."""
 _CSV_FIELD = r'("(?:[^"]++|"")*+"|[^,"\n]*),'
+"""Matches a quoted or an unquoted column of csvlog, and its comma."""
 _CSV_RECORD = rf'{_CSV_FIELD * 23}("[^"]+")'
 """Matches the first 24 columns of csvlog.
 
@@ -68,12 +72,15 @@ class Parser:
         self.kind = kind
         self.language = language
         self._labels = _labels(language)
+        """The English name of each label, by the bytes with which it appears in the log."""
         self._label_pattern = re.compile(b"|".join(map(re.escape, self._labels)))
+        # The server's own processes print the prefix only up to `%q`.
         self._server_prefix = _prefix_pattern(prefix.partition("%q")[0], of_session=False)
         self._session_prefix = _prefix_pattern(prefix, of_session=True)
         addition_label = b"|".join(re.escape(label) for label, name in self._labels.items() if name in _ADDITIONS)
         up_to_first_label = rb"(?>.{0,%d}?(?=%b))" % (LONGEST_PREFIX, self._label_pattern.pattern)
         # A line of stderr begins a record unless it is indented, or its first label is that of an addition.
+        # A record of csvlog begins with a timestamp, and in jsonlog each line is a record.
         beginnings = {
             "stderr": rb"(?!\t|%b(?:%b))" % (up_to_first_label, addition_label),
             "csvlog": f"(?={_TIME},)".encode(),
@@ -87,6 +94,7 @@ class Parser:
         return [entry._replace(language=self.language) for entry in parsed if entry and entry.severity not in _ADDITIONS]
 
     def _parse_stderr(self, record: bytes) -> Entry | None:
+        """Joins a message and its additions into one entry. Returns None if its first line cannot be parsed."""
         entry, *additions = map(self._parse_line, re.split(rb"\n(?!\t)", record))  # the server indents each further line
         if entry is None:
             return None
@@ -95,6 +103,7 @@ class Parser:
         is_raised_by_function = entry.severity == "LOG" and is_of_function
         has_unclear_line = None in additions
         has_statement = "STATEMENT" in added_texts or "QUERY" in added_texts
+        # A statement shows a session, and so does a function's RAISE LOG. A line that is unclear may hide a statement.
         if has_unclear_line or is_raised_by_function or has_statement:
             entry = entry._replace(of_session=True)
         return entry._replace(
@@ -108,11 +117,13 @@ class Parser:
         which may look like a label.
         """
         labels = list(self._label_pattern.finditer(line.partition(b"\n")[0], 0, LONGEST_PREFIX))
+        # A line without a known label is a program's output, unless it seems to have a label in another language.
         if not labels:
             return None if re.search(_ANY_LABEL, _decode(line)) else Entry(OUTPUT, _decode(line))
+        # The text before a label must be the prefix: as a server process prints it, or as a session does.
         server_match = self._server_prefix.fullmatch(line, 0, labels[0].start())
         session_match, *later_matches = (self._session_prefix.fullmatch(line, 0, label.start()) for label in labels)
-        prefix_shows_sessions = self._server_prefix != self._session_prefix
+        prefix_shows_sessions = self._server_prefix != self._session_prefix  # it has `%q`, or an escape such as `%u`
         prefix = session_match or server_match  # there is none before the server has read its configuration
         # The first label may be a part of a client's name if the prefix could also end at a later one, or ends at none.
         is_ambiguous = len(labels) > 1 and (any(later_matches) or not prefix)
@@ -176,6 +187,7 @@ def _labels(language: Language) -> dict[bytes, str]:
     labels: dict[bytes, str] = {}
     for name in (*_SEVERITIES, *_ADDITIONS):
         labels[f"{name}:  ".encode()] = name
+        # PostgreSQL translates the label of an addition with its colon, and a severity without.
         translated = language.translate(f"{name}:  ") if name in _ADDITIONS else f"{language.translate(name)}:  "
         for encoding in ("utf-8", "latin-1", "ascii"):
             labels.setdefault(translated.encode(encoding, "replace"), name)
@@ -188,7 +200,8 @@ def _prefix_pattern(prefix: str, *, of_session: bool) -> re.Pattern[bytes]:
     pattern = ""
     # Each piece of the setting is literal text, or an escape with an optional padding, such as `%-10u`.
     for literal, padding, escape in re.findall(r"([^%]+)|%(-?\d*)(.?)", prefix, re.DOTALL):
-        value = re.escape(literal) or values.get(escape, r"\S*?")
+        value = re.escape(literal) or values.get(escape, r"\S*?")  # any other escape prints one word at most
+        # Only the first `%p` and `%b` are captured, because a group's name must be unique.
         if escape in ("p", "b") and f"(?P<{escape}>" not in pattern:
             value = f"(?P<{escape}>{value})"
         pattern += f" *{value} *" if padding else value

@@ -64,11 +64,14 @@ class Language:
 
 def _fragments(translation: str) -> list[str]:
     """Returns the fixed parts of a translation. Accents are left out, as a server in the C locale writes `?` for them."""
+    # In a Latin script each character outside ASCII ends a fragment, as a placeholder does. In other scripts that would
+    # leave no text.
     is_mostly_ascii = 2 * len(translation.encode("ascii", "ignore")) > len(translation)
     return re.split(rf"{_PLACEHOLDER}|[^ -~]" if is_mostly_ascii else _PLACEHOLDER, translation)
 
 
 def _has_fragments(message: str, fragments: list[str]) -> bool:
+    """Returns whether a message has all the fragments in their order, beginning with the first and ending with the last."""
     if not (message.startswith(fragments[0]) and message.endswith(fragments[-1])):
         return False
     position = 0
@@ -94,11 +97,12 @@ def spellings(language: Language, keywords: tuple[str, ...]) -> frozenset[bytes]
     for original, translation in language.translations.items():
         if any(keyword in original and keyword not in translation for keyword in keywords):
             words.add(max(_fragments(translation), key=len))
-    return frozenset(word.encode() for word in words if word.strip(' "):'))
+    return frozenset(word.encode() for word in words if word.strip(' "):'))  # mere punctuation would match most lines
 
 
 def of_server(instance: Instance, lc_messages: str) -> Language:
     """Returns the language of a server with this value of lc_messages. Raises ServerError."""
+    # An empty lc_messages means the locale of the environment, in which the first of these variables that is set wins.
     inherited = (instance.environment.get(name, "") for name in ("LC_ALL", "LC_MESSAGES", "LANG"))
     setting = next(filter(None, (lc_messages, *inherited)), "C")
     locale = re.split(r"[.@]", setting)[0]  # `de_DE.UTF-8` and `de_DE@euro` both give `de_DE`
@@ -121,10 +125,13 @@ def _load_catalog(catalog: Path) -> Language:
 
 def _parse_catalog(content: bytes) -> Iterator[tuple[str, str]]:
     """Yields each message of a catalog with its translation. Of a message with a plural, the first two forms are taken."""
+    # The header has a magic number and a revision. From byte 8 on follow the number of messages and the offsets of two
+    # tables.
     byte_order = "<" if struct.unpack_from("<I", content)[0] == _MO_MAGIC else ">"
     count, originals_table, translations_table = struct.unpack_from(f"{byte_order}3I", content, 8)
 
     def forms(table: int, index: int) -> list[str]:
+        """Returns the singular and plural forms of a message. Each row of a table has 8 bytes: a length and an offset."""
         length, offset = struct.unpack_from(f"{byte_order}2I", content, table + 8 * index)
         return content[offset : offset + length].decode("utf-8", "replace").split("\0")
 

@@ -2,7 +2,10 @@
 
 The server writes to `Instance.start_log` until its logging collector takes over, which names its files in
 `current_logfiles`. A busy server logs more than Python can parse. So the newest records are all parsed, but older ones only
-if they contain one of `complaints.KEYWORDS`. Source: PostgreSQL 15, 20.8.1 Where to Log.
+if they contain one of `complaints.KEYWORDS`, or are the output of a program.
+
+A *record* is a message with its further lines, such as DETAIL, and a *boundary* is the newline in front of a record. A
+file's *kind* is its format: stderr, csvlog or jsonlog. Source: PostgreSQL 15, 20.8.1 Where to Log.
 """
 
 import io
@@ -52,6 +55,7 @@ class Tail:
         current = files(instance)
         entries = []
         skipped = dict(_skipped_by_rotation(self._files, current))
+        # The files of the last reading come first, as they may have grown before the collector moved on.
         for path, kind in (self._files | skipped | current).items():
             with suppress(OSError, ServerError):
                 entries += self._read_file(instance, path, kind)
@@ -70,6 +74,7 @@ class Tail:
             if log.stat().st_size >= LARGEST:
                 with suppress(OSError):  # a full disk gets its space back all the same
                     _copy_end(log, log.with_name(f"{log.name}.old"))
+                # What was logged since the reading above is fetched just before the truncation, and parsed afterwards.
                 with log.open("r+b") as file:
                     _, offset = self._positions.pop(log, (0, LARGEST))
                     file.seek(offset)
@@ -82,7 +87,8 @@ class Tail:
         status = os.stat(path)
         inode, offset = self._positions.get(path, (0, 0))
         is_known = inode == status.st_ino and offset <= status.st_size  # otherwise it has been replaced, or truncated
-        max_searched_bytes = _MAX_SEARCHED_BYTES if self._files else self._first_searched
+        is_first_reading = not self._files
+        max_searched_bytes = self._first_searched if is_first_reading else _MAX_SEARCHED_BYTES
         begin = max(offset if is_known else 0, status.st_size - max_searched_bytes)
         self._positions[path] = status.st_ino, begin
         if begin == status.st_size:
@@ -117,11 +123,13 @@ def files(instance: Instance) -> dict[Path, str]:
 
 def _skipped_by_rotation(previous: dict[Path, str], current: dict[Path, str]) -> Iterator[tuple[Path, str]]:
     """Yields the files that the collector has begun and ended between two readings, as it does every 10 MB by default."""
+    # Both dictionaries list their files in the same order, so each pair is a file and its successor.
     for old, new in zip(previous, current, strict=False):
         if old == new:
             continue
         with suppress(OSError):
             for path in sorted(new.parent.glob(f"*{new.suffix}")):
+                # By default the names contain the time. The mtime excludes older files, if names are reused.
                 if old < path < new and path.stat().st_mtime >= old.stat().st_mtime:
                     yield path, current[new]
 
@@ -133,7 +141,12 @@ def _parser(instance: Instance, kind: str) -> Parser:
 
 
 def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Iterator[Entry]:
-    """Yields the entries between two offsets that are worth parsing. It leaves the file after its last complete line."""
+    """Yields the entries between two offsets that are worth parsing. It leaves the file after its last complete line.
+
+    The range is read block by block. In each block, `length` bytes are dealt with now, and the rest is read again later. The
+    records before `newest_start` are parsed only if they have a keyword. Those from there on, which only the last block has,
+    are all parsed.
+    """
     parsed_bytes: Counter[bytes] = Counter()
     is_last = False
     while not is_last:
@@ -143,7 +156,7 @@ def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Itera
         block = file.read(1) if offset else b"\n"
         block += file.read(min(_BLOCK, end - offset))
         if is_last:
-            length = max(0, block.rfind(b"\n"))
+            length = max(0, block.rfind(b"\n"))  # the server may still be writing the line after that
             offset += length
             first_of_newest = parser.boundary.search(block, max(0, length - _ALWAYS_PARSED_BYTES), length)
             newest_start = first_of_newest.start() if first_of_newest else length
@@ -152,6 +165,7 @@ def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Itera
             length = max(0, _record_start(block, len(block) - LONGEST_PREFIX, parser))
             offset += length or _BLOCK
             newest_start = length
+        # This is a set, because one record may have several keywords.
         ranges = {*_records_with_keywords(block[:newest_start], parser, parsed_bytes), (newest_start, length)}
         for start, stop in sorted(ranges):
             yield from parser.entries(block[start:stop])
@@ -159,13 +173,17 @@ def _parse_range(file: BinaryIO, offset: int, end: int, parser: Parser) -> Itera
 
 
 def _records_with_keywords(block: bytes, parser: Parser, parsed_bytes: Counter[bytes]) -> Iterator[tuple[int, int]]:
-    """Yields where each record with a keyword starts and stops, and adds its length to `parsed_bytes`."""
+    """Yields where each record with a keyword starts and stops. A line of a program's output counts as a keyword too.
+
+    It adds each record's length to the keyword's count in `parsed_bytes`, and skips a keyword whose count is at the limit.
+    """
 
     def find(keyword: bytes, start: int) -> int:
+        """Returns the index of the next occurrence, or -1. `_WITHOUT_LABEL` is a pattern, and all others are literal."""
         if keyword != _WITHOUT_LABEL:
             return block.find(keyword, start)
         match = re.compile(keyword).search(block, start) if parser.kind == "stderr" else None
-        return match.start() + 1 if match else -1
+        return match.start() + 1 if match else -1  # the match begins with the newline before the line
 
     for keyword in (*language.spellings(parser.language, complaints.KEYWORDS), _WITHOUT_LABEL):
         stop = 0
@@ -174,7 +192,7 @@ def _records_with_keywords(block: bytes, parser: Parser, parsed_bytes: Counter[b
             next_boundary = parser.boundary.search(block, position)
             stop = next_boundary.start() if next_boundary else len(block)
             parsed_bytes[keyword] += stop - start
-            if start >= 0:
+            if start >= 0:  # otherwise the record began before this block
                 yield start, stop
 
 

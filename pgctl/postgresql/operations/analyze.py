@@ -5,7 +5,7 @@ rows again. Nothing is stored about the progress: the server knows when it last 
 history file is as old as the promotion.
 
 Unlike autovacuum, ANALYZE does not give way to a session that needs its lock, and all clients of the table would queue
-behind that session. So a second session watches it, and cancels it.
+behind that session. So a second session watches the ANALYZE, and cancels it: the analysis *gives way*.
 """
 
 import logging
@@ -34,7 +34,10 @@ _AUTOVACUUM_RUNS = "SELECT current_setting('autovacuum')::bool AND current_setti
 _HAS_FREE_CONNECTIONS = """
 SELECT count(*) + 2 <= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
 FROM pg_stat_activity WHERE backend_type = 'client backend'"""
-"""The connections that are reserved for superusers must stay free for the agent's probes and for an operator."""
+"""The connections that are reserved for superusers must stay free for the agent's probes and for an operator.
+
+The query asks for room for two more sessions besides those.
+"""
 _PREPARE_SESSION = """
 SET synchronous_commit = local; SET lock_timeout = '100ms'; SET vacuum_cost_delay = '10ms'; SET vacuum_cost_limit = 100;
 SET vacuum_cost_page_hit = 1; SET vacuum_cost_page_miss = 10; SET vacuum_cost_page_dirty = 20;
@@ -97,6 +100,7 @@ class Analysis:
             raise _most_serious(problems)
 
     def _analyze_database(self, instance: Instance, watcher: Connection, database: str) -> None:
+        """Analyzes the tables of one database. Raises Postponed or ServerError if some must be tried again."""
         problems: dict[str, ServerError] = {}
         with connection.local(instance, "analyze", instance.after(_ANSWER_WITHIN), database=database) as conn:
             session = _WatchedSession(instance, conn, watcher)

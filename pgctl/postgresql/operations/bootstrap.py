@@ -49,6 +49,7 @@ def create_data(instance: Instance, section: BootstrapSection) -> None:
         files.write(files.unfinished_marker(data_dir), "")
         return
     with files.writing(data_dir):
+        # `major` only serves to check the tablespaces, and initdb creates none.
         staged = staging.prepare(data_dir, tablespaces=[], major=0)
         _run_initdb(instance, section, staged)
         files.write(files.unfinished_marker(staged), "")
@@ -58,6 +59,7 @@ def create_data(instance: Instance, section: BootstrapSection) -> None:
 def _run_custom_method(instance: Instance, name: str, method: Mapping[str, object]) -> None:
     description = f"the command of the bootstrap method {name}"
     script.run_command(script.measuring(instance, instance.data_dir), description, custom_command(instance, method), {})
+    # The restored files may include what the agent of the backed-up cluster had saved in its data directory.
     settings_copy.remove(instance.data_dir)
     dcs_copies.write_names(instance.data_dir, instance.scope, KeptNames())
     if _recovery_settings(method):
@@ -111,7 +113,11 @@ def custom_command(instance: Instance, method: Mapping[str, object]) -> list[str
 
 
 def open_cluster(instance: Instance, section: BootstrapSection, conf: ServerConfig) -> None:
-    """Creates the roles, runs the operator's script, and leaves the new server running as configured. Raises ServerError."""
+    """Creates the roles, runs the operator's script, and leaves the new server running as configured. Raises ServerError.
+
+    After initdb the agent can log in, so the roles are created after the start. Data from the operator's method may not
+    admit the agent, so their roles are created first, on a server that is closed to clients (`restored`).
+    """
     method = custom_method(section)
     if method is not None:
         needs_tcp = bool(section.post_bootstrap)
@@ -151,7 +157,8 @@ def _append_hba(instance: Instance, section: BootstrapSection) -> None:
 def _create_roles(instance: Instance, section: BootstrapSection, host: str) -> None:
     """Creates the superuser, runs post_bootstrap, then creates the other roles. Raises ServerError.
 
-    The script runs in between because it may create the replication role.
+    initdb has created its superuser already. The script runs in between because it may create the replication role. At the
+    end the mark of an unfinished bootstrap is removed.
     """
     deadline = instance.after(_ROLES_WITHIN)
     with connection.local(instance, "bootstrap", deadline, host=host) as conn:

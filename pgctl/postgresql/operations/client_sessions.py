@@ -1,5 +1,7 @@
 """Ends the client sessions of a drained standby, so that the clients connect to another server before the host goes down.
 
+A *drained* standby is one that an operator has taken out of service for clients.
+
 PostgreSQL cannot be told to close a session after its transaction, so the sessions are polled for that moment.
 """
 
@@ -48,7 +50,8 @@ class _Session(NamedTuple):
 def end(instance: Instance, closing: Closing) -> Sessions:
     """Polls the sessions for up to a second, and ends each one as soon as `closing` allows it. Raises ServerError.
 
-    The sessions of a primary are never ended.
+    The sessions of a primary are never ended. The result counts the remaining sessions, and has the ages of the interrupted
+    transactions, the pids of the queries that have lost their client, and the time at which the newest session began.
     """
     deadline = instance.after(_ANSWER_WITHIN)
     polls_until = instance.after(_POLL_FOR)
@@ -70,6 +73,7 @@ def end(instance: Instance, closing: Closing) -> Sessions:
         remaining = poll()
         # A query counts as disconnected only if two readings lack its connection: a reading of /proc can skip a line.
         disconnected = _disconnected_pids(remaining)
+        # With Closing.NONE the polling only watches for new sessions, so it continues even if there is none now.
         while (remaining or closing is Closing.NONE) and instance.clock.now() < polls_until:
             instance.clock.sleep(_POLL_INTERVAL)
             remaining = poll()
@@ -86,6 +90,7 @@ def end(instance: Instance, closing: Closing) -> Sessions:
 
 def _disconnected_pids(sessions: Sequence[_Session]) -> set[int]:
     """Returns the pids of the queries whose TCP connection has ended. The server notices that only when it answers."""
+    # client_port is -1 for a Unix socket.
     over_tcp = [session for session in sessions if (session.client_port or 0) > 0]
     running = [session for session in over_tcp if session.transaction_age is not None]
     connected_ports = _client_ports(running[0].server_port) if running else None
@@ -103,6 +108,7 @@ def _client_ports(port: int) -> set[int] | None:
     for name in ("tcp", "tcp6"):
         with suppress(OSError):
             rows += (line.split() for line in Path("/proc/net", name).read_text("ascii").splitlines()[1:])
+    # A row begins like `0: 0100007F:1538 0100007F:D2A4 01`: number, local and remote address, state, in hexadecimal.
     sockets = [(remote, state) for _, local, remote, state, *_ in rows if local.endswith(f":{port:04X}")]
     if not any(state == _TCP_LISTENING for _, state in sockets):
         return None

@@ -82,6 +82,7 @@ def clone(
     failures: list[ServerError] = []
     instance.failures.clear(Subject.METHOD)
     instance = _with_source_binaries(instance, source)
+    # There are no data to replace, but former data may have left their tablespaces or an external pg_wal behind.
     if make_way is None:
         outside.move_orphans_away(instance.data_dir, instance.clock.wall())
     for method in usable_methods(instance, source, methods):
@@ -96,7 +97,7 @@ def clone(
             log.error("could not clone by the method %s: %s", method, error)
             instance.failures.note(Subject.METHOD, method, error)
             failures.append(error)
-    if not failures:
+    if not failures:  # no method was usable, because each needs a source
         raise ServerError("there is no server to clone from", hint="The member tries again once there is a leader.")
     instance.failures.clear(Subject.METHOD)  # the error below repeats each method's failure
     last_failure = failures[-1]
@@ -154,7 +155,10 @@ def measure(instance: Instance, source: Upstream | None, method: str) -> tuple[l
 
 
 def _wal_directories(data_dir: Path, arguments: list[str]) -> list[Path]:
-    """Returns the directories that get the clone's WAL. Without --waldir, the WAL is first staged with the data."""
+    """Returns the directories that the clone's WAL is written to.
+
+    Without --waldir the WAL first goes into the data directory, even if it is then moved to an external pg_wal.
+    """
     configured = [Path(argument.partition("=")[2]) for argument in arguments if argument.startswith("--waldir=")]
     external_wal = remove_data.linked_wal(data_dir) or staging.external_wal(data_dir)
     if configured:
@@ -163,9 +167,10 @@ def _wal_directories(data_dir: Path, arguments: list[str]) -> list[Path]:
 
 
 def _guard_disk_space(instance: Instance, source: Upstream | None, method: str) -> Instance:
-    """Returns the instance with a guard of the disks that the method writes to. Raises ServerError if the clone cannot fit.
+    """Removes what an interrupted clone has left, and returns an instance that ends the method before a disk is full.
 
-    An operator's command is never refused beforehand: it may mount a snapshot, or restore just the differences.
+    Raises ServerError if the clone cannot fit. An operator's command is never refused beforehand: it may mount a snapshot,
+    or restore just the differences.
     """
     is_built_in = method == "basebackup" or (method in instance.clone_methods and method not in instance.options.section)
     with files.writing(instance.data_dir):
@@ -198,18 +203,21 @@ def _with_source_binaries(instance: Instance, source: Upstream | None) -> Instan
 
 
 def _try_method(instance: Instance, method: str, source: Upstream | None, in_haste: bool) -> None:
-    """Clones by one method, and removes the new files if that fails. Raises ServerError."""
+    """Clones by one method, and removes the new files if that fails. Raises ServerError.
+
+    The files stay if the method overwrites data in place, or if the clone is cancelled and the caller is `in_haste`.
+    """
     section = instance.options.section.get(method)
     guarded = _guard_disk_space(instance, source, method)
     entries_before = frozenset(os.listdir(instance.data_dir)) if instance.data_dir.is_dir() else None
     external_wal = staging.external_wal(instance.data_dir)
 
-    def leaves_files() -> bool:
+    def should_leave_files() -> bool:
         return in_haste and instance.cancelled()
 
     try:
         if method == "basebackup" and source is not None:
-            _run_base_backup(guarded, section, source, leaves_files)
+            _run_base_backup(guarded, section, source, should_leave_files)
         elif section is None and method in instance.clone_methods:
             instance.clone_methods[method](guarded, source)
         else:
@@ -224,7 +232,7 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, in_has
         files.remove_if_there(instance.start_log)
         settings_copy.remove(instance.data_dir)
     except ServerError:
-        if not overwrites_in_place(instance, method) and not leaves_files():
+        if not overwrites_in_place(instance, method) and not should_leave_files():
             remove_data.remove_new_files(instance.data_dir, entries_before)
             # The next clone is to use the same WAL directory. A volume that is mounted on pg_wal needs no link for that.
             if external_wal is not None and instance.data_dir.is_dir() and not os.path.ismount(instance.data_dir / "pg_wal"):
@@ -232,17 +240,17 @@ def _try_method(instance: Instance, method: str, source: Upstream | None, in_has
         raise
 
 
-def _run_base_backup(instance: Instance, section: object, source: Upstream, leaves_files: Callable[[], bool]) -> None:
+def _run_base_backup(instance: Instance, section: object, source: Upstream, should_leave_files: Callable[[], bool]) -> None:
     """Runs pg_basebackup into a staging directory, and moves the result into place. Raises ServerError.
 
-    The staging directory is removed at the end, unless `leaves_files` returns True.
+    The staging directory is removed at the end, unless `should_leave_files` returns True.
     """
     program_version = programs.version_of(instance, instance.after(_ANSWER_WITHIN), "pg_basebackup")
     major = version.parse_major(str(version.major_of(program_version)))  # it raises for an unsupported version
     arguments, left_out = basebackup_arguments(section, major)
     if left_out:
         log.error("left out options of pg_basebackup that the agent sets itself: %s", ", ".join(left_out))
-    if source.slot and not source.remote:
+    if source.slot and not source.remote:  # the agent creates no slot in a remote cluster
         physical_slots.create_on_upstream(instance, source, instance.after(_ANSWER_WITHIN))
     if source.slot:
         arguments.append(f"--slot={source.slot}")
@@ -274,7 +282,7 @@ def _run_base_backup(instance: Instance, section: object, source: Upstream, leav
             staging.move_in_inner_tablespaces(staged, tablespaces)
             staging.finish(staged)
     finally:
-        if not leaves_files():
+        if not should_leave_files():
             with suppress(OSError):
                 staging.discard(instance.data_dir, tablespaces)
 

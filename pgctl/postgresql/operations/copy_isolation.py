@@ -69,7 +69,9 @@ class _Server:
 def find(instance: Instance, host: str = "") -> Links:
     """Returns the links that the catalogs of all databases and the preloaded libraries show. Raises ServerError.
 
-    `host` is the server's address or socket directory, if that is not the usual one.
+    An *active* link is one that `switch_off` disables; it comes with the instructions to switch it on again. An *unknown*
+    link may reach another system, and is only reported. `host` is the server's address or socket directory, if that is not
+    the usual one.
     """
     server = _Server(instance, host)
     active_links = list(_subscriptions(server))

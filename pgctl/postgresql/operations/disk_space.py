@@ -1,7 +1,7 @@
 """Measures the file systems that a clone, a restore or a rewind writes to, and ends it before one of them is full.
 
 A `Need` is what will be written to one directory, and a `Volume` is a file system with the sum of its needs. A *guarded*
-instance watches the free space while its programs run.
+instance watches the free space while its programs run. A volume's *reserve* is the space that must stay free.
 """
 
 import os
@@ -62,7 +62,8 @@ def _measure_volume(needs: Sequence[Need], present_files: list[Path]) -> Volume:
     for status in file_statuses(present_files):
         apparent_bytes += status.st_size
         allocated_bytes += status.st_blocks * BLOCK
-    # Only the present data show how well a file system compresses. Without them the clone is tried, under its guard.
+    # Only the present data show how well a file system compresses. Without them the ratio is 0, so the clone is not refused
+    # beforehand. It is still ended before the disk is full.
     compression_ratio = min(1.0, allocated_bytes / (apparent_bytes or 1)) if _may_compress(directory) else 1.0
     least = int(compression_ratio * sum(need.least for need in needs))
     most = int(compression_ratio * sum(need.most for need in needs))
@@ -106,7 +107,7 @@ def guarded(instance: Instance, target_volumes: Sequence[Volume]) -> Instance:
 
     pg_basebackup is ended at once if it announces a size that exceeds the usable space of all volumes together.
     """
-    # A method that overwrites data in place may begin with less than the reserve.
+    # A method that overwrites data in place may begin with less than the reserve, so half of the free space may be used.
     min_free_bytes = {
         Path(volume.path): min(clone_plan.reserved_bytes(volume.total), volume.free // 2) for volume in target_volumes
     }
@@ -114,6 +115,7 @@ def guarded(instance: Instance, target_volumes: Sequence[Volume]) -> Instance:
     may_compress = any(map(_may_compress, min_free_bytes))
 
     def cancelled() -> bool:
+        """Returns whether the work was cancelled, and raises ServerError if a disk is nearly full. It is polled."""
         if instance.cancelled():
             return True
         for directory, min_free in min_free_bytes.items():

@@ -74,17 +74,20 @@ def restore(instance: Instance) -> None:
 
 
 def _saved_directory(instance: Instance) -> Path:
+    """Returns the directory for the copies: beside the data directory if that is possible, or else beside pgpass."""
     sibling = files.sibling_path(instance.data_dir, "host-files")
     return sibling if os.access(sibling.parent, os.W_OK) else instance.pgpass.parent / f".{instance.name}.host-files"
 
 
 def _keys_and_certificates(instance: Instance) -> list[Path]:
+    """Returns the files that the `_PARAMETERS` name. Of the sources of a value, each overrides those listed before it."""
     values = {
         **_PARAMETERS,
         **own_file.values(paths.main(instance)),
         **instance.options.parameters,
         **own_file.values(instance.data_dir / "postgresql.auto.conf"),
     }
+    # A keytab may be named as `FILE:path`. An absolute path replaces the data directory in the join.
     return [instance.data_dir / str(values[name]).removeprefix("FILE:") for name in _PARAMETERS if values[name]]
 
 

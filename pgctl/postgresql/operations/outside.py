@@ -4,8 +4,9 @@ Only the data directory's links show who owns these files, and a clone needs the
 recorded beside the data directory, and the files are moved away before a clone. They are not deleted, as an operator may
 have moved the data directory by hand.
 
-Files that may belong to another server are left alone. A tablespace's version directory belongs to one server, so it must
-still have the recorded inode. WAL must have the recorded system identifier. No running server may link to either.
+Files that may belong to another server are left alone. A tablespace's version directory (`PG_<major>_<catalog version>`)
+belongs to one server, so it must still have the recorded inode. WAL must have the recorded system identifier. No running
+server may link to either.
 """
 
 import logging
@@ -66,10 +67,12 @@ def move_orphans_away(data_dir: Path, now: Wall) -> None:
     """
     recorded = _read_record(_record_path(data_dir))
     with files.writing(data_dir):
-        in_use = _directories_in_use(data_dir) if recorded != Locations() else frozenset()
+        has_record = recorded != Locations()
+        in_use = _directories_in_use(data_dir) if has_record else frozenset()
         for directory, inode in recorded.tablespaces:
             if _is_same_directory(directory, inode) and Path(directory).parent not in in_use:
                 _move_tablespace_away(Path(directory), now)
+        # The recorded WAL directory is first linked to the data directory again. The last step then moves its WAL away.
         wal = Path(recorded.wal)
         is_wal_unused = recorded.wal != "" and wal.is_dir() and wal not in in_use
         if is_wal_unused and staging.external_wal(data_dir) is None and _is_own_wal_or_empty(wal, recorded.cluster):

@@ -49,7 +49,10 @@ FROM (
     SELECT (buffer).*, (buffer).block * {block} AS byte FROM (SELECT pg_temp.buffers() AS buffer LIMIT {buffers}) listed
 ) pages
 WHERE filenode IS NOT NULL GROUP BY 1, 2, 3, 4, 5, 6 ORDER BY sum(usage) DESC LIMIT {regions}"""
-"""The function is called in a select list. In a FROM clause, its whole result would first go to a temporary file."""
+"""Returns a row for each region: its file (the first five columns), its number in that file, and the bitmap of its chunks.
+
+The function is called in a select list. In a FROM clause, its whole result would first go to a temporary file.
+"""
 
 
 def list_hot_regions(instance: Instance, within: Seconds, cancelled: Cancelled) -> list[Region]:
@@ -110,7 +113,7 @@ def read_into_cache(data_dir: Path, regions: Sequence[Region], most_bytes: int, 
 
 
 def _directories(data_dir: Path, major: int, region: Region) -> list[Path]:
-    """Returns the directory of the region's file, unless its tablespace is not here."""
+    """Returns a list with the directory of the region's file. The list is empty if its tablespace is not here."""
     if region.tablespace == _GLOBAL_TABLESPACE:
         return [data_dir / "global"]
     if region.tablespace == _DEFAULT_TABLESPACE:

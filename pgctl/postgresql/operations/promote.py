@@ -57,6 +57,8 @@ def promote(
     control = controldata.read(instance)
     if postmaster is None or control is None:
         raise ServerError("the server does not run any more", detail="it was not promoted")
+    # PostgreSQL takes the first timeline without a history file. Placeholder files make it skip the numbers in use
+    # elsewhere, and the placeholders that the archive lacks are archived too.
     current_timeline = control.checkpoint_timeline
     restore_command = config_files.restore_command(instance)
     free_timeline = reserved_timelines.first_free_timeline(
@@ -67,6 +69,8 @@ def promote(
     if not point_of_no_return():
         raise ServerError("the promotion was refused at the last moment", detail="the server was not promoted")
     reserved_timelines.write_files(instance, placeholders, to_archive)
+    # The former primary may not have archived all its WAL. Holding those segments keeps checkpoints from removing them. That
+    # is done before the promotion, up to `lsn`, and again afterwards, when the exact end is known.
     if lsn is not None and _archives_only_as_primary(instance):
         archive_backlog.hold_before_promotion(instance, free_timeline, lsn)
     _write_signal_file(instance)
@@ -77,7 +81,7 @@ def promote(
     on_open()
     new_timeline = segments.newest_timeline(instance) or free_timeline
     archive_backlog.hold(instance, new_timeline)
-    if segments.short_timelines(instance, new_timeline):
+    if segments.short_timelines(instance, new_timeline):  # an earlier timeline began and ended in this segment, see above
         with suppress(ServerError), connection.local(instance, "promotion", instance.after(_CONNECT_WITHIN)) as conn:
             conn.begin("SELECT pg_switch_wal()")
     return new_timeline

@@ -35,6 +35,7 @@ def plan(instance: Instance, source: Upstream | None, methods: tuple[str, ...] |
             return ClonePlan(refusal=conflict)
         present_files = dict(replaced_data.own_files(instance.data_dir)) if instance.data_dir.exists() else {}
         needs, why_unmeasured = clone.measure(instance, source, method)
+        # The clone's directories are not all known, so the plan covers those of the present data too.
         if why_unmeasured:
             needs += [Need(directory) for directory in present_files]
         volumes = disk_space.volumes(needs, present_files)
@@ -45,6 +46,7 @@ def plan(instance: Instance, source: Upstream | None, methods: tuple[str, ...] |
 
 
 def _why_method_cannot_keep_data(instance: Instance, method: str) -> str | None:
+    """Returns why the present data cannot be sheltered while this method runs, or None if they can."""
     if clone.overwrites_in_place(instance, method):
         return f"the replica method {method} overwrites them in place"
     volume = replaced_data.first_volume(instance.data_dir)
@@ -108,8 +110,9 @@ def reclone(instance: Instance, source: Upstream | None, methods: tuple[str, ...
 def _free_shelters(instance: Instance, replacing: Replacement) -> Replacement:
     """Frees the shelters that the last clone has used, without deleting their data. Returns how to replace the data now.
 
-    If the last clone has never become consistent, the sheltered data come back instead. They keep their earlier `wal_end`,
-    and the permission to remove data does not apply to them.
+    If the last clone has never become consistent, the sheltered data come back, and are the data to be replaced. They keep
+    their earlier `wal_end`, up to which a clone must get before they may be deleted. The caller's permission to remove data
+    is about the inconsistent clone, and does not apply to them.
     """
     sheltered = replaced_data.read(instance.data_dir)
     if sheltered is None:
@@ -130,7 +133,9 @@ class _PresentData:
         self._source = source
         self._replacing = replacing
         self._is_source_trusted = replacing.loss_accepted
+        """Whether the source has read all its files, or an operator has waived that check."""
         self._is_in_place = instance.data_dir.exists()
+        """Whether the data are still in the data directory, neither sheltered nor removed."""
 
     def make_way(self, method: str) -> None:
         """Shelters or gives up the data before this method runs. Raises ServerError; no further method is tried then."""
@@ -166,6 +171,7 @@ class _PresentData:
             self._note_data_gone()
 
     def _note_data_gone(self) -> None:
+        """Notes that the data have left their place, and moves away any tablespace or external WAL that stayed behind."""
         self._is_in_place = False
         outside.move_orphans_away(self._instance.data_dir, self._instance.clock.wall())
 

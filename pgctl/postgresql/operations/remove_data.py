@@ -72,11 +72,13 @@ def _remove(data_dir: Path, reason: str, keep: str) -> None:
             'could not remove "%s": %s; the data directory is renamed instead', error.filename or data_dir, error.strerror
         )
         set_aside(data_dir)
+        # The entry to keep has been renamed along with the rest, so it moves back into a new data directory.
         if keep:
             real_dir = data_dir.resolve()
             real_dir.mkdir(mode=0o700)
             (files.sibling_path(real_dir, "failed") / keep).rename(real_dir / keep)
-    rewinding.unmark(data_dir)  # the mark of a rewind names the inode of pg_control, which the next one may get too
+    # The mark of an interrupted rewind names the inode of pg_control, and the next pg_control may get the same inode.
+    rewinding.unmark(data_dir)
 
 
 def remove_new_files(data_dir: Path, entries_before: frozenset[str] | None) -> None:
@@ -161,6 +163,7 @@ def move_linked_files(data_dir: Path, suffix: str) -> None:
         if link.name == "pg_wal":
             _move_wal_into_data_dir(link, target)
             continue
+        # A tablespace inside the data directory moves with it, and a relative link stays valid then.
         if target.is_relative_to(data_dir):
             link.unlink()
             link.symlink_to(os.path.relpath(target, link.parent))

@@ -8,6 +8,15 @@ shelter under a name with the date, until an operator deletes them.
 
 Invariant. The shelter of the data directory holds a record of all shelters and of the `Stage`. The record is written before
 each step, and each step may be repeated. So after a crash at any point `recover` can put the data back whole.
+
+The stages follow each other in these ways:
+
+    `shelter`, `note_complete_clone`    MOVING, SHELTERED, REPLACED
+    `put_back`                          back through the same stages, and then no record
+    `remove`                            REPLACED, OBSOLETE, no record
+    `vacate`                            REPLACED, KEEPING, no record
+
+*Sheltered* files are those of the current replacement. *Kept* files are those of an earlier one, under their dated name.
 """
 
 import fcntl
@@ -134,7 +143,11 @@ def shelter(data_dir: Path, wal_end: WalEnd | None, now: Wall) -> None:
 
 
 def _make_shelter(directory: Path, now: Wall) -> Path:
-    """Creates and returns the directory's shelter: next to it if files can be renamed to there, or else inside it."""
+    """Creates and returns the directory's shelter: next to it if files can be renamed to there, or else inside it.
+
+    To find that out, it makes both shelters, tries to rename an empty directory from the inner one to the outer one, and
+    removes the shelter that is not needed.
+    """
     inside, sibling = _possible_shelters(directory)
     chosen = inside
     inside.mkdir(mode=0o700, exist_ok=True)
@@ -167,6 +180,7 @@ def _remove_if_empty(directory: Path) -> None:
 
 
 def _possible_shelters(directory: Path) -> tuple[Path, Path]:
+    """Returns the path of a shelter inside the directory, and the path of one next to it."""
     return directory / remove_data.SHELTER, directory.with_name(f"{directory.name}.replaced")
 
 
@@ -189,6 +203,7 @@ def put_back(data_dir: Path) -> None:
     if record is None or record.stage in (Stage.OBSOLETE, Stage.KEEPING):
         return
     with files.writing(data_dir):
+        # The stages are passed backwards, and each is recorded, so that `recover` continues here after a crash.
         if record.stage is Stage.REPLACED:
             _write_record(record._replace(stage=Stage.SHELTERED))
         if record.stage is not Stage.MOVING:
@@ -246,8 +261,10 @@ def kept_copies(data_dir: Path) -> Iterator[tuple[Path, ...]]:
     for shelter_dir in filter(os.path.isdir, _possible_shelters(data_dir.resolve())):
         for kept_dir in sorted(shelter_dir.glob(f"{_KEPT_PREFIX}-*")):
             links = remove_data.linked_directories(kept_dir)
+            # The copy's own WAL and tablespaces have its dated name. Any other link may lead to files that are in use.
             wal_and_tablespaces = [target for _, target in links if target.name == kept_dir.name]
             yield kept_dir, *wal_and_tablespaces
+    # The data that the last clone has replaced are a copy too, until they are removed.
     if (record := _read_record(data_dir)) is not None and record.stage is Stage.REPLACED:
         sheltered = [shelter_dir / _FILES for shelter_dir in record.shelters.values()]
         yield *sheltered, _main_shelter(record) / _RECORD
@@ -284,13 +301,14 @@ def _relink_kept_data(record: Record, kept_dir: Path) -> None:
     wal_volume = (kept_dir / "pg_wal", data_dir / "pg_wal")  # a pg_wal that was a mount point needs a new link
     for link, target in (wal_volume, *remove_data.linked_directories(kept_dir)):
         is_inner_tablespace = link.name != "pg_wal" and target.is_relative_to(data_dir)
-        if target in record.shelters:
+        if target in record.shelters:  # an external pg_wal or tablespace, whose files are in a shelter of their own
             _replace_link(link, record.shelters[target] / record.kept_as, scratch=kept_dir / ".link")
-        elif is_inner_tablespace and not target.is_relative_to(kept_dir):
+        elif is_inner_tablespace and not target.is_relative_to(kept_dir):  # its files have moved with the data
             _replace_link(link, kept_dir / target.relative_to(data_dir), scratch=kept_dir / ".link")
 
 
 def _replace_link(link: Path, target: Path, scratch: Path) -> None:
+    """Points a link at `target` atomically, by making the new link at `scratch` and renaming it."""
     scratch.unlink(missing_ok=True)
     scratch.symlink_to(target)
     scratch.rename(link)
@@ -307,8 +325,10 @@ def remove(data_dir: Path, permission: Permission | None) -> None:
 
 
 def _remove_obsolete(data_dir: Path, record: Record) -> None:
+    # The mark of an interrupted rewind names the inode of a pg_control. Unless it is about the present data, it must go,
+    # because this removal frees inodes, and a later pg_control may get the same one.
     if not rewinding.was_interrupted(data_dir):
-        rewinding.unmark(data_dir)  # a later pg_control may get the inode that the mark of a rewind names
+        rewinding.unmark(data_dir)
     try:
         _remove_shelters(record)
     except OSError as error:
@@ -322,7 +342,7 @@ def _remove_obsolete(data_dir: Path, record: Record) -> None:
 
 
 def _remove_shelters(record: Record) -> None:
-    """Removes the record last, so that an interrupted removal is continued."""
+    """Deletes the shelters with their files. The record goes last, so that an interrupted removal is continued."""
     for shelter_dir in reversed(record.shelters.values()):
         if (shelter_dir / _FILES).exists():
             shutil.rmtree(shelter_dir / _FILES)
@@ -334,6 +354,7 @@ def _remove_shelters(record: Record) -> None:
 
 
 def _main_shelter(record: Record) -> Path:
+    """Returns the shelter of the data directory, which holds the record."""
     return next(iter(record.shelters.values()))
 
 
@@ -346,7 +367,7 @@ def _locked_record(data_dir: Path) -> Iterator[Record | None]:
                 descriptor = os.open(_main_shelter(record), os.O_RDONLY)
                 stack.callback(os.close, descriptor)
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield _read_record(data_dir)
+        yield _read_record(data_dir)  # read again, as another thread may have changed it before the lock was granted
 
 
 def _write_record(record: Record) -> None:

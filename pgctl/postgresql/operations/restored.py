@@ -83,7 +83,9 @@ def replay(
 ) -> None:
     """Recovers the data with these settings, begins `timeline`, and stops the server. Raises ServerError.
 
-    `inspect` is called with the directory of the socket after the recovery, while the server still runs.
+    If `timeline` is 0, or the target timeline is no number, PostgreSQL chooses the new timeline. Otherwise placeholder
+    history files make it skip the numbers in between. `inspect` is called with the directory of the socket after the
+    recovery, while the server still runs.
     """
     target_timeline = recovery["recovery_target_timeline"]
     if timeline and target_timeline.isdigit():

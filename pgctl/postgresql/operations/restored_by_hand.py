@@ -49,6 +49,7 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
     data_dir = instance.data_dir
     recovery.setdefault("restore_command", config_files.restore_command(instance))
     recovery.setdefault("recovery_target_timeline", "latest")
+    # The archive's latest timeline may be that of another restored copy, so the one that the DCS names is used instead.
     if recovery["recovery_target_timeline"] == "latest" and conf.timelines is not None:
         cluster_timelines.write_history_files(instance, controldata.read(instance), conf.timelines)
         recovery["recovery_target_timeline"] = str(conf.timelines.history.timeline)
@@ -61,11 +62,12 @@ def recover(instance: Instance, conf: ServerConfig, timeline: int) -> None:
 def _recovery_settings(instance: Instance) -> dict[str, str]:
     """Returns the recovery settings in effect, without empty ones. postgresql.auto.conf overrides the main file."""
     settings = own_file.values(paths.main(instance)) | own_file.values(instance.data_dir / "postgresql.auto.conf")
+    # The agent may have prefixed the command so that it fetches no history files, but this recovery needs them.
     settings["restore_command"] = cluster_timelines.unguarded(settings.get("restore_command", ""))
     names = {*parameters.RECOVERY} - {"primary_conninfo", "primary_slot_name"}
     return {name: value for name, value in settings.items() if value and name in names}
 
 
 def _begun_mark(data_dir: Path) -> Path:
-    """Returns the file that tells an interrupted `recover` from an unfinished bootstrap."""
+    """Returns the file that exists while `recover` runs. It tells an interrupted recovery from an unfinished bootstrap."""
     return data_dir / "recovery.begun"

@@ -68,7 +68,8 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
     leftovers.remove_empty_locks(instance)
     permissions.restrict(instance)
     rewind_undo.complete_version_files(instance.data_dir)
-    is_untouched = not rewinding.was_interrupted(instance.data_dir)  # otherwise pg_wal has parts of another server's files
+    # After an interrupted pg_rewind, pg_wal has parts of another server's files. They must be neither archived nor replayed.
+    is_untouched = not rewinding.was_interrupted(instance.data_dir)
     if is_untouched:
         archive.archive_ready_segments(instance)
     config_files.write_signal_files(instance, standby=False)
@@ -80,7 +81,8 @@ def rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConf
                 rewind_undo.prepare(instance, source)
             # The leader of a synchronous cluster decides itself when to run its first checkpoint after a promotion
             # (`ha.sync.first_checkpoint`), so none is requested from it.
-            rewind_source.await_checkpoint(instance, source, may_request=source.remote or conf.sync_names is None)
+            is_source_synchronous_leader = not source.remote and conf.sync_names is not None
+            rewind_source.await_checkpoint(instance, source, may_request=not is_source_synchronous_leader)
             _run_pg_rewind(disk_space.guarded_in_place(instance), source, timeline, conf)
     finally:
         config_files.write_signal_files(instance, standby=True)
@@ -122,7 +124,8 @@ def _finish_recovery(instance: Instance) -> None:
     before its first checkpoint, pg_rewind would find nothing to do, again and again.
     """
     instance.progress("replaying the WAL since the last checkpoint")
-    arguments = [*fallback.former_values(instance), _KEEP_ALL_WAL]  # a changed parameter may keep it from starting
+    # The server gets the former values of changed parameters, because a new value may keep it from starting.
+    arguments = [*fallback.former_values(instance), _KEEP_ALL_WAL]
     single_user = ["postgres", "--single", "-D", str(instance.data_dir), "-c", f"config_file={paths.main(instance)}"]
     variables = leftovers.stale_lock_environment(instance, ())
     result = instance.run([*single_user, *arguments, "template1"], None, variables=variables, cancelled=instance.cancelled)
@@ -147,6 +150,7 @@ def _own_log_kept(instance: Instance) -> Iterator[None]:
 def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: ServerConfig) -> None:
     """Runs pg_rewind, and runs it again whenever it lacks a WAL segment that the source can supply.
 
+    From the moment at which pg_rewind begins to change the data until they are durable, they are marked as half rewound.
     Raises NotBegun if the connection to the source has failed and the rewind can be repeated, or else ServerError.
     """
     has_changed_data = False
@@ -174,19 +178,20 @@ def _run_pg_rewind(instance: Instance, source: Upstream, timeline: int, conf: Se
             if missing_segment is None or not rewind_source.fetch_wal(instance, source, missing_segment[1]):
                 break
     is_repeatable = not has_changed_data or rewind_undo.is_possible(instance.data_dir)
+    # A file that is missing on the source also fails a query, but is no failure of the connection.
     is_source_at_fault = re.search(_SOURCE_CONNECTION_ERROR, last_lines) is not None and "No such file" not in last_lines
     if not result.ok and is_repeatable and is_source_at_fault:
         # A clone would not help: the local data are not the problem, and it needs the same source.
         raise NotBegun(f'pg_rewind could not read from "{source.name}"', detail=result.quote, hint=hint_for(last_lines))
     if not result.ok:
         raise ServerError(f'pg_rewind from "{source.name}" failed', detail=result.quote, hint=hint_for(last_lines))
-    if _syncs_file_systems(instance):
+    if _uses_syncfs(instance):
         _sync_file_systems(instance)
     if has_changed_data:
         rewinding.unmark(instance.data_dir)
 
 
-def _syncs_file_systems(instance: Instance) -> bool:
+def _uses_syncfs(instance: Instance) -> bool:
     """Returns whether the server uses syncfs after a crash. Then a rewind does too, instead of an fsync of every file."""
     return str(instance.options.parameters.get("recovery_init_sync_method")).lower() == "syncfs"
 
@@ -212,7 +217,7 @@ def command(instance: Instance, source: Upstream, conf: ServerConfig) -> list[st
     can_read_config = is_config_in_data_dir or can_name_config
     if config_text.recovery_settings(instance, conf, major).get("restore_command") and can_read_config:
         command_line.append("--restore-target-wal")
-    if _syncs_file_systems(instance):
+    if _uses_syncfs(instance):
         command_line.append("--no-sync")
     accepted, left_out = pg_options.arguments(instance.options.rewind, _RESERVED_OPTIONS)
     if left_out:

@@ -67,9 +67,10 @@ def await_checkpoint(instance: Instance, source: Upstream, *, may_request: bool)
 
 
 def fetch_wal(instance: Instance, source: Upstream, missing: str) -> bool:
-    """Copies the segment `missing` from the source, and those before it. Returns whether it got that one. Raises NotBegun.
+    """Copies the segment `missing` and earlier ones from the source. Returns whether it got `missing`. Raises NotBegun.
 
-    A checkpoint after the fork has recycled them here. They take no additional space, as pg_rewind would copy them too.
+    A checkpoint after the fork (the point at which the two servers diverged) has recycled these segments here. They take no
+    additional space, as pg_rewind would copy them too.
     """
     segment_size = segments.size(instance)
     if not segment_size or (instance.wal_dir / missing).exists():
@@ -87,6 +88,7 @@ def fetch_wal(instance: Instance, source: Upstream, missing: str) -> bool:
 
 
 def _has_space(instance: Instance, size: int) -> bool:
+    """Returns whether four segments of the usual size would stay free in pg_wal after `size` more bytes."""
     disk = files.disk_space(instance.data_dir)
     return disk is not None and disk.wal_free > size + 4 * LITTLE_WAL
 

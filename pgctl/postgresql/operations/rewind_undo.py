@@ -73,12 +73,13 @@ def is_possible(data_dir: Path) -> bool:
 
 
 def parting(data_dir: Path, source: TimelineHistory) -> Parting:
-    """Returns SEEN_BY_REWIND if a rewind from a server with that history would repair the half-rewound data.
+    """Returns whether a rewind from a server with the history `source` would repair the half-rewound data.
 
-    Otherwise it returns HALF_REWOUND, and the member needs a clone.
+    The result is SEEN_BY_REWIND if it would: the fork with that server is no later than the fork of the interrupted rewind.
+    Otherwise it is HALF_REWOUND, and the member needs a clone.
     """
     origin = _read_origin(data_dir)
-    if origin is None:
+    if origin is None:  # `prepare` has saved nothing, so only the timeline in the mark of the rewind can decide
         return rewinding.parting(data_dir, source.timeline)
     fork = origin.fork_with(source)
     return Parting.SEEN_BY_REWIND if fork is not None and fork <= origin.fork else Parting.HALF_REWOUND
@@ -146,11 +147,13 @@ def _save_undo_files(instance: Instance, source: TimelineHistory) -> None:
     if fork is None:
         return  # pg_rewind will change nothing
     wal_end = max(control.checkpoint_lsn + _CHECKPOINT_RECORD_BYTES, control.minimum_recovery_lsn or 0)
+    # These are the segments from the one that contains the fork to the one that contains `wal_end`.
     names = [
         name for name in segments.names(instance) if fork - segment_size < segments.start_of(name, segment_size) <= wal_end
     ]
     disk = files.disk_space(instance.data_dir)
     needed_bytes = len(names) * segment_size
+    # The copy is optional, so it may take only about a quarter of the free space.
     if needed_bytes > _MOST_WAL_BYTES or disk is None or disk.free < 4 * (needed_bytes + LITTLE_WAL):
         raise ServerError(f"its {show_bytes(needed_bytes)} of WAL since the fork are too much to keep a copy")
     undo_dir = rewinding.undo_directory(instance.data_dir)

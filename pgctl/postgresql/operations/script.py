@@ -66,6 +66,7 @@ def measuring(instance: Instance, directory: Path, expected_bytes: int = 0) -> I
             if (size := files.size_of(directory)) != reported_bytes:
                 instance.progress(describe_progress(size, expected_bytes))
             reported_bytes = size
+            # The interval is 20 times the duration of the measurement, and at least a second.
             measure_at = Instant(begun + max(1.0, 20 * (clock.now() - begun)))
         return instance.cancelled()
 

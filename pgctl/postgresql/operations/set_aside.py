@@ -28,8 +28,9 @@ def kept_directories(data_dir: Path) -> list[Path]:
 def mark_path(data_dir: Path) -> Path:
     """Returns the path of the file whose presence causes diverged data to be set aside instead of rewound.
 
-    A leader writes it before it hands over to a member with earlier data. If the handover fails, the file stays until this
-    member is the leader again. Should the member diverge before that, it is cloned instead of rewound.
+    A leader writes the file before it hands over to a member with data of an earlier point in time. If the handover fails,
+    the file stays until this member is the leader again. Should the member diverge before that, it is cloned instead of
+    rewound.
     """
     return data_dir / "keep.diverged"
 

@@ -6,6 +6,10 @@ its own location, unless it is an *inner* one, which lies inside the data direct
 
 pg_basebackup needs empty directories. But pg_wal may be a volume with a lost+found, and a tablespace may hold the files of
 another major version. While there are no data, a hidden link remembers the location of an external pg_wal.
+
+A base backup takes these steps: `prepare`, pg_basebackup, `move_in_inner_tablespaces`, and `finish`, which ends with
+`put_in_place`. A new cluster needs only `prepare`, initdb and `put_in_place`. An operator's command is not staged: it writes
+straight into the data directory, inside `emptied`.
 """
 
 import os
@@ -52,27 +56,29 @@ def staged_tablespace(staged: Path, tablespace: Path) -> Path:
 
 
 def move_in_inner_tablespaces(staged: Path, tablespaces: list[Path]) -> None:
-    """Moves the tablespaces that belong inside the data directory into the staged copy of that. Raises OSError."""
-    links = {target: link for link, target in remove_data.linked_directories(staged)}
+    """Moves the inner tablespaces into the staged copy, and points their links at the final locations. Raises OSError."""
+    link_by_target = {target: link for link, target in remove_data.linked_directories(staged)}
     for tablespace in tablespaces:
         inner_path = _inner_path(staged.parent, tablespace)
-        copy = staged_tablespace(staged, tablespace).resolve()
-        if inner_path is None or copy not in links:
+        staged_location = staged_tablespace(staged, tablespace).resolve()
+        if inner_path is None or staged_location not in link_by_target:  # it is outside, or the backup has no link to it
             continue
         destination = staged / inner_path
         destination.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for entry in copy.iterdir():
+        for entry in staged_location.iterdir():
             # The source sends such a tablespace twice if it knows its data directory by another path.
             if (destination / entry.name).exists():
                 shutil.rmtree(destination / entry.name)
             entry.rename(destination / entry.name)
         files.sync_directory(destination)
-        links[copy].unlink()
-        links[copy].symlink_to(tablespace)
+        link = link_by_target[staged_location]  # in pg_tblspc
+        link.unlink()
+        link.symlink_to(tablespace)
     shutil.rmtree(_inner_tablespaces(staged), ignore_errors=True)
 
 
 def _inner_tablespaces(staged: Path) -> Path:
+    """Returns the directory that receives the inner tablespaces, as pg_basebackup needs `staged` itself empty."""
     return staged.with_name(f"{staged.name}.tablespaces")
 
 
@@ -93,9 +99,13 @@ def discard(data_dir: Path, tablespaces: list[Path]) -> None:
 
 
 def finish(staged: Path) -> None:
-    """Moves a complete copy to its place, as a standby's data. Raises OSError."""
+    """Completes a staged base backup: makes it a standby, unstages its tablespaces, and calls `put_in_place`.
+
+    Raises OSError.
+    """
     (staged / "standby.signal").touch()
-    if (staged / remove_data.SHELTER).exists():  # a copy of what the source keeps aside would collide with our shelter
+    # The backup may include former data that the source keeps in this directory. This member keeps its own under that name.
+    if (staged / remove_data.SHELTER).exists():
         shutil.rmtree(staged / remove_data.SHELTER)
     for link in (staged / "pg_tblspc").iterdir():
         if link.is_symlink() and Path(os.readlink(link)).name == staged.name:
@@ -117,9 +127,12 @@ def _unstage_tablespace(link: Path) -> None:
 
 
 def put_in_place(staged: Path) -> None:
-    """Moves complete data to their place; pg_control comes last, and makes it a data directory. Raises OSError."""
+    """Moves the files of the staged copy up into the data directory, and removes the staged directory. Raises OSError.
+
+    `global` with pg_control moves last, because only that file makes it a data directory.
+    """
     data_dir = staged.parent
-    move_wal_out(staged, external_wal(data_dir), data_dir)
+    move_wal_out(clone_dir=staged, wal_directory=external_wal(data_dir), data_dir=data_dir)
     for name in sorted(os.listdir(staged), key=lambda name: name == "global"):
         if name == "global":
             files.sync_directory(data_dir)  # a power cut must not leave pg_control without the rest
@@ -149,14 +162,19 @@ def emptied(data_dir: Path) -> Iterator[None]:
         discard(data_dir, [])
         (data_dir / remove_data.WAL_LINK).unlink(missing_ok=True)
         yield
-        move_wal_out(data_dir, wal_directory, data_dir)
+        # The program has written straight into the data directory, so that is the clone.
+        move_wal_out(clone_dir=data_dir, wal_directory=wal_directory, data_dir=data_dir)
 
 
 def move_wal_out(clone_dir: Path, wal_directory: Path | None, data_dir: Path) -> None:
-    """Moves the WAL of a new clone to `wal_directory`, and leaves a link in the clone. Raises OSError and ServerError."""
+    """Moves a new clone's WAL to its external location, `wal_directory`, if there is one. Raises OSError and ServerError.
+
+    `clone_dir` is where the clone is now, and `data_dir` is where it will run. The clone gets a link to its WAL, unless
+    `wal_directory` is a volume that is mounted on the pg_wal of `data_dir`.
+    """
     wal = clone_dir / "pg_wal"
     if wal_directory is None or wal.is_symlink() or wal_directory == wal:
-        return
+        return  # the WAL is to stay inside, or the program has put it outside already
     disk_space.require_for_wal(wal, wal_directory)
     for entry in wal.iterdir():
         shutil.move(entry, wal_directory / entry.name)

@@ -40,10 +40,14 @@ def remove(data_dir: Path, permission: Permission | None) -> None:
 
 
 def take_back(data_dir: Path) -> bool:
-    """Renames the tablespaces back, replacing what was restored. Returns whether none was lost. Raises OSError."""
+    """Renames the tablespaces back, replacing what was restored. Returns whether none was lost. Raises OSError.
+
+    If one was lost, it removes pg_control.
+    """
     is_complete = all(map(Path.exists, _listed_directories(data_dir)))
     if is_complete:
-        (data_dir / _LIST_FILE).unlink(missing_ok=True)  # first, or after a crash a renamed one would count as lost
+        # The list goes first. Otherwise, after a crash, a tablespace that was renamed back would count as lost.
+        (data_dir / _LIST_FILE).unlink(missing_ok=True)
     else:
         (data_dir / files.PG_CONTROL).unlink(missing_ok=True)  # no server may start without its tablespaces
     for _, tablespace in _tablespace_links(data_dir):

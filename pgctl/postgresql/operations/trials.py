@@ -63,6 +63,7 @@ def try_database(
             return None, ()
         if error.sqlstate.startswith(_TRANSIENT):
             raise
+        # If only the agent is kept out, the database may be fine for clients, so the trial counts as skipped.
         trial = Trial.SKIPPED if error.sqlstate.startswith(_ONLY_AGENT_AFFECTED) else Trial.DATABASE
         return None, (FailedTrial(trial, target=name, message=_error_text(error), sqlstate=error.sqlstate),)
 
@@ -88,6 +89,7 @@ def try_replication(instance: Instance, upstream: Upstream) -> FailedTrial | Non
     try:
         connection.remote_replication(instance, upstream, instance.after(_WITHIN)).close()
     except ServerError as error:
+        # Too many connections usually pass. Here they mean that no WAL sender is free, which counts as a failure.
         lacks_wal_sender = _sqlstate(error) == _TOO_MANY_CONNECTIONS
         if not _is_lasting_failure(error, upstream) and not lacks_wal_sender:
             raise
@@ -109,13 +111,13 @@ def try_rewind(instance: Instance, upstream: Upstream) -> FailedTrial | None:
         with connection.remote(instance, upstream, role, deadline, options) as conn:
             roles.check_rewind(conn, deadline)
     except ServerError as error:
-        if _sqlstate(error) == _READ_ONLY:
+        if _sqlstate(error) == _READ_ONLY:  # a login trigger has tried to write, which only this trial forbids
             return None
         if not _is_lasting_failure(error, upstream):
             raise
-        if connection.lacks_password(role, error):
+        if connection.lacks_password(role, error):  # libpq may give up by itself then, without a SQLSTATE
             return _login_failure(Trial.NO_REWIND, upstream, role.username, error)._replace(sqlstate=_LOGIN_REFUSED)
-        hint = "" if _sqlstate(error) else error.hint
+        hint = "" if _sqlstate(error) else error.hint  # an error with a SQLSTATE is the server's; any other has pgctl's hint
         return _login_failure(Trial.REWIND, upstream, role.username, error)._replace(hint=hint)
     return None
 

@@ -52,7 +52,8 @@ class SlotFile(NamedTuple):
 def missing_slots(instance: Instance, conf: ServerConfig) -> tuple[str, ...]:
     """Returns the slots of `conf.copy_slots` that this data directory lacks, if copying is the only way to get them."""
     major = version.parse_major(files.major_version(instance.data_dir) or "")
-    method = logical_slot_method(major * 10000, synchronized=False)
+    server_version_num = major * 10000
+    method = logical_slot_method(server_version_num, synchronized=False)
     if not conf.standby or conf.leader is None or method is not LogicalSlotMethod.COPIED:
         return ()
     return tuple(name for name in conf.copy_slots if not (_slots_directory(instance) / name / "state").exists())
@@ -68,6 +69,7 @@ def read_slot_files(instance: Instance, leader: Upstream, names: Iterable[str]) 
         raise ServerError(f"could not read the logical slots of {leader.name}", detail=str(error), hint=_HINT) from error
     copyable = []
     for name, restart_lsn, content, segment_size in rows:
+        # The standby has the slot's WAL if it has the segment of restart_lsn, on any timeline.
         if restart_lsn and segments.timelines_with(instance, segments.suffix(lsns.parse(restart_lsn), segment_size)):
             copyable.append(SlotFile(name, restart_lsn, bytes(content)))
         else:
@@ -126,7 +128,7 @@ def _write_slot_file(instance: Instance, slot_file: SlotFile) -> None:
     mode = files.default_file_mode(instance.data_dir)
     temporary = directory / f"{slot_file.name}.tmp"
     with files.writing(directory):
-        temporary.mkdir(mode=0o700 if mode == 0o600 else 0o750, exist_ok=True)
+        temporary.mkdir(mode=0o700 if mode == 0o600 else 0o750, exist_ok=True)  # with group access if files have it
         files.write(temporary / "state", slot_file.content, mode)
         temporary.rename(directory / slot_file.name)
         files.sync_directory(directory)

@@ -40,13 +40,16 @@ def free_wal(instance: Instance, expendable: Collection[str]) -> None:
         return
     control = controldata.read_if_possible(instance)
     segment_size = segments.size(instance)
+    # With a backup_label, recovery begins at the backup's checkpoint, which may be older than the one in pg_control.
     if control is None or not control.redo_wal_file or not segment_size or (instance.data_dir / "backup_label").exists():
         return
     redo = segments.start_of(control.redo_wal_file, segment_size)
     try:
+        # A slot whose restart_lsn is 0 retains no WAL.
         slots_before_redo = sorted((lsn, name) for name, lsn in _restart_lsns(instance).items() if 0 < lsn < redo)
         # Only this slot needs the WAL from its own position up to that of the next slot, or for the last slot up to `redo`.
         for (lsn, name), (next_lsn, _) in pairwise((*slots_before_redo, (redo, ""))):
+            # A slot that must stay needs all later WAL too. A slot that retains only a little WAL is not worth giving up.
             if name not in expendable or redo - lsn < LITTLE_WAL or not _is_full(instance):
                 return
             if removed := _remove_before(instance, next_lsn, segment_size):

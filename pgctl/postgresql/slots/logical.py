@@ -1,7 +1,8 @@
 """Creates and advances the local server's logical slots, makes them failover slots, and reads the leader's.
 
 The agent uses the catalog_xmin of the leader's slot to decide whether this standby's copy of the slot is ready for a
-promotion. A copy that lacks its snapshot (see `slots.copy`) is not ready, so no catalog_xmin is reported for it.
+promotion. A copy also needs its *snapshot*, the file in pg_logical/snapshots with which decoding begins at its restart_lsn.
+Without that file it is not ready, so no catalog_xmin is reported for it.
 
 Each step can take long: creating a slot waits for all running transactions, and advancing one decodes WAL. So this runs in
 a thread of its own, and every statement has a time limit. Each step may be repeated.
@@ -55,22 +56,34 @@ Stopped = Callable[[], bool]
 
 
 def maintain(instance: Instance, plan: LogicalPlan, stopped: Stopped) -> tuple[LogicalResult, tuple[str, ...]]:
-    """Carries out the plan, step by step, until told to stop. Returns what it found, and a line for each failed step."""
+    """Carries out the plan until `stopped` returns True. Returns what it found, and a line for each failed step.
+
+    A failure does not stop the later steps:
+
+    1. It advances the local slots, makes them failover slots, and creates them. `broken` collects the unusable ones.
+    2. It reads, in one query, those of the leader's slots that step 3 and the result need.
+    3. It replaces this standby's own slots by synchronized ones, if the leader's are failover slots.
+    4. It finds out which missing slots a restart of this standby could copy from the leader.
+    """
     broken: list[tuple[str, Lsn | None]] = []
     failures = _change_local_slots(instance, plan, broken, stopped)
+
     leader_slots: tuple[Slot, ...] = ()
     names = {*plan.read_xmins, *plan.check_failover, *plan.make_synced}
     if names and plan.leader is not None and not stopped():
-        leader_slots = _read_leader_slots(instance, plan.leader, names, plan.read_xmins, failures)
+        leader_slots = _fetch_leader_slots_and_snapshots(instance, plan.leader, names, plan.read_xmins, failures)
+
     to_synchronize = [slot for slot in leader_slots if slot.name in plan.make_synced and slot.failover]
     if to_synchronize:
         try:
             synced_slots.replace_own(instance, to_synchronize)
         except ServerError as error:
             failures.append(f"replace this standby's logical slots by synchronized ones: {physical_slots.describe(error)}")
+
     copyable: tuple[str, ...] = ()
     if plan.check_copyable and plan.leader is not None and not stopped():
         copyable = _find_copyable(instance, plan.leader, plan.check_copyable, failures)
+
     checked = [slot for slot in leader_slots if slot.name in plan.check_failover and slot.type == "logical"]
     xmins = [(slot.name, slot.catalog_xmin) for slot in leader_slots if slot.catalog_xmin and slot.name in plan.read_xmins]
     result = LogicalResult(
@@ -100,18 +113,23 @@ def _change_local_slots(
     return failures + physical_slots.try_each(changes, logging.INFO, stopped)
 
 
-def _read_leader_slots(
-    instance: Instance, leader: Upstream, names: set[str], copied: tuple[str, ...], failures: list[str]
+def _fetch_leader_slots_and_snapshots(
+    instance: Instance, leader: Upstream, names: set[str], read_xmins: tuple[str, ...], failures: list[str]
 ) -> tuple[Slot, ...]:
-    """Returns the leader's slots of these names, except the `copied` ones that lack their snapshot. Adds to `failures`."""
+    """Returns the leader's slots of these names, and copies the snapshots that this standby's slots lack.
+
+    `read_xmins` are the names whose catalog_xmin is to be reported. If this standby's logical slot of such a name cannot get
+    its snapshot, the leader's slot is left out of the result. Each failure is added to `failures`.
+    """
     try:
         rows = connection.query_remote(instance, leader, queries.SLOTS_BY_NAME, [list(names)], instance.after(_ASK_WITHIN))
-        lacking = _slots_without_snapshot(instance, leader, copied)
-        slots = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in lacking)
+        without_snapshot = _copy_missing_snapshots(instance, leader, read_xmins)
+        slots = tuple(slot for slot in queries.slots([row for (row,) in rows]) if slot.name not in without_snapshot)
     except ServerError as error:
         failures.append(f"read the logical slots of {leader.name}: {error}")
         return ()
-    failures.extend(f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}" for name in lacking)
+    for name in without_snapshot:
+        failures.append(f"logical slot {name} lacks the snapshot at its restart_lsn: {_UNTIL_ADVANCED}")
     return slots
 
 
@@ -129,8 +147,11 @@ def _find_copyable(instance: Instance, leader: Upstream, names: tuple[str, ...],
     return copyable
 
 
-def _slots_without_snapshot(instance: Instance, leader: Upstream, names: tuple[str, ...]) -> list[str]:
-    """Copies the missing snapshots of these slots, and returns the slots for which that is too late. Raises ServerError."""
+def _copy_missing_snapshots(instance: Instance, leader: Upstream, names: tuple[str, ...]) -> list[str]:
+    """Copies from the leader the missing snapshots of the local logical slots among `names`. Raises ServerError.
+
+    Returns the names of the slots whose snapshot the leader no longer has.
+    """
     if not names:
         return []
     conn, deadline = _connect_local(instance, None, _ASK_WITHIN)
@@ -165,10 +186,10 @@ def _advance(
                 )
             except QueryFailed as error:
                 if error.sqlstate in _SLOT_UNUSABLE:
-                    broken.append((slot.name, confirmed or None))
+                    broken.append((slot.name, confirmed or None))  # 0 means that it has no position
                 raise
             if _confirmed_lsn(conn, slot.name, deadline) <= confirmed:
-                return
+                return  # the slot has not moved, so the loop would never end
 
 
 def _confirmed_lsn(conn: Connection, name: str, deadline: Instant) -> Lsn:
@@ -185,6 +206,7 @@ def _enable_failover(instance: Instance, name: str) -> None:
 
 
 def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> None:
+    """Creates a logical slot, unless it exists. `leader` is None on a primary. Raises ServerError."""
     conn, deadline = _connect_local(instance, slot.database, _CREATE_WITHIN)
     sql = _CREATE_FAILOVER if slot.failover else _CREATE
     request = partial(_request_running_transactions, instance, leader)
@@ -195,7 +217,7 @@ def _create(instance: Instance, slot: WantedSlot, leader: Upstream | None) -> No
 
 
 def _request_running_transactions(instance: Instance, leader: Upstream | None) -> None:
-    """Makes the leader log its running transactions, for a new slot's sake. Tries the rewind role, then the superuser."""
+    """Makes the leader log its running transactions, which a new slot awaits. Tries the rewind role, then the superuser."""
     if leader is None:
         return
     for role in (connection.rewind_role(instance), instance.section.superuser):

@@ -43,7 +43,8 @@ def apply(instance: Instance, session: Callable[[], Connection], plan: SlotPlan,
     """
     if not (plan.drop or plan.create or plan.advance or plan.clear_xmin):
         return
-    # This comes first, because a dropped slot no longer shows which WAL it has retained.
+    # If the disk is full, this removes the WAL of the slots that are dropped, or that may lose their WAL (`give_up`). It
+    # comes first, because a dropped slot no longer shows which WAL it has retained.
     full_disk.free_wal(instance, (*plan.drop, *plan.give_up))
     conn = session()
     changes: list[Step] = [

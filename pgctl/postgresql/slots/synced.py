@@ -47,6 +47,7 @@ def replace_own(instance: Instance, leader_slots: Sequence[Slot]) -> None:
             holder = stack.enter_context(_connect(instance, slot.database))
             copy = f"pgctl_replacing_{number}"
             holder.rows(_COPY, [slot.name, copy, True], instance.after(_WITHIN))
+            # This runs at the end of the block in any case, and does nothing if the slot has been replaced.
             stack.callback(_restore_from_copy, instance, holder, copy, slot.name)
         for slot in local_slots:
             conn.rows(_DROP, [slot.name], instance.after(_WITHIN))
@@ -67,7 +68,7 @@ def _has_passed(leader_slot: Slot, local_slot: Slot) -> bool:
 def _synchronize(instance: Instance, conn: Connection, names: list[str]) -> None:
     """Synchronizes the slots now. Raises ServerError unless all of `names` are synchronized and persistent afterwards."""
     reason = "the server found no consistent snapshot for them yet"
-    deadline = instance.clock.now()
+    deadline = instance.clock.now()  # after a successful synchronization, the slots are checked only once
     try:
         conn.rows(_SYNC, None, instance.after(_WITHIN))
     except QueryFailed as error:  # the server's slot sync worker may be running, so it gets a moment to finish

@@ -103,6 +103,7 @@ def archive_own_timeline(instance: Instance, control: ControlData | None, *, kee
     the last segment itself when that is full.
     """
     wal_dir = instance.wal_dir
+    # The WAL ends in the segment of the last checkpoint. Files with later names are only preallocated.
     last_segment = control.redo_wal_file if control else ""
     for path in wal_dir.glob(f"{segments.newest_timeline(instance) or 0:08X}*"):
         is_finished = path.name < last_segment or (path.name == last_segment and not keeps_timeline)

@@ -74,6 +74,8 @@ def status_file(instance: Instance, name: str, state: str) -> Path:
 def inherited_segments(history: TimelineHistory, size: int) -> Iterator[str]:
     """Yields the names of the complete segments of the ancestor timelines in this history, newest first."""
     if size and (switches := timelines.with_ordered_switches(history).switches):
+        # The numbers run from the segment before the last switch down to 1, the first segment of any cluster. A segment
+        # belongs to the oldest timeline that ended in a later segment.
         for number in range(switches[-1].lsn // size - 1, 0, -1):
             timeline = next(switch.timeline for switch in switches if number < switch.lsn // size)
             yield segments.name_of(timeline, Lsn(number * size), size)
@@ -94,6 +96,7 @@ def hold(instance: Instance, timeline: int) -> None:
 
     Only a server that archives has marked its new history file. For any other server the backlog is emptied.
     """
+    # A history without ancestors has no inherited segments, which is how the backlog is emptied.
     archives = any(status_file(instance, f"{timeline:08X}.history", state).exists() for state in ("ready", "done"))
     history = timeline_history.local_if_readable(instance, timeline) if archives else TimelineHistory(timeline)
     if history is not None:
@@ -111,6 +114,7 @@ def _hold(instance: Instance, history: TimelineHistory) -> None:
             if name not in present:
                 newest_absent = name
                 break
+            # A segment marked `ready` is left to the archiver, unless a checkpoint has set that mark while it was held.
             if name in held_earlier or not status_file(instance, name, "ready").exists():
                 held.append(name)
         write(instance.data_dir, Backlog(history.timeline, held=tuple(reversed(held)), before=newest_absent))

@@ -34,8 +34,9 @@ def unguarded(command: str) -> str:
 def write_history_files(instance: Instance, control: ControlData | None, known: KnownTimelines) -> None:
     """Writes the history files from the local timeline up to the cluster's into pg_wal. Raises ServerError.
 
-    It removes the files of later timelines, as an upstream sends the real ones again, but keeps one that a leader may have
-    just begun. Diverged data are left alone: what happens to them depends on the leader.
+    It removes the history files of timelines after the cluster's, as an upstream sends the real ones again. It keeps the
+    file of a timeline that a leader may have just begun. If the local data have diverged from the cluster's history, nothing
+    is changed: what happens to them depends on the leader.
     """
     cluster_history = known.history
     if control is None:
@@ -54,6 +55,7 @@ def _remove_foreign_history_files(instance: Instance, known: KnownTimelines, own
     cluster_history = known.history
     for path in instance.wal_dir.glob("????????.history"):
         file_history = timelines.parse(int(path.stem, 16), files.read_text(path) or "")
+        # `known.newest` is the highest timeline that a leader may have begun, according to the DCS.
         may_be_real = (
             file_history.timeline <= known.newest
             and timelines.agree(file_history, cluster_history)
@@ -70,5 +72,6 @@ def _write_missing_history_files(instance: Instance, own_history: TimelineHistor
         ancestors = [switches[ancestor] for ancestor in sorted(switches) if ancestor < timeline]
         path = instance.wal_dir / f"{timeline:08X}.history"
         file_history = timelines.parse(timeline, files.read_text(path) or "")
+        # Timeline 1 has no ancestors, and no history file.
         if ancestors and not (file_history.switches and timelines.agree(file_history, cluster_history)):
             files.write(path, timelines.show(TimelineHistory(timeline, tuple(ancestors))))

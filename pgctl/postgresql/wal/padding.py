@@ -56,7 +56,7 @@ def send_ahead(instance: Instance, standby: str) -> None:
             position = _read_position(instance, conn)
             if position - start >= _MOST_SEGMENTS * segment_size:
                 return
-            room_in_segment = -position % segment_size
+            room_in_segment = -position % segment_size  # the bytes up to the next multiple of the segment size
             portion = next_portion(room_in_segment, position - start, filled, instance.clock.now() - began)
 
 
@@ -65,6 +65,9 @@ def next_portion(room_in_segment: int, written: int, filled: int, seconds: float
 
     In the `seconds` since the filling began, `written` bytes of WAL were written. `filled` of those are the filling, and
     the clients wrote the others.
+
+    The aim is that, when the server stops, the room left in the segment can be sent in a *moment* (`BRIEF_ROUND_S`). The
+    standby has confirmed the WAL as it was written, so `written / seconds` estimates how fast WAL can be sent.
     """
     sendable_in_a_moment = max(_SMALLEST_PORTION, written / seconds * holdups.BRIEF_ROUND_S)
     client_bytes_per_second = (written - filled) / seconds
@@ -73,7 +76,7 @@ def next_portion(room_in_segment: int, written: int, filled: int, seconds: float
         return 0
     if room_left_at_stop < 0:  # the clients would overflow this segment, so the next one has to be filled
         advance = sendable_in_a_moment
-    else:
+    else:  # aim at the middle of the acceptable range, and advance by no more than a moment's worth
         advance = min(sendable_in_a_moment, room_left_at_stop - sendable_in_a_moment / 2)
     # The clients keep writing, so the filling makes up only its share of the advance.
     return min(math.ceil(advance * filled / written), _LARGEST_PORTION)

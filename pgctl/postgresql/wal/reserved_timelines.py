@@ -24,13 +24,16 @@ from pgctl.primitives.units import Instant
 
 PLACEHOLDER_TEXT = "# claimed by another member's promotion; nothing of this timeline is known here\n"
 _ARCHIVE_TIMEOUT = 10.0
-"""The archive gets this many seconds to say whether it has a file. PostgreSQL itself asks it for WAL next."""
+"""The archive gets this many seconds to say whether it has a file. The promotion has to wait for the archive anyway."""
 _PROBE_FILE = "pg_wal/pgctl_asked"
 _COMMANDS = "SELECT current_setting('archive_mode'), current_setting('restore_command')"
 
 
 def missing_files(instance: Instance, current_timeline: int, timeline: int) -> tuple[str, ...]:
-    """Returns the placeholders that a promotion from `current_timeline` needs to get `timeline`; none if that is 0."""
+    """Returns the names of the placeholders that are still needed for a promotion from `current_timeline` to `timeline`.
+
+    There are none if `timeline` is 0, which leaves the choice to PostgreSQL.
+    """
     names = (f"{skipped:08X}.history" for skipped in range(current_timeline + 1, timeline))
     return tuple(name for name in names if not (instance.wal_dir / name).exists())
 

@@ -34,6 +34,7 @@ from pgctl.primitives.units import Instant
 log = logging.getLogger(__name__)
 
 RECORD_FILE = "pgctl.resetwal.json"
+"""This file in the data directory holds the position of the last reset."""
 HELD_BACK = "pgctl.held-back"
 """This file marks data that must get no WAL, because they are from before a reset of their upstream."""
 UPGRADED = "upgraded to PostgreSQL"
@@ -68,7 +69,10 @@ def set_held_back(instance: Instance, *, held_back: bool) -> None:
 
 
 def upstream_was_reset(instance: Instance, upstream: Upstream, control: ControlData | None, deadline: Instant) -> bool:
-    """Returns whether a reset lies between the data here and those of `upstream`. Raises ServerError if that is unknown."""
+    """Returns whether a reset lies between the data here and those of `upstream`. Raises ServerError if that is unknown.
+
+    The reset of a major upgrade does not count: it follows a clean shutdown, and so loses nothing.
+    """
     if control is None or control.redo_lsn is None:
         raise ServerError("the position of the last checkpoint here is not known")
     position = _remote_reset_position(instance, upstream, deadline)
@@ -99,7 +103,10 @@ def _local_reset_position(instance: Instance) -> Lsn | None:
 
 
 def _remote_reset_position(instance: Instance, upstream: Upstream, deadline: Instant) -> int | None:
-    """Returns the position of the last reset that another server knows of. Raises ServerError."""
+    """Returns the position of another server's last reset, from its oldest segment or else from its `RECORD_FILE`.
+
+    Raises ServerError.
+    """
     ((noted, head),) = connection.query_remote(instance, upstream, _READ_RECORD_AND_OLDEST_SEGMENT, None, deadline)
     noted_position = json_values.position(json_values.fields(json_values.load(noted or "")).get("lsn"))
     return _reset_position(bytes.fromhex(head or "")) or noted_position
@@ -110,6 +117,6 @@ def _reset_position(head: bytes) -> Lsn | None:
     if len(head) < _SEGMENT_HEAD.size:
         return None
     address, rest_of_record, segment_size, record_length, predecessor = _SEGMENT_HEAD.unpack(head)
-    begins_wal = record_length > 0 and not rest_of_record and not predecessor
-    is_of_initdb = address == segment_size
-    return Lsn(address) if begins_wal and not is_of_initdb else None
+    has_no_earlier_record = record_length > 0 and not rest_of_record and not predecessor
+    is_of_initdb = address == segment_size  # a new cluster's WAL begins in segment 1, also without an earlier record
+    return Lsn(address) if has_no_earlier_record and not is_of_initdb else None

@@ -51,8 +51,14 @@ def find_divergence(
 ) -> Parting | None:
     """Returns how the local WAL has diverged from that of `upstream`, or None if no divergence is visible.
 
-    The result says whether pg_rewind would see the divergence too. `replayed` is the replay position of a standby that
-    receives nothing.
+    The result says whether pg_rewind would see the divergence too (SEEN_BY_REWIND), or would find nothing to do (UNSEEN).
+    `replayed` is the replay position of a standby that receives nothing, and None for any other server. There are four signs
+    of a divergence, which are tried in turn:
+
+    1. The standby has replayed a timeline beyond its *switch point*, the LSN at which the next timeline branched off.
+    2. The two histories contradict each other. pg_rewind misses that if both servers are on the same timeline number.
+    3. The standby has replayed more of the timeline than the primary has written.
+    4. A record that both servers should have differs.
     """
     if control is None:
         return None
@@ -72,9 +78,11 @@ def find_divergence(
             and _is_ahead_of_primary(instance, upstream, timeline, replayed, deadline)
         ):
             return Parting.UNSEEN
+        # Any record of the last local timeline will do. The position of a checkpoint is known without pg_waldump.
         record = checkpoint_record or _first_record(instance, timeline, timeline_start, deadline)
         if record is None:
             return None
+        # If the upstream has left this timeline, it shares only the records before the point at which it left.
         fork_point = timelines.fork_point(upstream_history, timeline)
         should_be_shared = is_same_timeline or (fork_point is not None and record < fork_point)
         if should_be_shared and _record_differs(instance, upstream, timeline, record, deadline):
@@ -85,15 +93,18 @@ def find_divergence(
 def _passed_switch_point(instance: Instance, own_history: TimelineHistory, replayed: Lsn, deadline: Instant) -> bool:
     """Returns whether a standby has replayed an earlier timeline beyond its switch point, and so cannot continue.
 
-    Usually `replayed` then lies inside a record of the latest timeline, so that the next record begins later. If a record
-    happens to end exactly there, the sign is that the local WAL of an earlier timeline ends at `replayed` too.
+    `replayed` is then the end of a record of the earlier timeline. In the WAL of the latest timeline, that position usually
+    lies inside a record, so the next record begins later. That is the first test. But a record of the latest timeline may
+    happen to end there too. So the second test is whether the local WAL of an earlier timeline ends exactly at `replayed`.
     """
     with suppress(ServerError):
         next_record = _first_record(instance, own_history.timeline, replayed, deadline)
+        # At what may be the start of a page, the next record rightly begins a page header later.
         header_bytes = _PAGE_HEADER if replayed % _SMALLEST_PAGE == 0 else 0
         if next_record is not None and next_record > replayed + header_bytes:
             return True
     size = segments.size(instance)
+    # Only a timeline that has a file for the segment of the last replayed byte can end at `replayed`.
     timelines_of_segment = segments.timelines_with(instance, segments.suffix(Lsn(replayed - 1), size)) if size else []
     return any(
         waldump.read_end(instance, deadline, switch.timeline) == WalEnd(switch.timeline, replayed)
@@ -105,6 +116,7 @@ def _passed_switch_point(instance: Instance, own_history: TimelineHistory, repla
 def _is_ahead_of_primary(instance: Instance, upstream: Upstream, timeline: int, replayed: Lsn, deadline: Instant) -> bool:
     """Returns whether `upstream` is a primary on this timeline whose WAL ends before `replayed`. Raises ServerError."""
     rows = connection.query_remote(instance, upstream, _FLUSHED, None, deadline)
+    # A standby returns no row. The first 8 digits of a segment's name are its timeline.
     return any(int(segment[:8], 16) == timeline and lsns.parse(flushed) < replayed for segment, flushed in rows)
 
 
@@ -119,7 +131,7 @@ def _record_differs(instance: Instance, upstream: Upstream, timeline: int, recor
         local_bytes = os.pread(file.fileno(), _COMPARED_BYTES, offset)
     if not local_bytes:
         return False
-    file_range = [f"pg_wal/{name}", offset, len(local_bytes)]
+    file_range = [f"pg_wal/{name}", offset, len(local_bytes)]  # the query takes it twice, also for the `.partial`
     ((remote_hex,),) = connection.query_remote(instance, upstream, _READ_SEGMENT_RANGE, file_range * 2, deadline)
     return bool(remote_hex) and remote_hex != local_bytes.hex()
 

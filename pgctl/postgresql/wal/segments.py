@@ -1,7 +1,10 @@
 """This module lists and names the WAL segments in pg_wal, and finds a running server's timeline from their names.
 
-A segment's name consists of its timeline and its number. A server writes a segment of a later timeline only once it follows
-that timeline, whose history file says where it begins. Source: PostgreSQL 15, xlog_internal.h (XLogFileName), timeline.c.
+A segment's name has three groups of 8 hexadecimal digits: the timeline, the *log id* (the upper 32 bits of the LSN), and the
+segment's number within that log id. The last two groups are its *suffix*.
+
+A server writes a segment of a later timeline only once it follows that timeline, whose history file says where it begins.
+Source: PostgreSQL 15, xlog_internal.h (XLogFileName), timeline.c.
 """
 
 import os
@@ -94,7 +97,11 @@ def end_of_files(instance: Instance, timeline: int, since: Lsn) -> Lsn:
 
 
 def timeline_at(instance: Instance, lsn: Lsn) -> int | None:
-    """Returns the timeline of a standby that has replayed its WAL up to `lsn`, or None if it is unknown."""
+    """Returns the timeline of a standby that has replayed its WAL up to `lsn`, or None if it is unknown.
+
+    Several timelines may have a file for the segment of the last replayed byte. The standby is on the newest of them that
+    began before `lsn`, or else on the oldest.
+    """
     segment_size = size(instance)
     if not segment_size or not lsn:
         return None

@@ -1,8 +1,10 @@
 """Runs pg_waldump on the local WAL, to measure what only this server has and to find its end. Needs no session.
 
-Segments are recycled, so after the last record a file continues with pages of an older position. The last page whose address
-matches its offset is therefore near the end. pg_waldump prints every complete record from there on. Source: PostgreSQL 15,
-pg_waldump.c; xlog_internal.h, XLogLongPageHeaderData.
+The header of each WAL page holds its *address*, the LSN at which the page begins. Segments are recycled, so after the last
+record a file continues with pages of an older address. The last page whose address matches its place in the file is
+therefore near the end. pg_waldump prints every complete record from there on.
+
+Source: PostgreSQL 15, pg_waldump.c; xlog_internal.h, XLogLongPageHeaderData.
 """
 
 import os
@@ -31,6 +33,7 @@ _TOTAL = re.compile(r"\s*Total\s+\d+\s+.*?(\d+)\s+\[100%\]\s*\Z")
 _RECORD = re.compile(r"rmgr: .* len \(rec/tot\): *\d+/ *(\d+), .* lsn: ([0-9A-F]+/[0-9A-F]+),")
 """Matches a line of pg_waldump, and captures the record's total length and its LSN."""
 _ALIGNMENT = 8
+"""Each record begins at a multiple of this many bytes."""
 _SEGMENT_HEADER = struct.Struct("=HHIQI4xQII")
 """A segment's first header: magic, flags, timeline, address, rest of a record, system identifier, segment and page size."""
 _PAGE_HEADER = 24
@@ -38,7 +41,9 @@ _PAGE_HEADER = 24
 _RECORD_HEADER = struct.Struct("=I4xQ")
 """The beginning of a record: its length, and the position of the record before. Source: xlogrecord.h, XLogRecord."""
 _SHORTEST_RECORD = 24
+"""The size in bytes of a record that has only its header."""
 _PAGE_ADDRESS_OFFSET = 8
+"""A page's address is the 8 bytes at this offset."""
 _PAGES_BEFORE = 16
 """pg_waldump starts this many pages before the end, because the last record may span several pages."""
 
@@ -94,6 +99,7 @@ def find_end(instance: Instance, timeline: int, since: Lsn, deadline: Instant) -
         first_page = _first_page(instance, segments.name_of(timeline, since, size)) if size else None
 
         def note_record(line: str) -> None:
+            """Moves `end` to the end of the record that this line of pg_waldump describes."""
             nonlocal end
             if first_page and (record := _RECORD.match(line)):
                 end = end_of_record(lsns.parse(record[2]), int(record[1]), first_page.segment_size, first_page.page_size)
@@ -120,24 +126,25 @@ def end_of_record(begin: Lsn, length: int, segment_size: int, page_size: int) ->
 
 
 def next_record_end(instance: Instance, end: WalEnd) -> Lsn | None:
-    """Returns where the record after `end` would end, if one has begun on disk and reaches into another page; else None.
+    """Returns where the record after `end` would end, if it reaches into another page; else None.
 
-    The bytes after the last record may be left over in a recycled segment. They count as a record's header only if their
-    pointer to the previous record is plausible. Otherwise, and if the header is split by a page boundary, the shortest
-    possible record is assumed.
+    Such a record may be on disk only in part, so its length is read from its header. But the bytes after `end` may also be
+    left over in a recycled segment. They count as a header only if their pointer to the previous record is plausible.
+    Otherwise, and if the header is split by a page boundary, the shortest possible record is assumed.
     """
     segment_size = segments.size(instance)
     try:
         name = segments.name_of(end.timeline, end.lsn, segment_size) if segment_size else ""
         first_page = _first_page(instance, name) if name else None
         if first_page is None or first_page.address != segments.start_of(name, segment_size):
-            return None
+            return None  # nothing has been written to this segment yet
         page_size = first_page.page_size
         begin: int = end.lsn
         if begin % page_size == 0:  # the record begins after the page's header
             begin += _PAGE_HEADER if begin % segment_size else _SEGMENT_HEADER.size
+        room_in_page = page_size - begin % page_size
         with open(instance.wal_dir / name, "rb", buffering=0) as file:
-            header = os.pread(file.fileno(), min(_RECORD_HEADER.size, page_size - begin % page_size), begin % segment_size)
+            header = os.pread(file.fileno(), min(_RECORD_HEADER.size, room_in_page), begin % segment_size)
     except OSError:
         return None
     length, previous = _RECORD_HEADER.unpack(header) if len(header) == _RECORD_HEADER.size else (0, 0)
@@ -173,7 +180,9 @@ _cached_end: list[tuple[bytes, WalEnd]] = []
 def read_end(instance: Instance, deadline: Instant, timeline: int | None = None) -> WalEnd | None:
     """Returns the end of the local WAL on a timeline, by default the latest.
 
-    It is None if no file shows it, and UNKNOWN_END if the deadline passes.
+    It is None if no file shows it, and UNKNOWN_END if the deadline passes. Binary searches find the last segment in use and
+    its last page, and pg_waldump then reads the records of the last few pages. While that last page is unchanged, the
+    earlier result is returned without running pg_waldump.
     """
     try:
         segment = _last_segment(instance, timeline)
