@@ -63,13 +63,14 @@ class ClusterStore:
     def read(self, *, budget: Seconds, event_history: bool = True) -> Cluster:
         """Reads the cluster at one instant. A malformed document is read as far as possible, and is not an error.
 
+        It also updates `revision` and `notes`. If the DCS may have raised an alarm, a second, short request fetches that.
         With `event_history` False the event history, the longest document, is omitted. Raises StoreUnreachable.
         """
         cluster = self.parse_snapshot(self._store.snapshot(budget=budget), event_history=event_history)
         return self.with_alarms(cluster, budget=Seconds(budget / 4)) if self._store.may_have_alarms else cluster
 
     def parse_snapshot(self, snapshot: Snapshot, *, event_history: bool = True) -> Cluster:
-        """Returns the cluster as `read` does, from a snapshot that the caller has already taken."""
+        """Returns the cluster as `read` does, from a snapshot of the caller's. It updates `revision` and `notes` too."""
         cache_key = (dict(snapshot.items), event_history)
         cached_key, cluster = self._last_parsed or (None, None)
         if cluster is None or cached_key != cache_key:
@@ -200,7 +201,7 @@ class ClusterStore:
         while (remaining_s := deadline - clock.now()) > 0:
             request_budget = Seconds(remaining_s / 2)
             item = self._store.snapshot(budget=request_budget).items.get(keys.EVENTS)
-            if item is None:
+            if item is None:  # an event history is only added to here, never begun
                 return
             event_history = events.read(item.value)
             new_history = change(event_history)

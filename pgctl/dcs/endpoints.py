@@ -94,7 +94,7 @@ class Endpoints:
             return
         self._try_local_at = Instant(now + _TRY_LOCAL_EVERY)
         local_urls = [url for url in self._urls if resolver.is_this_host(urlsplit(url).hostname or "")]
-        if len(local_urls) != 1 or local_urls[0] in self._urls[:1]:
+        if len(local_urls) != 1 or self._is_asked_first(local_urls[0]):
             return
 
         def prefer_if_it_answers() -> None:
@@ -114,10 +114,13 @@ class Endpoints:
             self._streams[stream] = url
         return url, stream
 
+    def _is_asked_first(self, url: str) -> bool:
+        return url in self._urls[:1]  # a slice, because no server may be known yet
+
     def _close_streams_to_other_servers(self) -> None:
         with self._streams_lock:
             for stream, url in tuple(self._streams.items()):
-                if url not in self._urls[:1]:
+                if not self._is_asked_first(url):
                     del self._streams[stream]
                     stream.close()
 
@@ -143,17 +146,23 @@ class Endpoints:
     def ask(self, call: Callable[[str, Seconds], T], *, budget: Seconds, repeatable: bool) -> T:
         """Returns `call(url, timeout)` for the first server that answers, in one round.
 
-        A `repeatable` call gets an equal share of the remaining time at each server. Any other call gets all of it, because
-        it cannot go to the next server after NoReply. Raises the last NotSent or NoReply.
+        A *round* asks each server at most once, and moves a server that fails to the end of the order. If no server answers,
+        the last NotSent or NoReply is raised.
 
-        A DCS may be slow rather than lost. So each server gets at least twice as long as the last answer took. After a
-        round without any answer, each server that accepted the request gets twice the time that it has just had.
+        A server's timeout is its *share* of the remaining time. For a `repeatable` call the shares are equal. Any other call
+        gets all of the time, because it cannot go to the next server after NoReply.
+
+        A DCS may be slow rather than lost, and its shares too short. So each server also has a *minimum timeout*:
+
+        - After an answer, it is twice the time that the answer took, for all servers.
+        - After a round without any answer, it is twice the time that was waited in vain for that server's reply.
+        - After NotSent, that server has no minimum timeout.
         """
         deadline = self._clock.now() + budget
         self._discover_if_needed(Seconds(budget / 2))
         failure: NotSent | NoReply | None = None
         urls = self._urls
-        unanswered_waits: dict[str, float] = {}
+        unanswered_waits: dict[str, float] = {}  # URL → the seconds that were waited in vain for its reply
         for asked_count, url in enumerate(urls):
             began = self._clock.now()
             remaining_s = deadline - began
@@ -174,15 +183,18 @@ class Endpoints:
                 failure = error
                 unanswered_waits[url] = self._clock.now() - began
             else:
-                duration_s = self._clock.now() - began
-                limit_s = max(_MAX_TIMEOUT_FROM_SLOW_ANSWER, self._min_timeout(url))
-                self._min_timeouts = dict.fromkeys(urls, min(2 * duration_s, limit_s))
+                self._set_min_timeouts_after_answer(urls, url, self._clock.now() - began)
                 self._close_streams_to_other_servers()
                 return answer
             self.ask_last(url)
         self._min_timeouts |= {url: max(2 * waited, self._min_timeout(url)) for url, waited in unanswered_waits.items()}
         self._needs_discovery = True
         raise failure or NotSent("no server is configured")
+
+    def _set_min_timeouts_after_answer(self, urls: Sequence[str], answering_url: str, duration_s: float) -> None:
+        """Gives all of `urls` twice the answer's duration, up to the limit or the answering server's higher minimum."""
+        limit_s = max(_MAX_TIMEOUT_FROM_SLOW_ANSWER, self._min_timeout(answering_url))
+        self._min_timeouts = dict.fromkeys(urls, min(2 * duration_s, limit_s))
 
     def _min_timeout(self, url: str) -> float:
         return self._min_timeouts.get(url, 0.0)

@@ -74,7 +74,8 @@ def look_up(domain: str, suffix: str, *, budget: Seconds, clock: Clock) -> tuple
             )
             hosts = [addresses.join(record.target.to_text(omit_final_dot=True), record.port) for record in records]
             scheme = "https" if service.endswith("ssl") else "http"
-            return tuple(f"{scheme}://{host}" for host in hosts), "server" in service
+            are_peer_urls = "server" in service  # the records `etcd-server` name the ports on which members reach each other
+            return tuple(f"{scheme}://{host}" for host in hosts), are_peer_urls
     raise NotSent(
         f'no etcd was found by DNS under "{domain}"',
         detail=failure,

@@ -109,9 +109,13 @@ def judge(
 def _judge_member(
     member: ListedMember, metrics_by_id: Mapping[str, MemberMetrics], *, is_expected_to_answer: bool
 ) -> tuple[Health, str]:
-    """Returns a member's health and the reason: by its own metrics or, if it gave none, by those of the other members."""
+    """Returns a member's health and the reason: by its own metrics or, if it gave none, by those of the other members.
+
+    `is_expected_to_answer` says that the client uses the member's own address, so that its silence is suspicious.
+    """
     if member.id in metrics_by_id:
         return (Health.UP, "") if metrics_by_id[member.id].has_leader else (Health.DOWN, "it has no leader")
+    # A witness is a member that has a leader, and whose metrics report its connections.
     witnesses = [metrics for metrics in metrics_by_id.values() if metrics.has_leader and metrics.peers]
     if not witnesses:
         return Health.UNCHECKED, "no member of etcd shows its /metrics to this host"

@@ -21,6 +21,7 @@ def explain_missing_tls(section: str, url: str, timeout: Seconds, clock: Clock, 
     try:
         yield
     except (NotSent, NoReply) as error:
+        # A server that cannot be connected to, or that stays silent, is down: TLS is not the reason.
         cause_of_outage = OSError if isinstance(error, NotSent) else TimeoutError
         is_unreachable = isinstance(error.__cause__, cause_of_outage)
         may_expect_tls = url.startswith("http:") and not has_answered and not is_unreachable

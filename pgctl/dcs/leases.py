@@ -21,7 +21,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 from pgctl.dcs import keys
 from pgctl.dcs.client_errors import LeaseGone
-from pgctl.dcs.store import ABSENT, NO_GUARD, Applied, Item, Rejected, Store, WriteResult, held_by
+from pgctl.dcs.store import ABSENT, NO_GUARD, NO_REVISION, Applied, Item, Rejected, Store, WriteResult, held_by
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import StoreUnreachable
@@ -130,7 +130,11 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
             self._may_hold_lock = False
 
     def renew(self, ttl: Seconds, budget: Seconds) -> WriteResult:
-        """Extends the lease with its keys. It waits for exclusive use of the lease only if keys must move."""
+        """Extends the lease with its keys. Returns LEASE_ENDED if there is no lease, or the leader key has been lost.
+
+        Usually there is one grant, of this `ttl`, which is renewed at once. Otherwise keys must move to another grant, and
+        the call waits for exclusive use of the lease.
+        """
         grants = self._live_grants()
         if self._consume_lock_loss():  # after `_live_grants`: the loss is recorded before a new grant is in use
             return LEASE_ENDED
@@ -196,17 +200,17 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
                 renewed = current._replace(deadline=max(current.deadline, deadline))
                 self._grants = tuple(renewed if known is current else known for known in self._grants)
                 self._changed.notify_all()
-                return Applied(Revision(0), deadline)
-        self._forget(grant.id)
+                return Applied(NO_REVISION, deadline)
+        self._forget(grant.id)  # the answer came too late to count
         self._give_up(grant.id, end)
         return LEASE_ENDED
 
     def _is_renewal_in_time(self, grant: Grant[Id]) -> bool:
-        """Returns whether a renewal that was answered just now still counts."""
+        """Returns whether a renewal that was answered just now still counts. Some kinds of DCS override this."""
         return True
 
     def _forget(self, lease: Id) -> None:
-        """Notes that the DCS no longer knows this lease."""
+        """Drops the grant of this lease, which has ended or is being given up."""
         with self._changed:
             self._grants = tuple(known for known in self._grants if known.id != lease)
             self._changed.notify_all()
@@ -220,6 +224,7 @@ class GrantedLease(LeaseMutex, ABC, Generic[Id]):
             raise _new_lease_lost_error() from error
         is_lock_missing = self._may_hold_lock and keys.LEADER not in moved_revisions
         self._has_unreported_loss = self._has_unreported_loss or is_lock_missing
+        # The older grants are empty now. If no key was moved, the new grant is empty too.
         grants_without_keys = [grant.id for grant in self._grants if not moved_revisions or grant.id != new_grant.id]
         for lease in grants_without_keys:
             self._forget(lease)
@@ -248,6 +253,7 @@ class LeasedStore(Store, Generic[Id]):
             answer = self._write_key(grant, keys.LEADER, name, {keys.LEADER: ABSENT, **guard}, end)
             if isinstance(answer, Applied):
                 return answer
+            # The write was rejected: a guard has changed, or the leader key exists, perhaps from an earlier call of ours.
             leader = self._read_items(end).get(keys.LEADER)
             if leader is None:
                 return answer

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from pgctl.dcs import keys
-from pgctl.dcs.store import Item, Snapshot
+from pgctl.dcs.store import NO_REVISION, Item, Snapshot
 from pgctl.model.documents import cluster_documents, member_document
 from pgctl.model.features import backups
 from pgctl.model.reports.dcs_servers import NOT_REPLICATED, DcsServer, DcsServers, Health
@@ -77,7 +77,7 @@ def read(text: str) -> RelayedReading | None:
                 return None
     return RelayedReading(
         scope=scope,
-        snapshot=Snapshot(items, Revision(0)),
+        snapshot=Snapshot(items, NO_REVISION),
         alarms=tuple(json_codec.read_stored(Alarm, row) for row in json_values.rows(document.get("alarms"))),
         etcd_members=tuple(
             json_codec.read_stored(EtcdStatus, row) for row in json_values.rows(document.get("etcd_members"))
@@ -110,7 +110,7 @@ def _public_value(key: str, value: str) -> str | None:
     if key == keys.CONFIG:
         config = cluster_documents.read_config(value)
         if config is None:
-            return "unreadable"
+            return "unreadable"  # not JSON either, so the client sees the fault, but no secret that the text may hold
         return cluster_documents.write_config(secret_settings.for_access_files(config))
     if key == keys.BACKUP:
         repositories = (repository._replace(configuration="", proposed="") for repository in backups.read(value))

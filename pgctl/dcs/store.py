@@ -66,6 +66,9 @@ Listener = Callable[[frozenset[str]], None]
 ABSENT = Revision(0)
 """As the expected revision of a write, this requires that the key does not exist."""
 
+NO_REVISION = Revision(0)
+"""The revision of a result that has none, such as a renewal of the lease that changes no key."""
+
 IMPOSSIBLE_REVISION = Revision(2**62)
 """No key is ever at this revision, so a write that expects it changes nothing."""
 
@@ -152,8 +155,9 @@ class Store(ABC):
     ) -> WriteResult:
         """Writes a value. With `expect` it does so only if the key is at that revision; ABSENT means that it does not exist.
 
-        With `ttl` the key is put on the lease, which is granted for that time if there is none, and `deadline` is set. With
-        both, an existing key moves to our lease. That is how a restarted agent takes over its leader key.
+        With `ttl` the key is put on our lease, and the result has the lease's `deadline`. If there is no lease yet, one is
+        granted for `ttl`. With both `expect` and `ttl`, an existing key moves to our lease. That is how a restarted agent
+        takes over its leader key.
         """
         return self._write(key, value, expect, ttl, budget)
 

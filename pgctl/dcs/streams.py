@@ -20,6 +20,8 @@ from pgctl.primitives.units import Seconds
 _MAX_STREAM_AGE = 30.0
 OPEN_WITHIN = Seconds(5.0)
 """Seconds to open a stream, even for a shorter watch: the TLS handshake with a far server can outlast that watch."""
+START_OVER = Revision(0)
+"""In place of a revision, this says that changes were missed, so the next stream must begin at the DCS's present state."""
 
 
 class OpenedStream(NamedTuple):
@@ -52,16 +54,16 @@ class Streams:
         """Reads the changes after `revision` from one stream after another, until the budget ends or `close` is called.
 
         - `open_stream` opens a stream of the changes after a revision.
-        - `handle_line` gets each line and the revision reached so far. It returns the new revision, or 0 if changes were
-          missed, which ends that stream.
-        - `ask_last` is called with the server of a broken stream.
+        - `handle_line` gets each line and the revision reached so far. It returns the new revision, or START_OVER, which
+          ends that stream.
+        - `ask_last` is called with the server of a broken stream, so that the next stream tries other servers first.
         - `max_lines` limits the lines of one stream.
 
         Raises StoreUnreachable if streams keep breaking.
         """
         end = self._clock.now() + budget
         last_error = ""
-        for _ in retry.attempts(budget, self._clock):
+        for _ in retry.attempts(budget, self._clock):  # each further attempt follows a broken stream
             url = ""
             try:
                 while not self.closed.is_set() and (remaining_s := end - self._clock.now()) > 0:
@@ -72,7 +74,7 @@ class Streams:
                             return
                         for line in islice(stream.lines(Seconds(min(remaining_s, _MAX_STREAM_AGE))), max_lines):
                             revision = handle_line(line, revision)
-                            if not revision:
+                            if revision == START_OVER:
                                 break
                     finally:
                         self._open_streams.discard(stream)

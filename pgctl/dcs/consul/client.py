@@ -78,7 +78,7 @@ class ConsulClient:
         listing, is_filtered = self._ask(read, end)
         _, entries = listing
         if not entries:
-            self.exists(prefix, end=end)
+            self.exists(prefix, end=end)  # called only for that error
         return listing, is_filtered
 
     def exists(self, key: str, *, end: Instant) -> bool:
@@ -88,7 +88,7 @@ class ConsulClient:
 
     def wait_for_change(self, prefix: str, since: Revision, budget: Seconds) -> Listing:
         """Reads the keys with the configured consistency, once one changes after `since` or when `budget` ends."""
-        wait_s = budget * 16 / 17  # Consul adds up to a sixteenth to the wait
+        wait_s = budget * 16 / 17  # Consul adds up to a sixteenth to the wait, and the sum must fit the budget
         wait = f"{max(1, int(wait_s * 1000))}ms"
         end = Instant(self._clock.now() + budget + _ANSWER_MARGIN)
         consistency = self._access.consistency
@@ -215,7 +215,10 @@ def _run_transaction(agent: "_Agent", operations: Sequence[Operation]) -> Revisi
 
 
 class _Agent:
-    """The client object that python-consul's endpoints need. It sends through `net.Http`, with the token in a header."""
+    """The client object that python-consul's endpoints need. It sends through `net.Http`, with the token in a header.
+
+    Afterwards `status`, `text` and `is_filtered` describe the last answer, which python-consul does not pass on in full.
+    """
 
     token = None
     dc = None

@@ -1,8 +1,10 @@
-"""The lease of one process in Consul: one or two sessions. `store` proves how long they protect their keys.
+"""The lease of one process in Consul: one or two sessions. The module `store` proves how long they protect their keys.
 
 A *free* session is on the catalog node `NODE`, and ends only if it is not renewed. A *tied* session is on the node of the
 local Consul agent, and may end with that agent at any moment. So it protects the leader key by a *lock delay*: a time after
 the session's end in which Consul lets nobody lock its keys.
+
+Sessions are free unless they depend on health checks of the local agent, or the token may not use `NODE`.
 """
 
 import contextlib
@@ -46,6 +48,7 @@ class ConsulLease(GrantedLease[Sessions]):
         self._name = name
         self._checks = checks
         self._ttl_bounds = messages.TtlBounds(Seconds(0.0), Seconds(86400.0))
+        """The ttls that Consul allows for a session. They are assumed until a refusal names the real ones."""
         self._is_tied = bool(checks)
         """Whether sessions end with the local Consul agent. Never reset, so `_protected_time` holds for older ones."""
 
@@ -54,15 +57,21 @@ class ConsulLease(GrantedLease[Sessions]):
         return frozenset(session for sessions in self.ids() for session in sessions)
 
     def _protected_time(self, ttl: Seconds, *, tied: bool) -> Seconds:
-        """Returns for how long after a renewal no other member can hold the leader key, whatever happens to its session."""
-        return Seconds(min(ttl, _LONGEST_DELAY if tied else _TTL_MULTIPLIER * self._ttl_bounds.longest))
+        """Returns for how long after a renewal no other member can hold the leader key, whatever happens to its session.
+
+        That is `ttl`, unless Consul limits it: by its longest lock delay if tied, and by its longest session if free.
+        """
+        consul_limit_s = _LONGEST_DELAY if tied else _TTL_MULTIPLIER * self._ttl_bounds.longest
+        return Seconds(min(ttl, consul_limit_s))
 
     def _session_ttl(self, ttl: Seconds, *, tied: bool) -> Seconds:
         """Returns the ttl to request for a session, so that Consul ends it `ttl` after its last renewal.
 
-        A tied session ends after two thirds of that time, when a holder that cannot renew starts to stop its server.
+        A tied session ends after two thirds of that time, when a holder that cannot renew starts to stop its server. That
+        shortens a failover, which must also wait for the lock delay.
         """
-        session_ttl = (ttl * 2 / 3 if tied else ttl) / _TTL_MULTIPLIER
+        lifetime_s = ttl * 2 / 3 if tied else ttl
+        session_ttl = lifetime_s / _TTL_MULTIPLIER
         return Seconds(min(max(session_ttl, self._ttl_bounds.shortest), self._ttl_bounds.longest))
 
     def _describe_failover_time(self, ttl: Seconds, *, tied: bool) -> str:
@@ -72,7 +81,10 @@ class ConsulLease(GrantedLease[Sessions]):
         return show_duration(session_lifetime + lock_delay)
 
     def _grant(self, ttl: Seconds, end: Instant) -> Grant[Sessions]:
-        """Creates a free session if Consul allows it, or else a tied one. A denial is logged once, and is final."""
+        """Creates a free session if Consul allows it, or else tied ones.
+
+        If the token may not use `NODE`, that is logged once, and all later sessions of this process are tied too.
+        """
         denial: Refusal | None = None
         if not self._is_tied:
             try:
@@ -117,10 +129,10 @@ class ConsulLease(GrantedLease[Sessions]):
                 member = self._client.create_session(body, end=end)
                 return Grant(Sessions(leader, member), ttl, Instant(sent_at + protected_s))
             except Refusal as error:
-                self._learn_ttl_bounds(error, ttl, tied=tied)
+                self._learn_ttl_bounds_or_raise(error, ttl, tied=tied)
         raise StoreUnreachable("Consul refused a session within the bounds it gave")
 
-    def _learn_ttl_bounds(self, refusal: Refusal, ttl: Seconds, *, tied: bool) -> None:
+    def _learn_ttl_bounds_or_raise(self, refusal: Refusal, ttl: Seconds, *, tied: bool) -> None:
         """Takes the bounds of the ttl from the refusal, and logs them. Raises the refusal if it has none."""
         bounds = messages.read_ttl_bounds(refusal.detail) if refusal.outcome is RequestOutcome.TTL_REFUSED else None
         if bounds is None:
@@ -138,7 +150,7 @@ class ConsulLease(GrantedLease[Sessions]):
         """Confirms Consul's leader first, because a replaced one may answer a renewal that has no effect."""
         try:
             self._client.prove_leader(grant.id.leader, end=end)
-            for session in dict.fromkeys(grant.id):
+            for session in dict.fromkeys(grant.id):  # each once: a free lease has one session in both fields
                 self._client.renew_session(session, end=end)
         except LeaseGone:
             self._give_up(grant.id, end)

@@ -27,12 +27,15 @@ _NEGLIGIBLE_DELAY_NS = 10**9
 def failover_delay(client: ConsulClient, leader_key: str, *, has_members_token: bool, end: Instant) -> FailoverDelay | None:
     """Returns why the leader lock has or would get an unintended lock delay, or None.
 
-    It asks for the token's permissions. It also reads the leader's session, which may be older than the token's policy.
+    It asks for the token's permissions; only an explicit no from Consul counts, and no answer (None) does not. It also reads
+    the leader's session, which may be older than the token's policy. `has_members_token` says that `client` has the token
+    that the members use.
     """
     session = client.read_holder(leader_key, end=end)
     may_create_sessions = client.may_write("session", NODE, end=end)  # only the members' token needs this
     if has_members_token and may_create_sessions is False:
         return TOKEN_LACKS_RIGHT
+    # A token that may create these sessions is meant for members. It must also register the node, unless that exists.
     node_exists = session.get("Node") == NODE
     if may_create_sessions and not node_exists and client.may_write("node", NODE, end=end) is False:
         return TOKEN_LACKS_RIGHT

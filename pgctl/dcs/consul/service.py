@@ -51,7 +51,10 @@ class ConsulService:
         self._verify_at = Instant(0.0)
 
     def member_written(self, member: str, text: str, ttl: Seconds, *, end: Instant) -> None:
-        """Updates the registration after a member key was written, if the key is this member's."""
+        """Updates the registration after a member key was written, if the key is this member's. `text` is its value.
+
+        A running member is registered, and a stopped one is removed. In any other state the registration stays as it is.
+        """
         if member != self._section.member or self._should_register is None:
             return
         document = member_document.read_member(member, text)
@@ -139,7 +142,7 @@ def registration(section: StoreSection, member: Member, ttl: Seconds) -> Mapping
     check: dict[str, object] = {
         "HTTP": f"{api.scheme}://{api.netloc}/{tags[0]}",
         "Interval": str(section.options.get("service_check_interval") or "5s"),
-        "DeregisterCriticalServiceAfter": f"{ttl * 5}s",  # ten times the session's ttl
+        "DeregisterCriticalServiceAfter": f"{ttl * 5}s",  # ten times the ttl of the session, which is `ttl / 2`
     }
     if name := section.options.get("service_check_tls_server_name"):
         check["TLSServerName"] = str(name)

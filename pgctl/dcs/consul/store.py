@@ -3,6 +3,8 @@
 Claim: no other member is the leader before the deadline that the holder was given. Soon after it, the holder's keys are
 free.
 
+Below, `ttl` is the cluster's setting. A session's *lock delay* is a time after its end in which nobody can lock its keys.
+
 A session ends when it is not renewed, and at once when its node leaves Consul's catalog. A node leaves when its agent shuts
 down cleanly, and when autopilot or an operator removes a failed one. So the Consul agent beside a healthy primary could end
 its leadership without the primary noticing. Therefore sessions are *free*: they belong to a node of their own
@@ -115,23 +117,29 @@ class ConsulStore(LeasedStore[Sessions]):
     def _write_key(
         self, grant: Grant[Sessions] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
+        """Writes or deletes the key in one transaction with the checks of `expected`. A `grant` makes the write a lock.
+
+        `transact` returns the key's new revision, or a tuple of reasons if Consul has rolled the transaction back.
+        """
         path = self._base + key
         checks = [messages.revision_check(self._base + name, revision) for name, revision in expected.items()]
         if grant is None or value is None:
             change = messages.delete(path) if value is None else messages.put(path, value, self._unique_flags())
             answer = self._client.transact([*checks, change], end=end)
         else:
-            if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):  # see point 4 at the top
+            # Reading first that the key is gone ensures that Consul already knows of a lock delay (point 4 at the top).
+            if expected.get(key) == store.ABSENT and self._client.exists(path, end=end):
                 return store.COMPARISON_FAILED
             session = grant.id.leader if key == keys.LEADER else grant.id.member
             lock = messages.lock(path, value, session, self._unique_flags())
             answer = self._client.transact([*checks, lock], end=end)
-            if isinstance(answer, tuple) and messages.lock_failed(answer):  # held by another lease or program
+            if isinstance(answer, tuple) and messages.lock_failed(answer):
+                # The checks have passed, but another session holds the key. Deleting the key frees it for our lock.
                 answer = self._client.transact([*checks, messages.delete(path), lock], end=end)
         if isinstance(answer, tuple):  # the reasons for a rollback
             if messages.lock_failed(answer):
                 return Rejected(f"{key} cannot be taken yet: Consul's lock delay has not passed")
-            if not expected:
+            if not expected:  # nothing was compared, so this is no failed comparison
                 raise StoreUnreachable("Consul refused the request", detail="; ".join(answer))
             return store.COMPARISON_FAILED
         if grant and value and (member := keys.member_name(key)):
@@ -155,7 +163,7 @@ class ConsulStore(LeasedStore[Sessions]):
                 self._service.note_outage()
                 raise
             snapshot = messages.read_snapshot(listing, self._base, ())
-            since = max(snapshot.revision, Revision(1))  # the index may fall after a restore
+            since = max(snapshot.revision, Revision(1))  # it may fall after a restore; with 0 a query would not wait
             if not self._closed.is_set():
                 reporter.report({key: item.revision for key, item in snapshot.items.items()})
             if end - self._clock.now() < _SHORTEST_QUERY:

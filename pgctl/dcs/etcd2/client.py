@@ -92,7 +92,7 @@ class Etcd2Client:
         self._learn_at = Instant(0)
         self._cluster_id = ""
         self.index = Revision(0)
-        """The highest index seen."""
+        """The highest index that etcd has reported; 0 until it has answered once."""
 
     def log_in_with(self, access: EtcdOptions) -> None:
         """Uses these credentials and certificates from the next request on. Raises ConfigError for unusable TLS files."""
@@ -104,7 +104,7 @@ class Etcd2Client:
     def read_tree(self, directory: str, *, end: Instant) -> Etcd2Tree:
         """Reads all keys through etcd's log, so it sees every write acknowledged before it began."""
         answer = self._request(lambda client: client.read(directory, recursive=True, quorum=True), end, repeatable=True)
-        if answer is None:
+        if answer is None:  # the directory does not exist
             return Etcd2Tree((), self.index)
         leaves = tuple(_parse_node(leaf) for leaf in answer.leaves if not leaf.dir)
         return Etcd2Tree(leaves, Revision(answer.etcd_index))
@@ -186,7 +186,7 @@ class Etcd2Client:
         return None if answer is None else _parse_node(answer)
 
     def _request(self, call: Callable[[Any], Any], end: Instant, *, repeatable: bool) -> Any:
-        """Runs `call` with retries. Returns python-etcd's result, or None if a comparison failed."""
+        """Runs `call` with retries. Returns python-etcd's result, or None if a comparison failed or the key is missing."""
 
         def attempt(url: str, timeout: Seconds) -> Any:
             client = _Client(self._http, url, self._headers(), timeout, self._check_cluster)
@@ -271,7 +271,10 @@ def _raise_unless_comparison_failed(payload: Mapping[str, object], status: int) 
 
 
 class _Client(etcd.Client):  # type: ignore[misc]
-    """python-etcd's client for one request. It sends through `net.Http`, within one deadline."""
+    """python-etcd's client for one request. It sends through `net.Http`, within one deadline.
+
+    Afterwards `status` has the answer's HTTP status, and `index` has etcd's current index.
+    """
 
     def __init__(
         self, http: Http, url: str, headers: Mapping[str, str], timeout: Seconds, check_cluster: Callable[[str, str], None]

@@ -1,18 +1,20 @@
 """etcd's v2 API as the DCS, for existing clusters. New clusters should use `etcd3`.
 
 Claim: no other process holds a key of this one before the deadline that it was given. This needs two conditions that only an
-operator can keep (1 and 5). v2 has neither leases nor transactions over several keys; each key has its own ttl.
+operator can keep (1 and 5). v2 has neither leases nor transactions over several keys; each key has its own ttl. A *refresh*
+restarts a key's ttl. An *index* is the serial number that etcd gives to each change.
 
 1. *Time.* A ttl is rounded up to whole seconds. The server that gets the request converts it to a time on its wall clock.
    etcd's leader checks its own wall clock twice a second, and removes the key then. So a key may expire half a second late.
    Counted from before the request was sent it never expires early, if the servers' clocks agree and do not jump. The first
-   condition is that their skew stays below the fence's margin (`ttl / 6`, 1 to 5 s). v3 uses monotonic clocks.
+   condition is that their skew stays below the fence's margin (`ttl / 6`, 1 to 5 s): the time by which a primary is
+   stopped before its deadline. v3 uses monotonic clocks.
 2. *One lease for several keys.* `Etcd2Lease` refreshes all keys in order, and relies on the one that expires first.
 3. *Comparing.* v2 compares the index of the last change, which every refresh moves. So the revision of an expiring key is
    the index of its creation. When a comparison fails, the key is read and compared again: a refresh is not a change.
-4. *Guards.* `hold` checks them, creates the key, and checks them again. It deletes the key if a guard has changed. Until
-   then others may see a leader that never acted as one, and only wait. If the second check gets no answer, the outcome is
-   unknown and only the first check was made.
+4. *Guards* are other keys that must be unchanged when the leader key is created. `hold` checks them, creates the leader key,
+   and checks them again. It deletes the leader key if a guard has changed. Until then others may see a leader that never
+   acted as one, and only wait. If the second check gets no answer, the outcome is unknown and only the first check was made.
 5. *Names.* Processes differ only in what they write. The second condition is that no two members have the same name at the
    same time. So the agent's check for a duplicate name matters more here than with any other DCS.
 """
@@ -29,29 +31,38 @@ from pgctl.dcs.endpoints import Finder
 from pgctl.dcs.etcd2.client import ComparedWrite, Etcd2Client, Etcd2Node
 from pgctl.dcs.leases import LEASE_ENDED, LeaseMutex
 from pgctl.dcs.store import Applied, Item, Listener, Rejected, Snapshot, Store, WriteResult
-from pgctl.dcs.streams import OpenedStream, Streams
+from pgctl.dcs.streams import START_OVER, OpenedStream, Streams
 from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, OutcomeUnknown, StoreUnreachable
 from pgctl.primitives.units import Instant, Seconds
 
+_UNKNOWN_INDEX = Revision(0)
+"""Stands for an index that etcd has not reported. Real indexes begin at 1."""
+
 
 @dataclass(frozen=True, slots=True)
 class LeasedKey:
     """A key on the lease, with etcd's indexes of its creation and its last change.
 
-    If its write got no answer, both are 0. `sent_after` is then the highest index that was known when the write was sent.
+    If its write got no answer, both are _UNKNOWN_INDEX. `sent_after` is then the highest index that was known when the write
+    was sent.
     """
 
     value: str
     created: Revision
     modified: Revision
-    sent_after: Revision = Revision(0)
+    sent_after: Revision = _UNKNOWN_INDEX
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether etcd is known to have created the key."""
+        return self.created != _UNKNOWN_INDEX
 
     def matches(self, node: Etcd2Node) -> bool:
         """Returns whether `node`, as read from etcd, is the key that this process created."""
-        if self.created:
+        if self.is_confirmed:
             return node.created == self.created
         return node.value == self.value and node.created > self.sent_after
 
@@ -83,7 +94,10 @@ class Etcd2Lease(LeaseMutex):
         return self._deadline
 
     def owns(self, node: Etcd2Node) -> bool:
-        """Returns whether this key is on the lease. A key whose creation was never answered is recognized here."""
+        """Returns whether this key, as read from etcd, is on the lease. If it is, the lease also records its indexes.
+
+        That is how the lease learns the indexes of a key whose creation was never answered.
+        """
         with self._state_lock:
             leased = self._keys.get(node.key)
             if leased is None or not leased.matches(node):
@@ -92,7 +106,10 @@ class Etcd2Lease(LeaseMutex):
             return True
 
     def ttl_for_key(self, ttl: Seconds) -> int:
-        """Returns the ttl, in whole seconds, that makes a new key expire with the lease. Starts a lease if there is none."""
+        """Returns the ttl, in whole seconds, that makes a new key expire with the lease.
+
+        If the lease has no keys or has ended, this call first starts a new one, which lasts for `ttl` from now.
+        """
         now = self._clock.now()
         with self._state_lock:
             if not self._keys or self._deadline <= now:
@@ -109,14 +126,17 @@ class Etcd2Lease(LeaseMutex):
                 self._deadline = Instant(sent + ttl)
 
     def write(self, key: str, value: str, ttl: int, index: Revision | None, end: Instant) -> Etcd2Node | None:
-        """Writes a key on the lease, compared as in `Etcd2Client.write`. After an unknown outcome the key may be ours."""
+        """Writes a key on the lease, if its last change is at `index` (ABSENT: it must not exist; None: no condition).
+
+        Returns the key, or None if the condition failed. After an unknown outcome the key may be ours, so it is recorded.
+        """
         sent_after = self._client.index
         try:
             written = self._client.write(key, value, index, ttl=ttl, end=end)
         except OutcomeUnknown:
             with self._state_lock:
                 self._keys.setdefault(
-                    key, LeasedKey(value, created=Revision(0), modified=Revision(0), sent_after=sent_after)
+                    key, LeasedKey(value, created=_UNKNOWN_INDEX, modified=_UNKNOWN_INDEX, sent_after=sent_after)
                 )
             raise
         if written is not None:
@@ -140,12 +160,12 @@ class Etcd2Lease(LeaseMutex):
         sent = self._clock.now()
         with self._state_lock:
             leader_key_first = sorted(self._keys.items(), key=lambda item: item[0] != self._leader_key)
-        last_index = Revision(0)
+        last_index = store.NO_REVISION
         for key, leased in leader_key_first:
             refreshed = self._refresh_key(key, leased, math.ceil(ttl), end)
             if refreshed is not None:
                 last_index = max(last_index, refreshed.modified)
-            elif key == self._leader_key and leased.created:  # without `created`, its unanswered write was never applied
+            elif key == self._leader_key and leased.is_confirmed:  # an unconfirmed one was never created, so is not lost
                 with self._state_lock:
                     self._keys.clear()
                 return LEASE_ENDED
@@ -161,17 +181,19 @@ class Etcd2Lease(LeaseMutex):
         A member key is refreshed without a comparison: only its member writes it, so a recreated one is ours too.
         """
 
-        def refresh(index: Revision | None) -> Etcd2Node | None:
-            # Without an index the key's write was never answered. None makes `write_compared` read the key first.
-            return self._client.refresh(key, ttl, index, end=end) if index else None
+        def refresh_if_at(index: Revision | None) -> Etcd2Node | None:
+            if not index:  # _UNKNOWN_INDEX: reporting a failed comparison makes `write_compared` read the key's index
+                return None
+            return self._client.refresh(key, ttl, index, end=end)
+
+        def is_still_ours(node: Etcd2Node) -> bool:
+            return leased.matches(node) and node.value == leased.value
 
         if key == self._leader_key:  # compared, so that a late refresh fails: see the class's docstring
-            refreshed = self._client.write_compared(
-                key, leased.modified, refresh, lambda node: leased.matches(node) and node.value == leased.value, end
-            )
+            refreshed = self._client.write_compared(key, leased.modified, refresh_if_at, is_still_ours, end)
         else:
-            refreshed = self._client.refresh(key, ttl, None, end=end)
-        with self._state_lock:
+            refreshed = self._client.refresh(key, ttl, index=None, end=end)
+        with self._state_lock:  # another thread may have written the key meanwhile, and its newer record must stay
             current = self._keys.get(key)
             if refreshed is None:
                 if current == leased:
@@ -237,7 +259,7 @@ class Etcd2Store(Store):
         path = f"{self._base}/{key}"
         result = self._write_compared(key, expect, lambda index: self._client.delete(path, index, end=end), end)
         if expect is None and isinstance(result, Rejected):  # it was not there
-            result = Applied(Revision(0))
+            result = Applied(store.NO_REVISION)
         if isinstance(result, Applied):
             self._lease.forget(path)
         return result
@@ -275,26 +297,28 @@ class Etcd2Store(Store):
             if not header.isdecimal():
                 stream.close()
                 raise NoReply(f"{url} gave an answer that is not etcd's", detail=f"x-etcd-index: {header[:200]}")
-            index = Revision(int(header))
-            if revision and index < revision:  # etcd was replaced, and its index restarted
+            current_index = Revision(int(header))
+            if revision == START_OVER:
+                changed(frozenset())  # any key may have changed
+                return OpenedStream(url, stream, since=current_index)
+            if current_index < revision:  # etcd was replaced, and its index restarted
                 stream.close()
-                return open_stream(Revision(0), timeout)
-            if not revision:
-                changed(frozenset())
-            return OpenedStream(url, stream, revision or index)
+                return open_stream(START_OVER, timeout)
+            return OpenedStream(url, stream, since=revision)
 
         def handle_line(line: bytes, revision: Revision) -> Revision:
             try:
                 document = json.loads(line)
                 if document.get("errorCode") == _HISTORY_CLEARED:
-                    return Revision(0)
+                    return START_OVER
                 node = document["node"]
                 key = str(node["key"])
                 modified = Revision(int(node["modifiedIndex"]))
             except (ValueError, KeyError, TypeError, AttributeError) as error:
                 raise NoReply("etcd ended the watch", detail=line.decode("utf-8", "replace")[:200]) from error
             name = key.removeprefix(f"{self._base}/")
-            changed(frozenset() if name == key else frozenset({name}))
+            is_whole_directory = name == key  # the change is not below the cluster's path, so it may affect any key
+            changed(frozenset() if is_whole_directory else frozenset({name}))
             return max(modified, revision)
 
         self._streams.follow(since, open_stream, handle_line, budget=budget, ask_last=self._client.ask_last, max_lines=1)
@@ -307,7 +331,11 @@ class Etcd2Store(Store):
         self._client.close()
 
     def _write_compared(self, key: str, expect: Revision | None, write: ComparedWrite, end: Instant) -> WriteResult:
-        """Runs a write that compares `key` with `expect`."""
+        """Runs `write` if `key` is at the revision `expect`.
+
+        `write` takes the index for etcd to compare. That is `expect` at first. If only refreshes have moved the key's index
+        since, `write` is called again with the current index (point 3 at the head of this file).
+        """
         result = self._client.write_compared(f"{self._base}/{key}", expect, write, lambda node: node.revision == expect, end)
         return Applied(result.revision) if result else store.COMPARISON_FAILED
 

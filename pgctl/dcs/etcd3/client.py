@@ -39,7 +39,7 @@ class Etcd3Client:
         self._http = Http(access.tls, clock=clock)
         self._endpoints = Endpoints("etcd", access.urls, clock, find)
         self._prefixes: dict[str, tuple[str, Instant]] = {}
-        """Endpoint → its path prefix, and when to ask again for that and for its members."""
+        """Endpoint → the path prefix of its API, such as `/v3`, and when to ask again for that and for the members."""
         self._cluster_id = ""
         """The cluster's id, once its members have been listed."""
         self._grpc_only_urls: set[str] = set()
@@ -68,7 +68,8 @@ class Etcd3Client:
     def call(self, path: str, body: Document, *, end: Instant, repeatable: bool) -> Document:
         """Returns the first answer of any endpoint, trying until `end`.
 
-        Raises StoreUnreachable, such as Refusal, and OutcomeUnknown unless the call is `repeatable`.
+        If etcd refuses the token, which may have expired, the call logs in again once. Raises StoreUnreachable, such as
+        Refusal, and OutcomeUnknown unless the call is `repeatable`.
         """
         has_reset_token = False
 
@@ -85,6 +86,7 @@ class Etcd3Client:
                 raise NotSent("etcd no longer accepts the token", detail=error.detail, hint=error.hint) from error
 
         answer = self._endpoints.until_answered(attempt, end, repeatable=repeatable)
+        # A read changes nothing and needs a quorum, so it can also serve to test the member on this host.
         if self._access.prefer_local and path == "/kv/range":
             self._endpoints.return_to_local(lambda url, timeout: self._post(url, path, body, timeout))
         return answer
@@ -124,7 +126,7 @@ class Etcd3Client:
         self._http.close()
 
     def _post(self, url: str, path: str, body: Document, timeout: Seconds) -> Document:
-        """Sends one request to one endpoint. Raises NotSent, NoReply, Refusal."""
+        """Sends one request to one endpoint, and notes if the answer confirms a quorum. Raises NotSent, NoReply, Refusal."""
         deadline = Instant(self._clock.now() + timeout)
         target, headers = self._address_and_headers(url, path, deadline)
         sent = self._clock.now()
@@ -145,7 +147,7 @@ class Etcd3Client:
         )
         if stream.status != 200:
             stream.close()
-            self._token = ""
+            self._token = ""  # an expired token may be the cause
             raise NoReply(f"{url} answered a watch with status {stream.status}")
         return stream
 

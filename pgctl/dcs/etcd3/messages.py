@@ -35,7 +35,9 @@ ALARM = "/maintenance/alarm"
 """
 NO_SPACE = "space exceeded"
 _TOKEN_TEXTS = ("user name is empty", "invalid auth token", "revision of auth store is old", "permission denied")
+"""Errors that a new token may cure."""
 _DENIAL_TEXTS = ("user name is empty", "authentication failed", "permission denied")
+"""Errors that are reported as a problem with the credentials."""
 _LOGIN_HINT = "Check etcd3.username and etcd3.password, and what that user's roles allow."
 
 _PLAIN_TEXT_ERRORS = {
@@ -63,7 +65,11 @@ _ALARMS = {
 
 
 class WatchMessage(NamedTuple):
-    """One message of a watch. `compacted` means that changes were missed; `ended` is why the server cancelled it."""
+    """One message of a watch. `keys` are the changed keys, with their new revisions.
+
+    `created` marks the first message, which confirms the watch. `compacted` means that changes were missed. `ended` is why
+    the server cancelled the watch, and is empty while the watch goes on.
+    """
 
     revision: Revision
     keys: tuple[tuple[str, Revision], ...] = ()

@@ -18,7 +18,7 @@ from pgctl.dcs.etcd3.client import Etcd3Client
 from pgctl.dcs.etcd3.messages import Document
 from pgctl.dcs.leases import Grant, GrantedLease, LeasedStore
 from pgctl.dcs.store import Applied, Listener, Snapshot, WriteResult
-from pgctl.dcs.streams import OpenedStream, Streams
+from pgctl.dcs.streams import START_OVER, OpenedStream, Streams
 from pgctl.model.reports.dcs_servers import DcsServers
 from pgctl.model.stored.cluster import Alarm, Revision
 from pgctl.model.values.json_values import number
@@ -63,23 +63,30 @@ class Etcd3Lease(GrantedLease[int]):
         return Grant(number(reply.get("ID")), ttl, Instant(sent + min(ttl, number(reply.get("TTL")))))
 
     def _renew(self, grant: Grant[int], ttl: Seconds, end: Instant) -> Seconds | None:
-        """Sends keepalives until one is answered by a member of etcd that has recently confirmed a quorum."""
+        """Sends keepalives until one is answered by a member of etcd that has recently confirmed a quorum.
+
+        The lease counts from that confirmation (p in the proof above), so its age is subtracted from the granted time.
+        """
         began = self._clock.now()
         max_read_age_s = ttl * (_LEADER_READ_AGE if self._may_hold_lock else _FOLLOWER_READ_AGE)
-        oldest_usable = began - max_read_age_s
-        read_needed_after = oldest_usable
+        oldest_usable_confirmation = began - max_read_age_s
+        needs_confirmation_since = oldest_usable_confirmation
         while True:
-            if self._client.quorum_confirmed_at() < read_needed_after:
+            if self._client.quorum_confirmed_at() < needs_confirmation_since:
                 self._client.call("/kv/range", self._quorum_read, end=end, repeatable=True)
             try:
                 reply = self._client.call("/lease/keepalive", {"ID": str(grant.id)}, end=end, repeatable=True)
             except LeaseGone:
                 return None
             confirmed_at = self._client.quorum_confirmed_at(messages.member_id(reply))
-            if confirmed_at >= oldest_usable:
+            if confirmed_at >= oldest_usable_confirmation:
                 granted_s = min(ttl, number(reply.get("TTL")))
-                return Seconds(granted_s - max(0.0, began - confirmed_at)) if granted_s > 0 else None
-            read_needed_after = self._clock.now()  # a load balancer sent the read and the renewal to different members
+                if granted_s <= 0:  # etcd answers so for a lease that has ended
+                    return None
+                confirmation_age_s = max(0.0, began - confirmed_at)
+                return Seconds(granted_s - confirmation_age_s)
+            # The read and the keepalive went to different members, as behind a load balancer. Both are sent again.
+            needs_confirmation_since = self._clock.now()
 
     def _give_up(self, lease: int, end: Instant) -> None:
         with contextlib.suppress(PgctlError):
@@ -102,6 +109,7 @@ class Etcd3Store(LeasedStore[int]):
         super().__init__(base, Etcd3Lease(self._client, f"{base}/{keys.LEADER}", clock), clock)
         self._streams = Streams("etcd", clock)
         self._leader_lease = 0
+        """The id of the leader key's lease in the last snapshot; 0 if there was none."""
 
     def log_in_with(self, section: StoreSection) -> bool:
         self._client.log_in_with(etcd_options.read_options("etcd3", section.options, is_agent=bool(section.member)))
@@ -158,24 +166,27 @@ class Etcd3Store(LeasedStore[int]):
         return Applied(messages.header_revision(reply)) if reply.get("succeeded") else store.COMPARISON_FAILED
 
     def watch(self, since: Revision, changed: Listener, *, budget: Seconds) -> None:
+        """Follows etcd's watch streams. The first message of each is marked `created`, and has etcd's current revision."""
+
         def open_stream(revision: Revision, timeout: Seconds) -> OpenedStream:
-            start = {"start_revision": str(revision + 1)} if revision else {}  # without it, the watch begins now
+            start = {"start_revision": str(revision + 1)} if revision else {}  # for START_OVER the watch begins now
             body = {"create_request": {**messages.prefix_range(self._base), **start}}
             url, stream = self._client.stream("/watch", body, budget=timeout)
             return OpenedStream(url, stream, since=revision)
 
         def handle_line(line: bytes, revision: Revision) -> Revision:
             message = messages.read_watch_message(messages.read_answer(200, line))
-            was_etcd_replaced = message.created and message.revision < revision
+            was_etcd_replaced = message.created and message.revision < revision  # only a new etcd counts from 1 again
             if message.compacted or was_etcd_replaced:
-                return Revision(0)
+                return START_OVER
             if message.ended:
                 raise NoReply("etcd ended the watch", detail=message.ended)
-            if message.created and not revision:
-                changed(frozenset())
+            if message.created and revision == START_OVER:
+                changed(frozenset())  # any key may have changed
             if new_changes := {key: key_revision for key, key_revision in message.keys if key_revision > revision}:
                 changed(frozenset(key.removeprefix(self._base) for key in new_changes))
-            return max([revision or message.revision, *new_changes.values()])
+            reached_revision = message.revision if revision == START_OVER else revision
+            return max([reached_revision, *new_changes.values()])
 
         self._streams.follow(since, open_stream, handle_line, budget=budget, ask_last=self._client.ask_last)
 

@@ -8,6 +8,14 @@ whose fields are treated as annotations.
 Each write of pgctl leaves a *stamp*: a unique text in the annotation `pgctl/<key>`. So every write changes the object's
 version, a recreated key differs from the old one, and an empty document differs from none. Writes without a stamp are read
 too, and are told apart by their text.
+
+For example, the cluster `shop` has these ConfigMaps:
+
+    shop-leader    leader, status (spread into optime, slots and others), failsafe
+    shop-config    config, initialize, history
+    shop-sync      sync (spread into leader, sync_standby, quorum)
+    shop-failover  failover (spread into leader, member, scheduled_at)
+    shop-events    events, a key of pgctl's own, in the annotation `value`
 """
 
 import hashlib
@@ -30,6 +38,7 @@ _SPREAD_KEYS: Mapping[str, tuple[str, ...]] = {
 }
 """Keys whose fields are annotations of their own."""
 _BY_FIELD = "by"
+"""The field of a switchover request that names the requester. Patroni has no annotation for it."""
 _REQUESTER_ANNOTATION = "pgctl/failover.by"
 """Holds a digest of the switchover request, a space, and the name of the requester.
 
@@ -104,7 +113,7 @@ class StoredKey(NamedTuple):
 
     @property
     def revision(self) -> Revision:
-        """A number that no other write has."""
+        """A number that no other write has: a hash of `identity`. It is never 0, which stands for an absent key."""
         digest = hashlib.blake2b(json.dumps(self.identity).encode(), digest_size=6).digest()
         return Revision(int.from_bytes(digest) or 1)
 
@@ -154,6 +163,7 @@ class Layout:
 
     @property
     def _base(self) -> str:
+        """The beginning of the names of the cluster's objects. A name cannot have a slash."""
         return self.scope.replace("/", "-")
 
     def stored_keys(self, metadata: ObjectMetadata) -> Mapping[str, StoredKey]:
@@ -184,7 +194,7 @@ class Layout:
     def possible_keys(self, metadata: ObjectMetadata) -> tuple[str, ...]:
         """Returns the keys that this object may carry."""
         scope = self._base or metadata.labels.get(self.scope_label, "").replace("/", "-")
-        if metadata.ref.name == scope:
+        if metadata.ref.name == scope:  # the leader's Endpoints or Lease, whose name has no suffix
             return _KEYS_BY_SUFFIX["leader"]
         if patroni_keys := _KEYS_BY_SUFFIX.get(metadata.ref.name.removeprefix(f"{scope}-")):
             return patroni_keys
@@ -195,7 +205,7 @@ class Layout:
 def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | None]:
     """Returns the annotations that set `key` to `value`, or delete it if `value` is None. None removes an annotation.
 
-    As with Patroni, the record of a released leader lock stays, and the next holder continues its count.
+    Deleting the leader key leaves the annotations about its lease. As with Patroni, the next holder counts `transitions` on.
     """
     if keys.member_name(key) is not None:
         return {"status": value, f"{_PREFIX}member": None if value is None else stamp}
@@ -203,6 +213,7 @@ def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | 
     if key not in _SPREAD_KEYS:
         key_annotation: dict[str, str | None] = {} if key in _SUFFIX_BY_KEY else {_KEY_ANNOTATION: key}
         return {**stamp_annotation, **key_annotation, _annotation_name(key): value}
+    # A spread key: all its annotations are removed, except those for which the new document has a field.
     cleared_fields: dict[str, str | None] = dict.fromkeys(_SPREAD_KEYS[key])
     new_fields = _spread_document(value, _SPREAD_KEYS[key])
     whole_text = value if new_fields is None else None  # a value that cannot be spread is stored whole
@@ -214,6 +225,7 @@ def annotations_for(key: str, value: str | None, stamp: str) -> dict[str, str | 
 
 
 def _request_digest(annotations: Mapping[str, str | None]) -> str:
+    """Returns a hash of the switchover request's stamp and fields, followed by a space."""
     request = [annotations.get(name) for name in (f"{_PREFIX}{keys.FAILOVER}", *_SPREAD_KEYS[keys.FAILOVER])]
     return f"{hashlib.blake2b(json.dumps(request).encode(), digest_size=6).hexdigest()} "
 
@@ -265,10 +277,15 @@ def leaders_stamp(annotations: Texts) -> str:
 
 
 def _annotation_name(key: str) -> str:
+    """Returns the annotation that holds a key's value: the key's own name for Patroni's keys, and `value` for others."""
     return key if key in _SUFFIX_BY_KEY else "value"
 
 
 def _stored_key(annotations: Texts, name: str, value: str) -> StoredKey:
+    """Returns the key with this value, whose stamp is in the annotation `pgctl/<name>`.
+
+    The identity of the leader key leaves out `ttl` and `renewTime`, so that a renewal does not change its revision.
+    """
     stamp = annotations.get(f"{_PREFIX}{name}", "")
     if name != keys.LEADER:
         return StoredKey(value, identity=(value, stamp), stamp=stamp)

@@ -1,12 +1,13 @@
-"""The lease of one process in Kubernetes. Nothing expires there, so members keep the lease by convention.
+"""The lease of one process in Kubernetes. Nothing expires there, so each member times the lease itself.
 
 The deadline is `ttl` after a moment before the last confirmed write was sent. No other process acquires the leader lock
-before that; `observed` has the proof. When the deadline passes, the lease ends for its holder too, even if the leader lock
-is still free. The process must acquire it again, and then counts as a new holder.
+before that; the module `observed` has the proof. When the deadline passes, the lease ends for its holder too, even if no
+other member has taken the leader lock. The process must acquire it again, and then counts as a new holder.
 
-As with Patroni, the leader key names the holder, the `ttl` and the `renewTime`. Each lease has a token, which is the stamp
-of its keys. A leader key with the current lease's token is ours, even if the answer to its write was lost. A renewal is
-written on the object's version that was seen to be ours, so it never takes the leader lock back from another member.
+As with Patroni, the leader key names the holder, the `ttl` and the `renewTime`. Each lease has a unique id, which is
+written beside each of its keys as their *stamp*. A leader key with the current lease's stamp is ours, even if the answer to
+its write was lost. A renewal is written on the object's version that was seen to be ours, so it never takes the leader lock
+back from another member.
 
 *Guards* are other keys that must be unchanged for `acquire` to succeed. The API server compares only the leader's object. So
 the guards are read before the write and again after it, before any member acts on the leader lock. A key that has the same
@@ -105,12 +106,17 @@ class KubernetesLease(LeaseMutex):
     def acquire(
         self, name: str, ttl: Seconds, guard: Mapping[str, Revision], expect: Revision | None, budget: Seconds
     ) -> WriteResult:
-        """Acquires the leader lock as `store.Store.hold` describes.
+        """Acquires the leader lock for the member `name`: reads the cluster, writes the leader key, and rechecks `guard`.
 
-        With `expect`, it takes over a leader key of that revision that an earlier process left.
+        There are four cases:
+
+        - With `expect`, a leader key of that revision, which an earlier process left, is taken over. `guard` is not used.
+        - A free leader lock is taken if every key of `guard` is at its revision.
+        - A leader lock that is ours already is renewed, so the call may be repeated.
+        - Any other leader lock is another member's, and the result is Rejected.
         """
         with self.exclusive_use(budget) as end:
-            self._objects.observed.ttl = ttl
+            self._objects.observed.ttl = ttl  # used for a leader key that does not state its own
             self._objects.read_cluster(end)
             lease = self.current_or_new_grant(ttl)._replace(ttl=ttl)
             subsets = self._subsets(end)
@@ -120,6 +126,7 @@ class KubernetesLease(LeaseMutex):
                 """Decides what to write on the leader's object. It is called again if that object has changed meanwhile."""
                 nonlocal sent_at
                 leader_key = self._objects.key(keys.LEADER)
+                # If an earlier attempt has left its guards unconfirmed, they still have to be compared.
                 guard_to_recheck = self._leader_lock.guard if self._leader_lock else {}
                 if expect:  # take over the key of an earlier process
                     if leader_key is None or leader_key.revision != expect:
@@ -132,7 +139,7 @@ class KubernetesLease(LeaseMutex):
                     guard_to_recheck = guard
                 elif not self.owns(leader_key) or leader_key.value != name:
                     return store.held_by(leader_key.value)
-                sent_at = self._clock.now()
+                sent_at = self._clock.now()  # the deadline counts from the last attempt to write
                 if leader_key and metadata and not expect:  # the leader lock is ours already
                     return self._renewal_change(ttl, subsets)
                 return self._prepare_acquisition(name, lease, metadata, subsets, guard_to_recheck)
@@ -160,18 +167,19 @@ class KubernetesLease(LeaseMutex):
             def plan(metadata: ObjectMetadata | None) -> Rejected | ObjectChange:
                 if not self._is_ours():
                     return LEASE_ENDED
-                if metadata is None:  # another program removed it: see `observed`
+                if metadata is None:  # another program has deleted the object, which does not free the leader lock
                     return self._prepare_acquisition(held.name, lease._replace(ttl=ttl), None, subsets, held.guard)
                 return self._renewal_change(ttl, subsets)
 
             if isinstance(self._objects.write_checked(keys.LEADER, plan, end, repeatable=True), Rejected):
                 self._forget_lock_if_refused()
+                # The lease ends with the leader lock, unless another thread has begun a new lease or a new acquisition.
                 with self._state_lock:
                     if self._grant is not None and self._grant.id == lease.id and self._leader_lock is None:
                         self._grant = None
                 return LEASE_ENDED
         self._extend(lease.id, ttl, sent_at)
-        return Applied(Revision(0), Instant(sent_at + ttl))
+        return Applied(store.NO_REVISION, Instant(sent_at + ttl))
 
     def _is_ours(self) -> bool:
         """Returns whether the DCS showed the leader lock as ours when it was last read."""
@@ -212,6 +220,7 @@ class KubernetesLease(LeaseMutex):
         return ObjectChange({"ttl": str(math.ceil(ttl)), "renewTime": self._objects.stamps.time()}, subsets=subsets)
 
     def _extend(self, token: str, ttl: Seconds, sent_at: Instant) -> None:
+        """Sets the deadline of the lease with the id `token` to `ttl` after `sent_at`, unless a newer lease exists."""
         with self._state_lock:
             if self._grant is None or self._grant.id == token:
                 self._grant = Grant(token, ttl, Instant(sent_at + ttl))
@@ -227,7 +236,7 @@ class KubernetesLease(LeaseMutex):
         If they do not, it releases the leader lock. Raises OutcomeUnknown.
         """
         held = self._leader_lock
-        if held is None or held.guard is None:
+        if held is None or held.guard is None:  # nothing is left to compare
             return True
 
         def is_claim_confirmed(name: str) -> bool:
@@ -237,7 +246,7 @@ class KubernetesLease(LeaseMutex):
             return objects.removal(self._objects.layout, keys.LEADER) if self._is_ours() else LEASE_ENDED
 
         try:
-            if held.guard:
+            if held.guard:  # without guards, only the claim is checked
                 self._objects.read_cluster(end)
             if self._are_guards_unchanged(held.guard) and is_claim_confirmed(held.name):
                 if self._is_ours():  # otherwise our write may still arrive, after the guards have changed

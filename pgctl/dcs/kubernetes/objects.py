@@ -128,7 +128,13 @@ class KubernetesObjects:
     ) -> ObjectMetadata | Rejected:
         """Writes the change that `plan` returns for the key's object, or returns its rejection.
 
-        The first attempt uses the object as last observed. If that is stale, the server refuses, and it is read again.
+        To save a request, the first attempt plans with the object as last observed. The object is read afresh, and `plan`
+        called with the result, in three cases:
+
+        - No such object has been observed.
+        - `plan` rejects the observed object, which may be out of date.
+        - The server refuses the write, because the object has changed (409) or is gone (404).
+
         `plan` gets None if the object does not exist. Raises StoreUnreachable, OutcomeUnknown.
         """
         ref = self.layout.object_of(key)
@@ -153,7 +159,7 @@ class KubernetesObjects:
                 outdated = current
                 current = self.read(ref, end)
                 is_fresh = True
-                if current is not None and current == outdated:
+                if current is not None and current == outdated:  # the reading still shows the version that was refused
                     raise StoreUnreachable(
                         "the Kubernetes API server is out of date", detail=f"it gave an old version of {ref.name}"
                     ) from error

@@ -8,8 +8,8 @@ Proof that two processes never hold the leader lock at once. A holder relies on 
 s is before it sent the last confirmed write. Another process sees that write after s, and waits for ttl from then. Its own
 write then compares the object's version with the one it has seen. A renewal that it missed, behind a slow server or a broken
 watch, has changed the version, so the write is refused. Stale information therefore costs time but not safety. Clocks must
-run at the same rate; the fence's margin of ttl / 6 far exceeds their drift. A process that sees a record for the first time
-waits a whole ttl.
+run at the same rate; a primary is stopped about ttl / 6 before its deadline, which far exceeds their drift. A process that
+sees a record for the first time waits a whole ttl.
 
 A deleted object does not free the leader lock, because a holder that releases it removes only the key. Another program, such
 as a controller, deleted the object. The holder creates it again, and all others wait for the ttl as if it existed.

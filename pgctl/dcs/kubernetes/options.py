@@ -44,7 +44,9 @@ def pod_labels(names: LabelNames, document: str, *, is_leader: bool) -> Labels:
     if is_leader:
         standard_value = "primary"
         configured_value = names.standby_leader_label_value if role == "standby_leader" else names.leader_label_value
-    elif state == "running" and role and role != "primary" and not member.drained:  # no Service may select a drained one
+    # A pod gets no role, so that no Service selects it, if its server does not run, is drained, or is a primary
+    # without the leader lock.
+    elif state == "running" and role and role != "primary" and not member.drained:
         standard_value = role
         configured_value = names.follower_label_value if role == "replica" else role
     is_bootstrapping = state in _BOOTSTRAP_STATES
@@ -56,6 +58,7 @@ def pod_labels(names: LabelNames, document: str, *, is_leader: bool) -> Labels:
 
 def leader_label_removal(names: LabelNames, labels: Mapping[str, str]) -> Labels:
     """Returns the change that removes a leader's labels from a pod that has `labels`. It is empty if there are none."""
+    # A value that replicas have too does not mark a leader.
     leader_values = {names.leader_label_value, names.standby_leader_label_value} - {names.follower_label_value}
     leader_values_by_label = {names.role_label: leader_values, names.tmp_role_label: {"primary"}}
     return {name: None for name, value in labels.items() if value in leader_values_by_label.get(name, ())}

@@ -39,6 +39,7 @@ def _routes_of_service(service: Document, options: KubernetesOptions) -> Iterato
     for role, value in (("primary", names.leader_label_value), ("replica", names.follower_label_value)):
         required_labels = {layout.scope_label: layout.scope, names.role_label: value}
         allowed_labels = {**layout.labels, **required_labels}
+        # `<=` compares as sets: the selector has all required labels, and only allowed ones.
         if required_labels.items() <= selector.items() <= allowed_labels.items():
             yield role, address
 

@@ -64,9 +64,10 @@ class EndpointsServices:
                 self._handled_uids.add(metadata.uid)
 
     def _warn_of_selector(self, leader: ObjectMetadata) -> None:
-        """Warns if a controller has written the leader's object since the last renewal."""
+        """Warns if a controller has written the leader's object since the last renewal: its Service then has a selector."""
         mark = leader.annotations.get(_CONTROLLERS_MARK, "")
-        if self._last_controller_mark not in (None, mark):
+        is_first_check = self._last_controller_mark is None
+        if not is_first_check and mark != self._last_controller_mark:
             _LOG.warning(
                 'the Service "%s" has a selector, so Kubernetes sends its clients to any member that is ready: remove the '
                 "selector, because pgctl points the Service at the leader",
@@ -142,7 +143,7 @@ class LeaderSlice:
         """
         family = "IPv6" if address and ":" in str(address["ip"]) else "IPv4"
         with self._write_lock:
-            for _ in range(2):
+            for _ in range(2):  # one retry after a conflict
                 slice_list = self._call("GET", f"?labelSelector={quote(f'{_SERVICE_LABEL}={self._service}')}", end)
                 if not is_leader():
                     return

@@ -61,7 +61,7 @@ class KubernetesStore(Store):
         """The last logged reason why this member cannot be the leader."""
         self._objects = KubernetesObjects(client, self._layout, self._member, clock)
         self._claims = ConfigMapClaim(self._objects) if self._layout.leases else None
-        """None unless the leader lock is on a Lease."""
+        """None unless the leader lock is on a Lease. Its *claim* keeps members that use ConfigMaps from taking the lock."""
         self._lease = KubernetesLease(self._objects, clock, self._subsets, self._claims)
         self._services = EndpointsServices(client, self._layout, options.ports, clock)
         self._slice = LeaderSlice(client, self._layout, options.ports, clock)
@@ -74,7 +74,7 @@ class KubernetesStore(Store):
         versions = [self._objects.read_all(resource, end) for resource in (*self._layout.resources, "pods")]
         stored_keys = self._objects.observed.keys(self._clock.now())
         items = {key: Item(stored.value, stored.revision, self._lease.owns(stored)) for key, stored in stored_keys.items()}
-        self._last_snapshot = Snapshot(items, Revision(min(versions)))
+        self._last_snapshot = Snapshot(items, Revision(min(versions)))  # a watch from the oldest list misses nothing
         return self._last_snapshot
 
     def hold(
@@ -107,9 +107,11 @@ class KubernetesStore(Store):
         return outcome
 
     def _remove(self, key: str, expect: Revision | None, end: Instant) -> WriteResult:
+        """Deletes a key. For the leader key it first takes this pod out of the Service, and afterwards drops the claim."""
         if key == keys.LEADER:
             self._point_service_at(None, end)
         outcome: WriteResult = Applied(store.ABSENT)
+        # An unconditional deletion has nothing to do if the key's object does not exist, and must not create it.
         if expect is not None or self._objects.read(self._layout.object_of(key), end) is not None:
             outcome = self._write_compared(key, expect, objects.removal(self._layout, key), end)
         if key == keys.LEADER and isinstance(outcome, Applied):
@@ -122,7 +124,7 @@ class KubernetesStore(Store):
         """Renews the lease, and then corrects what routes clients to this member: labels, Services and the EndpointSlice."""
         end = self._end_of_budget(budget)
         outcome = self._lease.renew(ttl, budget)
-        if isinstance(outcome, Rejected) or not self._member:
+        if isinstance(outcome, Rejected) or not self._member:  # a command has no member name, and no pod
             return outcome
         routing_end = self._routing_end(end)
         self._correct_labels(routing_end)
@@ -133,7 +135,7 @@ class KubernetesStore(Store):
         if leader and self._claims:
             if self._slice.is_check_due:
                 self._point_service_at(self._own_address(routing_end), routing_end)
-            if rejection := self._claims.restore(leader, routing_end):
+            if rejection := self._claims.restore(leader, routing_end):  # another member leads by the ConfigMap
                 self._lease.forget_lock()
                 return rejection
         return outcome
@@ -245,6 +247,7 @@ class KubernetesStore(Store):
         """Corrects the labels that the pod had when last read. A failure is retried at the next renewal."""
         ref = ObjectRef("pods", self._member)
         pod = self._objects.observed.metadata(ref)
+        # The annotation `status` holds the member's document, from which the labels follow.
         if pod is None or "status" not in pod.annotations or self._clock.now() >= end:
             return
         desired_labels = self._labels(pod.annotations["status"])
@@ -255,7 +258,8 @@ class KubernetesStore(Store):
     def _unlabel_former_leaders(self, end: Instant) -> None:
         """Takes other pods out of the Service for writes. A failure is retried at the next renewal.
 
-        The write compares a version that was read before the lease was checked, so it spares a later leader.
+        The write expects the pod's version from before our lease was checked. If that pod becomes the leader afterwards and
+        labels itself, its version changes, so the write fails and the new leader keeps its label.
         """
         for pod in self._objects.observed.objects("pods"):
             labels = kubernetes_options.leader_label_removal(self._options.label_names, pod.labels)

@@ -15,7 +15,7 @@ from pgctl.dcs.kubernetes import objects
 from pgctl.dcs.kubernetes.client import KubernetesClient, KubernetesRefusal, Throttled
 from pgctl.dcs.kubernetes.objects import KubernetesObjects
 from pgctl.dcs.store import ChangeReporter
-from pgctl.dcs.streams import OPEN_WITHIN, OpenedStream, Streams
+from pgctl.dcs.streams import OPEN_WITHIN, START_OVER, OpenedStream, Streams
 from pgctl.model.stored.cluster import Revision
 from pgctl.primitives.clock import Clock
 from pgctl.primitives.errors import NoReply, StoreUnreachable
@@ -72,10 +72,10 @@ class KubernetesWatch:
             self._wakeups.put(None)
 
     def _open_stream(self, resource: str, version: Revision, timeout: Seconds) -> OpenedStream:
-        """Opens a stream of the changes after `version`. If that is 0 or too old, it starts from a new list instead."""
+        """Opens a stream of the changes after `version`. If that is START_OVER or too old, it starts from a new list."""
         path = objects.list_path(self._client.namespace, resource, self._layout)
         end = Instant(self._clock.now() + timeout)
-        needs_listing = not version
+        needs_listing = version == START_OVER
         if needs_listing:
             version = Revision(self._objects.read_all(resource, end))
             self._wakeups.put(None)
@@ -85,13 +85,13 @@ class KubernetesWatch:
         except KubernetesRefusal as error:
             if error.code != _GONE or needs_listing:
                 raise
-            return self._open_stream(resource, Revision(0), timeout)
+            return self._open_stream(resource, START_OVER, timeout)
         except Throttled as error:  # the server is overloaded, and says how long to wait
             self._streams.closed.wait(error.after)
             raise
 
     def _handle_event(self, resource: str, line: bytes, version: Revision) -> Revision:
-        """Records one event of a stream. Returns the version reached, or 0 if the stream's version is too old."""
+        """Records one event of a stream. Returns the version reached, or START_OVER if the stream's version is too old."""
         try:
             event = json.loads(line)
             kind, document = event["type"], event["object"]
@@ -100,11 +100,11 @@ class KubernetesWatch:
         if kind == "ERROR":
             if document.get("code") != _GONE:
                 raise NoReply("Kubernetes ended the watch", detail=str(document.get("message")))
-            return Revision(0)
+            return START_OVER
         metadata = objects.metadata_of(document, resource)
         if kind == "DELETED":
             self._observed.note_removed(metadata.ref, metadata.version)
-        elif kind != "BOOKMARK":
+        elif kind != "BOOKMARK":  # a bookmark changes no object, and only reports the version reached
             self._observed.note(metadata, self._clock.now())
         if kind != "BOOKMARK":
             self._wakeups.put(None)

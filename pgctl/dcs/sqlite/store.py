@@ -70,13 +70,15 @@ class SqliteStore(LeasedStore[int]):
         """Reads the cluster's keys. If a lease has expired, it first removes that lease with its keys."""
         with self._file.reading(end) as connection:
             if connection is None:
-                return Snapshot({}, Revision(0))
+                return Snapshot({}, store.NO_REVISION)
             expired_lease = connection.execute("SELECT 1 FROM leases WHERE deadline <= ?", (self._clock.now(),)).fetchone()
             if not expired_lease:
+                # The keys that begin with "/a/b/" are those from "/a/b/" up to "/a/b0", since "0" is the character
+                # after "/". A deleted key stays as a row whose value is NULL.
                 rows = connection.execute(
                     "SELECT substr(key, ?), value, revision, lease FROM keys"
                     " WHERE key >= ? AND key < ? AND value IS NOT NULL",
-                    (len(self._base) + 1, self._base, self._base[:-1] + "0"),  # "0" follows "/"
+                    (len(self._base) + 1, self._base, self._base[:-1] + "0"),
                 )
                 our_leases = self._lease.ids()
                 items = {key: Item(value, Revision(revision), lease in our_leases) for key, value, revision, lease in rows}
@@ -88,7 +90,7 @@ class SqliteStore(LeasedStore[int]):
     def _write_key(
         self, grant: Grant[int] | None, key: str, value: str | None, expected: Mapping[str, Revision], end: Instant
     ) -> WriteResult:
-        with self._file.writing(end, durable=grant is None) as connection:
+        with self._file.writing(end, durable=grant is None) as connection:  # a key on a lease ends with a reboot anyway
             if grant and not connection.execute("SELECT 1 FROM leases WHERE id = ?", (grant.id,)).fetchone():
                 raise LeaseGone("the DCS", "the lease has ended")
             for name, revision in expected.items():

@@ -1,8 +1,11 @@
-"""Opens, monitors, restarts and abandons a connection to ZooKeeper through kazoo. `session` sends the requests.
+"""Opens, monitors, restarts and closes a connection to ZooKeeper through kazoo. The module `session` sends the requests.
 
 kazoo connects and keeps its session alive in its own threads. A lost connection does not mean an expired session; only the
 server can report that (`lost`). kazoo gives up when its credentials are refused or it cannot parse an answer. The session
 then lives on at the server, and a new client resumes it by its id and password.
+
+There are three ways to close. To *hang up* drops the socket, and kazoo connects again. To *abandon* stops kazoo for good,
+and the session and its keys stay until they expire. To *end* also tells the server to end the session at once.
 
 Only this module uses kazoo's internals, for what kazoo does not offer:
 
@@ -86,7 +89,7 @@ class ZookeeperConnection:
         """Whether the server has reported that the session expired."""
         self.abandoned = False
         """Whether this process has closed the connection permanently."""
-        self._id = 0
+        self._id = 0  # not known yet
         self.on_change: Callable[[], None] = lambda: None
         """Called in one of kazoo's threads when the connection or the session is lost or restored."""
         self._start_client()
@@ -147,11 +150,13 @@ class ZookeeperConnection:
     def note_silence(self, asked_at: Instant) -> None:
         """Notes that a request sent at `asked_at` timed out, and leaves a server that has been silent for too long.
 
-        The limit is an eighth of the session's timeout. A renewal waits longer than that, so one is enough to notice that a
-        server's host is gone. If only one host is configured, which may stand for many, the limit is a third of the timeout.
+        The limit is an eighth of the session's timeout. A renewal waits longer than that, so one unanswered renewal is
+        enough to notice that a server's host is gone. If only one host is configured, the limit is a third of the
+        timeout. Connecting again may help even then, because one name may stand for several servers.
         """
         self.silent_since = asked_at if self.silent_since is None else self.silent_since
-        max_silence_s = self._timeout / (8 if len(self._client.hosts) > 1 else 3)
+        has_other_hosts = len(self._client.hosts) > 1
+        max_silence_s = self._timeout / 8 if has_other_hosts else self._timeout / 3
         if self._clock.now() - self.silent_since >= max(_SHORTEST_SILENCE, max_silence_s):
             self.silent_since = None
             _hang_up(self._client)
@@ -173,7 +178,7 @@ class ZookeeperConnection:
 
     def end(self) -> None:
         """Ends the session, and its keys at once, if the server can be reached; else it expires."""
-        if self.lost:
+        if self.lost:  # no session is left to end
             self.abandon()
         self.abandoned = True
         with contextlib.suppress(Exception):
@@ -203,11 +208,12 @@ class ZookeeperConnection:
             self._start_client()
 
     def _on_state_change(self, state: str) -> None:
+        """Notes an expired session. kazoo also reports LOST when it is stopped or its login fails, which is no expiry."""
         if state == KazooState.LOST and self._client._state == KeeperState.EXPIRED_SESSION:
             self.lost = True
             self._session_login = None
             if not self._reopens:
-                self._client._stopped.set()
+                self._client._stopped.set()  # or kazoo would open a new session
         self.on_change()
 
     def _patch_connection(self, connection: Any) -> None:
@@ -243,7 +249,8 @@ class ZookeeperConnection:
     def _limit_connect_time(self, connection: Any) -> None:
         """Limits the time that one server gets to accept a connection and answer it.
 
-        kazoo would give it the session's whole timeout, so one lost server would cost the lease.
+        kazoo would give it the session's whole timeout, so one lost server would cost the lease. A sixth of the timeout
+        leaves time to try other servers.
         """
         invoke = connection._invoke
         create = connection.handler.create_connection

@@ -1,15 +1,17 @@
 """The lease of one process in ZooKeeper: a session of its own, which owns its keys as ephemeral nodes.
 
 Claim: no other member holds a key before the deadline that its holder relies on. Only the ensemble's leader ends a session.
-It does so when it has heard nothing from it for the session's timeout, rounded up to a tick. Suppose a renewal is sent at p.
+It does so when it has heard nothing from it for the session's timeout, rounded up to a *tick*, ZooKeeper's unit of time.
+In the proof, "the leader" is the ensemble's. Suppose a renewal is sent at the time p.
 
 1. *A renewal is an empty transaction.* Only a majority can commit it, so a majority had it after p. A deposed leader that
    has not noticed gets no majority, although it would answer a `sync`. A later leader needs one member of that majority. So
    it begins after p, and then gives every session its whole timeout.
-2. *Under the same leader* a request keeps the session alive, but at first only at the server we are connected to. That
-   server reports it in its answer to the leader's next heartbeat, up to half a tick later, and may lose the leader before.
-   The renewal shows that it had not lost it at p. So the deadline counts from the last request that was answered half a tick
-   before p, or from the last connection, which a server reports before it accepts it. Pings keep that request recent.
+2. *The leader hears of a request late.* At first only the server that we are connected to knows that the session is alive.
+   It tells the leader with the next heartbeat, up to half a tick later, unless it loses contact with the leader before.
+   The renewal shows that our server still had contact at p. So the leader has heard of every request that was answered half
+   a tick before p, and the deadline counts from the last such request. Frequent pings keep that request recent. The deadline
+   may also count from our last new connection, because a server tells the leader of a connection before accepting it.
 3. *The answer must come in time.* An answer after the last deadline proves nothing, because the session may be about to end.
    The session then counts as ended.
 
@@ -32,10 +34,10 @@ from pgctl.primitives.units import Instant, Seconds
 _REPORTED_WITHIN = 1.0
 """Seconds within which a server reports a session's sign of life to the ensemble's leader."""
 _PING_EVERY = 0.5
-_ALLOWANCE = 2.0
+_MAX_PING_AGE = 2.0
 """A deadline counts from a ping before the renewal (point 2 above). Normally that ping is at most so many seconds older."""
 _LONG_TTL = 20.0
-"""From this ttl on, in seconds, it does no harm that the deadline comes earlier by `_ALLOWANCE`."""
+"""From this ttl on, in seconds, it does no harm that the deadline comes earlier by `_MAX_PING_AGE`."""
 
 
 class ZookeeperLease(GrantedLease[ZookeeperSession]):
@@ -84,15 +86,16 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
         session = grant.id
         sent_at = self._clock.now()
         try:
-            session.catch_up(end)
+            session.catch_up(end)  # the empty transaction of point 1
         except StoreUnreachable:
             if not session.lost:
                 raise
-        expires_at = session.last_heard(answered_by=Instant(sent_at - _REPORTED_WITHIN)) + session.granted_timeout
+        heard_by_leader_at = session.last_heard(answered_by=Instant(sent_at - _REPORTED_WITHIN))  # point 2
+        expires_at = heard_by_leader_at + session.granted_timeout
         return None if session.lost else Seconds(min(ttl, expires_at - sent_at))
 
     def _is_renewal_in_time(self, grant: Grant[ZookeeperSession]) -> bool:
-        return self._clock.now() < grant.deadline
+        return self._clock.now() < grant.deadline  # point 3
 
     def _give_up(self, lease: ZookeeperSession, end: Instant) -> None:
         lease.abandon()
@@ -107,9 +110,9 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
                 session.ping()
                 self._changed.wait(min(remaining_s, _PING_EVERY))
             self._forget(session)
-        if grant is None:
+        if grant is None:  # another thread has given the lease up: only the connection is closed, and the session expires
             session.abandon()
-        else:
+        else:  # the deadline has passed, or the server has reported the session's expiry
             session.end()
 
     def _find_grant(self, session: ZookeeperSession) -> Grant[ZookeeperSession] | None:
@@ -119,6 +122,8 @@ class ZookeeperLease(GrantedLease[ZookeeperSession]):
 def _session_timeout(ttl: Seconds) -> Seconds:
     """Returns the session timeout to request. That is `ttl`, so that the keys of a lost member expire in time.
 
-    A short lease would lose too much of its time to `_ALLOWANCE`. So that is added to a short `ttl`, up to `_LONG_TTL`.
+    A short lease would lose too much of its time to the ping's age. So that is added to a short `ttl`, up to `_LONG_TTL`.
     """
-    return Seconds(max(ttl, min(ttl + _ALLOWANCE, _LONG_TTL)))
+    if ttl >= _LONG_TTL:
+        return ttl
+    return Seconds(min(ttl + _MAX_PING_AGE, _LONG_TTL))

@@ -2,10 +2,10 @@
 
 Nothing is requested without a connection. kazoo would queue the request, and send it after its caller has given up.
 
-A failed write certainly had no effect only after `_REFUSED` and `_NOT_DONE`: the server answered before it acted, or kazoo
-before it sent. After any other error it may have been applied. kazoo fails sent requests with errors that servers also
-return, such as ConnectionLoss, SessionExpiredError and AuthFailedError. Source: zookeeper KeeperException.Code;
-kazoo/client.py.
+A failed write certainly had no effect only after the errors in `_REFUSED` and `_NOT_DONE`, which come before the server acts
+on it. After any other error the write may have been applied. That includes ConnectionLoss, SessionExpiredError and
+AuthFailedError, because kazoo also raises those for requests that it has already sent.
+Source: zookeeper KeeperException.Code; kazoo/client.py.
 """
 
 from collections.abc import Callable, Sequence
@@ -50,9 +50,10 @@ class ZookeeperSession(ZookeeperConnection):
         return self.read_all([request], end)[0]
 
     def read_all(self, requests: Sequence[Callable[[Any], Any]], end: Instant, *, may_be_denied: bool = False) -> list[Any]:
-        """Sends several requests together and returns their answers. A negative answer is returned as an exception.
+        """Sends several requests together and returns their answers. It retries after a lost connection.
 
-        With `may_be_denied`, so is the refusal by a node's ACL.
+        An error in NEGATIVE_ANSWERS is not raised, but takes its request's place in the list. With `may_be_denied`, so does
+        the refusal by a node's ACL.
         """
         negative = (*NEGATIVE_ANSWERS, NoAuthError) if may_be_denied else NEGATIVE_ANSWERS
         while True:
@@ -129,9 +130,10 @@ class ZookeeperSession(ZookeeperConnection):
             detail, hint = self.connect_failure
         if is_write and name not in _REFUSED | _NOT_DONE:
             return OutcomeUnknown("ZooKeeper gave no answer to a write", detail=detail, hint=hint)
-        is_refusal = hint or name in _REFUSED
+        is_denial = bool(hint)  # only an error about credentials has a hint
+        is_refusal = is_denial or name in _REFUSED
         failure = StoreUnreachable(
             "ZooKeeper refused the request" if is_refusal else "ZooKeeper gave no answer", detail=detail, hint=hint
         )
-        failure.is_denial = bool(hint)
+        failure.is_denial = is_denial
         return failure

@@ -83,6 +83,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
     ) -> WriteResult:
         if grant is None:
             reader = self._reader()
+            # Without comparisons, an existing node is written in one request, with no read before it.
             if value is not None and not expected:
                 revision = tree.overwrite_node(reader, self._base + key, value, end)
                 if revision is not None:
@@ -113,7 +114,7 @@ class ZookeeperStore(LeasedStore[ZookeeperSession]):
             revisions = {name: node.revision if node else store.ABSENT for name, node in compared_nodes.items()}
             if revisions != dict(expected):
                 return store.COMPARISON_FAILED
-            if value is None and nodes[path] is None:
+            if value is None and nodes[path] is None:  # the key to delete is absent already
                 return Applied(Revision(session.last_transaction))
             revision = tree.write_node(session, path, value, nodes, end, ephemeral=ephemeral)
             if revision is not None:

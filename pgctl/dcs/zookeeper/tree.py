@@ -20,6 +20,8 @@ _DIRECTORIES = frozenset({"", "members", "optime"})
 """The nodes with these names are directories even while they have no children. The empty name is the base node's."""
 _LEGACY_DIRECTORY = ".leases"
 """A directory that earlier releases used. Its nodes are not keys."""
+_ANY_VERSION = -1
+"""As the version that a write expects, this makes ZooKeeper compare nothing."""
 
 
 class Znode(NamedTuple):
@@ -84,8 +86,8 @@ def read_nodes(
 ) -> Mapping[str, Znode]:
     """Reads all keys from the connected server. `watch` is called at the next change of any of them.
 
-    kazoo calls a function once for each node, however often it was set. Raises StoreUnreachable, also for a key that an ACL
-    hides, unless there is `on_denial` to call with it.
+    Repeated readings do not pile up watches: kazoo keeps the same function only once for each node. A key that an ACL hides
+    is passed to `on_denial`. Raises StoreUnreachable, also for a hidden key if there is no `on_denial`.
     """
     nodes: dict[str, Znode] = {}
     if watch is not None:
@@ -100,7 +102,7 @@ def read_nodes(
             key = path[len(base) + 1 :]
             if on_denial is not None and isinstance(answer, NoAuthError):
                 on_denial(key)
-            if isinstance(answer, Exception):
+            if isinstance(answer, Exception):  # the node is hidden, or does not exist
                 continue
             data, stat = answer
             is_directory = stat.numChildren or key.rpartition("/")[2] in _DIRECTORIES  # of this or another cluster
@@ -143,7 +145,7 @@ def overwrite_node(session: ZookeeperSession, path: str, value: str, end: Instan
 
     def commit(client: Any) -> Any:
         transaction = client.transaction()
-        transaction.set_data(path, value.encode(), -1)
+        transaction.set_data(path, value.encode(), _ANY_VERSION)
         return transaction.commit_async()
 
     (answer,) = session.write(commit, end)
@@ -159,7 +161,9 @@ def write_node(
     *,
     ephemeral: bool,
 ) -> Revision | None:
-    """Writes or deletes a node, in one transaction that checks the versions of all `compared_nodes`.
+    """Writes a node, or deletes it if `value` is None, in one transaction that checks the versions of all `compared_nodes`.
+
+    `compared_nodes` maps paths, including `path`, to the nodes as they were read, or to None for a node that was absent.
 
     Returns its new revision, or None if one of them has changed. An `ephemeral` node is created again unless this session
     owns it. A node with children is never deleted: it stays as their directory.
@@ -187,10 +191,10 @@ def write_node(
             if node is not None:
                 transaction.delete(path, node.version)
             transaction.create(path, b"", ephemeral=ephemeral)
-            transaction.set_data(path, data, 0)  # only this step returns the node's new state
+            transaction.set_data(path, data, 0)  # a new node has version 0; only this step returns its revision
         return transaction.commit_async()
 
     answers = session.write(commit, end)
     if any(isinstance(answer, Exception) for answer in answers):
         return None
-    return Revision(getattr(answers[-1], "mzxid", session.last_transaction))
+    return Revision(getattr(answers[-1], "mzxid", session.last_transaction))  # the answer to a deletion has no `mzxid`
